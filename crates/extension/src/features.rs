@@ -77,27 +77,10 @@ impl Features {
     pub fn answer(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {
         let handler = self.inner.iq.get(&(payload.namespace(), payload.name()))?;
         let answer = AssertUnwindSafe(|| handler.handle(payload, context));
-        match catch_unwind(answer) {
-            Ok(Some(Answer::Later(future))) => {
-                let contained = AssertUnwindSafe(future).catch_unwind();
-                Some(Answer::Later(
-                    contained
-                        .map(|answer| answer.unwrap_or_else(failed))
-                        .boxed(),
-                ))
-            }
-            Ok(Some(Answer::Ordered(future))) => {
-                let contained = AssertUnwindSafe(future).catch_unwind();
-                Some(Answer::Ordered(
-                    contained
-                        .map(|outcome| outcome.unwrap_or_else(|panic| failed(panic).into()))
-                        .boxed(),
-                ))
-            }
-            Ok(Some(Answer::Results(results))) => Some(Answer::Results(results.contained(failed))),
-            Ok(answer) => answer,
-            Err(panic) => Some(Answer::Now(failed(panic))),
-        }
+        catch_unwind(answer).map_or_else(
+            |panic| Some(Answer::Now(failed(panic))),
+            |answer| answer.map(contained),
+        )
     }
 
     /// Who answers service discovery about a node of accounts.
@@ -394,6 +377,28 @@ impl Features {
 /// What the requester of a feature that failed is told. The failure itself was logged where it happened.
 fn failed(_: Box<dyn Any + Send>) -> Result<Option<Element>, StanzaError> {
     Err(StanzaError::new(Condition::InternalServerError))
+}
+
+/// The same answer, with `internal-server-error` in place of a panic while it is made.
+fn contained(answer: Answer) -> Answer {
+    match answer {
+        Answer::Now(_) => answer,
+        Answer::Later(future) => {
+            let caught = AssertUnwindSafe(future).catch_unwind();
+            Answer::Later(caught.map(|answer| answer.unwrap_or_else(failed)).boxed())
+        }
+        Answer::Ordered(future) => {
+            let caught = AssertUnwindSafe(future).catch_unwind();
+            let outcome =
+                caught.map(|outcome| outcome.unwrap_or_else(|panic| failed(panic).into()));
+            Answer::Ordered(outcome.boxed())
+        }
+        Answer::Results(results) => Answer::Results(results.contained(failed)),
+        Answer::Offline(answer) => Answer::Offline(Box::new(|offline| {
+            let caught = catch_unwind(AssertUnwindSafe(|| answer(offline)));
+            caught.map_or_else(|panic| Answer::Now(failed(panic)), contained)
+        })),
+    }
 }
 
 impl fmt::Debug for Features {

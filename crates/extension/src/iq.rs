@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
+use rookery_storage::message_log::Header;
 use rookery_xml::Element;
 
 use crate::account::AccountView;
@@ -81,7 +82,16 @@ pub enum Answer {
     /// Known after results were sent to the session that asked, which is one of the account's own; it holds up
     /// nothing else. Anybody else who asks gets `service-unavailable`.
     Results(Results),
+    /// Depends on the offline messages of the account, which its home lists first. A host has none:
+    /// `service-unavailable`.
+    Offline(WithOffline),
 }
+
+/// Makes an answer from the offline messages of an account: the rows that it is owed and that no client has, in their order.
+///
+/// The log alone cannot tell which these are. It owes a row that a client was handed until that client confirms it, and for a
+/// moment longer.
+pub type WithOffline = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
 
 /// The payload of a request that a handler understands.
 pub trait IqRequest: Sized {
@@ -210,6 +220,7 @@ impl fmt::Debug for Answer {
             Self::Later(_) => f.write_str("Later"),
             Self::Ordered(_) => f.write_str("Ordered"),
             Self::Results(results) => f.debug_tuple("Results").field(results).finish(),
+            Self::Offline(_) => f.write_str("Offline"),
         }
     }
 }

@@ -48,6 +48,7 @@ pub use host::{ContactKind, Contacts, Host, Hosts, Uploads};
 pub use host_handler::HostHandler;
 pub use iq::{
     Addressee, Answer, IqContext, IqHandler, IqMethod, IqRequest, PlainRequest, Relation, Scope,
+    WithOffline,
 };
 pub use order::{Order, Outcome, Question};
 pub use privileges::{PRIVILEGE, Privileges};

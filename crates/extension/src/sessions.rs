@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use rookery_stanza::{ClientId, Jid, RowId, Stanza};
+use rookery_stanza::{ClientId, Jid, Stanza};
 
 use crate::account::FeatureState;
 
@@ -29,11 +29,6 @@ pub trait Sessions: Send + Sync + fmt::Debug {
     /// Whether any of them has sent presence to this address itself (RFC 6121 §4.6), such as to a room that it is in.
     fn show_themselves_to(&self, _jid: &Jid) -> bool {
         false
-    }
-
-    /// Rows of the account's log that they were handed, or are about to be, and that no client has confirmed.
-    fn handed(&self) -> Vec<RowId> {
-        Vec::new()
     }
 }
 

@@ -14,7 +14,8 @@ use rookery_extension::{
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::MemoryLog;
+use rookery_storage::message_log::{MemoryLog, MessageLog};
+use rookery_storage::records::refusal;
 use rookery_storage::{AccountStore, Credentials, DataStore, ScramKeys};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
@@ -295,7 +296,12 @@ impl Scene {
             };
             features.answer(&payload, context)
         });
-        Some(match answer? {
+        answer.map(|answer| self.finish(answer))
+    }
+
+    /// Does with an answer what the home does. No session has any row.
+    fn finish(&self, answer: Answer) -> Result<Option<Element>, StanzaError> {
+        match answer {
             Answer::Now(answer) => answer,
             Answer::Later(answer) => soon(answer),
             Answer::Ordered(outcome) => {
@@ -313,7 +319,11 @@ impl Scene {
                 let reader = Reader(self.home.lock().results.clone());
                 soon(results.answer(Box::new(reader)))
             }
-        })
+            Answer::Offline(answer) => {
+                let offline = soon(self.log.list_owed(&juliet(), None, usize::MAX));
+                self.finish(answer(offline.map_err(|error| refusal(&error))?))
+            }
+        }
     }
 }
 

@@ -53,14 +53,13 @@ impl IqHandler for PrivilegedEntity {
     };
 
     fn handle(&self, request: PrivilegedRequest, context: IqContext<'_>) -> Answer {
-        let forbidden = || Answer::Now(Err(Condition::Forbidden.into()));
         let account = context.account.jid;
         let privileges = context.host.privileges(context.from);
         let namespace = request.payload.namespace();
         let may = privileges.is_some_and(|it| it.requests.iter().any(|it| it == namespace));
         let is_own = |jid: &Option<Jid>| jid.as_ref().is_none_or(|it| it == account.as_jid());
         if !may || !is_own(&request.from) || request.method != context.method {
-            return forbidden();
+            return Answer::Now(Err(Condition::Forbidden.into()));
         }
         if !is_own(&request.to) {
             return Answer::Now(Err(Condition::FeatureNotImplemented.into()));
@@ -71,27 +70,31 @@ impl IqHandler for PrivilegedEntity {
             addressee: &addressee,
             ..context
         };
-        let (account, id) = (account.clone(), request.id);
-        match context.features.answer(&request.payload, inner) {
-            None => Answer::Now(Ok(Some(wrapped(
-                &account,
-                &id,
-                Err(Condition::ServiceUnavailable.into()),
-            )))),
-            Some(Answer::Now(answer)) => Answer::Now(Ok(Some(wrapped(&account, &id, answer)))),
-            Some(Answer::Later(answer)) => {
-                let wrapped = answer.map(move |answer| Ok(Some(wrapped(&account, &id, answer))));
-                Answer::Later(wrapped.boxed())
-            }
-            Some(Answer::Ordered(outcome)) => {
-                let wrapped = outcome.map(move |outcome| Outcome {
-                    answer: Ok(Some(wrapped(&account, &id, outcome.answer))),
-                    ..outcome
-                });
-                Answer::Ordered(wrapped.boxed())
-            }
-            // What comes with messages of its own is for clients.
-            Some(Answer::Results(_)) => forbidden(),
+        let answer = context.features.answer(&request.payload, inner);
+        let unknown = || Answer::Now(Err(Condition::ServiceUnavailable.into()));
+        forwarded(answer.unwrap_or_else(unknown), account.clone(), request.id)
+    }
+}
+
+/// What the component gets when the account is answered so.
+fn forwarded(answer: Answer, account: BareJid, id: String) -> Answer {
+    match answer {
+        Answer::Now(answer) => Answer::Now(Ok(Some(wrapped(&account, &id, answer)))),
+        Answer::Later(answer) => {
+            let wrapped = answer.map(move |answer| Ok(Some(wrapped(&account, &id, answer))));
+            Answer::Later(wrapped.boxed())
+        }
+        Answer::Ordered(outcome) => {
+            let wrapped = outcome.map(move |outcome| Outcome {
+                answer: Ok(Some(wrapped(&account, &id, outcome.answer))),
+                ..outcome
+            });
+            Answer::Ordered(wrapped.boxed())
+        }
+        // What comes with messages of its own is for clients.
+        Answer::Results(_) => Answer::Now(Err(Condition::Forbidden.into())),
+        Answer::Offline(answer) => {
+            Answer::Offline(Box::new(|offline| forwarded(answer(offline), account, id)))
         }
     }
 }

@@ -76,7 +76,7 @@ impl Answers {
                 Some(Ok(page)) => Stored::Page(page),
                 Some(Err(_)) | None => Stored::Failed,
             },
-            Change::Survey(_) => match self.survey.take() {
+            Change::Survey(_) | Change::Offline(_) => match self.survey.take() {
                 Some(Ok(survey)) => Stored::Surveyed(survey),
                 Some(Err(_)) | None => Stored::Failed,
             },

@@ -53,6 +53,9 @@ impl Account {
             (Change::Survey(session), Stored::Surveyed(survey)) => {
                 self.surveyed(session, *survey, step);
             }
+            (Change::Offline(request), Stored::Surveyed(survey)) => {
+                self.answer_offline(request, survey.owed, cx, step);
+            }
             (Change::Append(append), Stored::Again(row)) if append.is_new_beside(row) => {
                 self.append_anew(*append, step);
             }

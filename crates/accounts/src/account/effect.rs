@@ -13,6 +13,7 @@ use rookery_xml::Element;
 
 use super::appending::Append;
 use super::input::Input;
+use super::offline::OfflineRequest;
 use crate::metrics::{Outcome as Counted, SessionState};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
@@ -119,6 +120,8 @@ pub(crate) enum Change {
     Read(Option<RowId>),
     /// Survey the log for a session that has its resource now.
     Survey(SessionKey),
+    /// Survey the log for a request about offline messages.
+    Offline(OfflineRequest),
 }
 
 /// A request, and what a feature does about it.
@@ -251,7 +254,7 @@ impl Change {
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
-            Self::Roster(_) | Self::Read(_) | Self::Ask(_) | Self::Survey(_)
+            Self::Roster(_) | Self::Read(_) | Self::Ask(_) | Self::Survey(_) | Self::Offline(_)
         )
     }
 }

@@ -1,12 +1,11 @@
 //! What comes for a host itself from elsewhere, such as a component (RFC 6120 §10.5.1, §10.5.2). What the
 //! host's own accounts send to it is handled at their homes.
 
-use rookery_extension::Addressee;
 use rookery_stanza::{Condition, Jid, Kind, Stanza};
 
 use super::effect::Step;
 use super::outbound::unread;
-use super::{Account, Context, iq};
+use super::{Account, Context};
 use crate::metrics::Outcome;
 
 impl Account {
@@ -24,10 +23,7 @@ impl Account {
         }
         let is_host = stanza.to.as_ref().is_some_and(Jid::is_bare);
         match self.host(cx) {
-            Some(host) if is_host => {
-                let view = self.view(cx);
-                iq::answer(stanza, &Addressee::Host, host, view, cx, step);
-            }
+            Some(host) if is_host => self.iq_to_host(stanza, host, cx, step),
             _ => step.now().bounce(stanza, Condition::ServiceUnavailable),
         }
     }

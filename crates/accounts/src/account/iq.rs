@@ -4,9 +4,7 @@
 
 use std::sync::Arc;
 
-use rookery_extension::{
-    AccountView, Addressee, Answer, Host, IqContext, IqMethod, Relation, Results,
-};
+use rookery_extension::{AccountView, Addressee, Answer, Host, IqContext, IqMethod, Relation};
 use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, ns};
 
 use super::effect::{Effect, Effects, Step, Write};
@@ -60,14 +58,39 @@ impl Account {
             return step.now().bounce(stanza, Condition::ServiceUnavailable);
         };
         let addressee = Addressee::Account(self.jid.clone(), self.relation(stanza.from.as_ref()));
-        let view = self.view(cx);
-        let left = answer(stanza, &addressee, host, view, cx, step);
-        if let Some((request, mut results)) = left {
-            let orders = std::mem::take(&mut results.orders);
-            self.obey(orders, request.from.as_ref(), cx, step);
-            let effect = Effect::Results(Box::new(request), results);
-            step.now().push(effect);
+        let answer = ask(&stanza, &addressee, host, self.view(cx), cx);
+        self.carry_out(stanza, answer, cx, step);
+    }
+
+    /// Answers a request to the account as a feature says.
+    pub(super) fn carry_out(
+        &mut self,
+        request: Stanza,
+        answer: Answer,
+        cx: &Context<'_>,
+        step: &mut Step,
+    ) {
+        match answer {
+            Answer::Results(mut results) => {
+                let orders = std::mem::take(&mut results.orders);
+                self.obey(orders, request.from.as_ref(), cx, step);
+                step.now().push(Effect::Results(Box::new(request), results));
+            }
+            Answer::Offline(answer) => step.list_offline(request, answer),
+            answer => reply(request, answer, step),
         }
+    }
+
+    /// A request to a host.
+    pub(super) fn iq_to_host(
+        &self,
+        request: Stanza,
+        host: &Arc<Host>,
+        cx: &Context<'_>,
+        step: &mut Step,
+    ) {
+        let answer = ask(&request, &Addressee::Host, host, self.view(cx), cx);
+        reply(request, answer, step);
     }
 
     /// Where there is no account everybody is a stranger, and is told what strangers are told of those that
@@ -83,32 +106,26 @@ impl Account {
     }
 }
 
-/// Lets the installed features answer a request; `service-unavailable` when none understands it. A request to an
-/// account that is answered with results is left to it.
-pub(super) fn answer(
-    request: Stanza,
+/// What the installed features answer to a request; `service-unavailable` when none understands it.
+fn ask(
+    request: &Stanza,
     addressee: &Addressee,
     host: &Arc<Host>,
     account: AccountView<'_>,
     cx: &Context<'_>,
-    step: &mut Step,
-) -> Option<(Stanza, Results)> {
-    let out = step.now();
+) -> Answer {
+    let refusal = |condition: Condition| Answer::Now(Err(condition.into()));
     let method = match request.kind {
         Kind::Iq(IqType::Get) => IqMethod::Get,
         Kind::Iq(IqType::Set) => IqMethod::Set,
-        _ => {
-            out.ignore(&request);
-            return None;
-        }
+        _ => return refusal(Condition::BadRequest),
     };
     let payload = request
         .children()
         .ok()
         .and_then(|children| children.into_iter().next());
     let (Some(payload), Some(from)) = (payload, &request.from) else {
-        out.bounce(request, Condition::BadRequest);
-        return None;
+        return refusal(Condition::BadRequest);
     };
     let features = &cx.rules.features;
     let context = IqContext {
@@ -119,17 +136,20 @@ pub(super) fn answer(
         account,
         features,
     };
-    match features.answer(&payload, context) {
-        None => out.bounce(request, Condition::ServiceUnavailable),
-        Some(Answer::Now(result)) => out.answer(request, result),
-        Some(Answer::Later(future)) => out.push(Effect::Later(Box::new(request), future)),
-        Some(Answer::Ordered(future)) => step.write(Write::asking(request, future)),
-        Some(Answer::Results(results)) => match addressee {
-            Addressee::Account(..) => return Some((request, results)),
-            Addressee::Host => out.bounce(request, Condition::ServiceUnavailable),
-        },
+    let answer = features.answer(&payload, context);
+    answer.unwrap_or_else(|| refusal(Condition::ServiceUnavailable))
+}
+
+/// Answers a request in one of the ways that hosts and accounts have in common.
+fn reply(request: Stanza, answer: Answer, step: &mut Step) {
+    match answer {
+        Answer::Now(result) => step.now().answer(request, result),
+        Answer::Later(future) => step.now().push(Effect::Later(Box::new(request), future)),
+        Answer::Ordered(future) => step.write(Write::asking(request, future)),
+        Answer::Results(_) | Answer::Offline(_) => {
+            step.now().bounce(request, Condition::ServiceUnavailable);
+        }
     }
-    None
 }
 
 /// Whether the payload is a roster query (RFC 6121 §2.1).

@@ -9,7 +9,7 @@
 //! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
 //! * `appending`: what goes into the account's log before it leaves; `handing`: how sessions get it; `owed`: what clients
 //!   have not confirmed (XEP-0160), `backlog`: how it comes to them, `unlogged`: what is in no log and waits behind that;
-//! * `carbons` (XEP-0280);
+//! * `carbons` (XEP-0280), `offline` (XEP-0013);
 //! * `bind` (RFC 6120 §7), `survey` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: who is looked at;
 //! * `registration`: sessions that a new home learns of from their nodes;
 //! * `orders`: what features want done; `waiting`: what they are told of messages that wait.
@@ -31,6 +31,7 @@ mod input;
 mod inputs;
 mod iq;
 mod message;
+mod offline;
 mod orders;
 mod outbound;
 mod owed;

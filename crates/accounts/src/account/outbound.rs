@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{Limit, SessionKey};
-use rookery_extension::{Addressee, Host, Verdict};
+use rookery_extension::{Host, Verdict};
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, ns};
 
@@ -188,9 +188,7 @@ impl Account {
         if let Kind::Iq(kind) = stanza.kind {
             let is_host = stanza.to.as_ref().is_some_and(Jid::is_bare);
             if kind.is_request() && is_host {
-                let view = self.view(cx);
-                iq::answer(stanza, &Addressee::Host, host, view, cx, step);
-                return;
+                return self.iq_to_host(stanza, host, cx, step);
             }
             return step.now().bounce(stanza, Condition::ServiceUnavailable);
         }

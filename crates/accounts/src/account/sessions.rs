@@ -24,11 +24,6 @@ impl rookery_extension::Sessions for Sessions {
     fn show_themselves_to(&self, jid: &Jid) -> bool {
         self.list.iter().any(|session| session.shares_with(jid))
     }
-
-    fn handed(&self) -> Vec<RowId> {
-        let rows = self.list.iter().flat_map(Session::handed);
-        rows.collect()
-    }
 }
 
 impl Sessions {

@@ -69,7 +69,7 @@ impl Job {
                 self.retractions.extend(Retraction::in_append(append));
             }
             Change::Read(after) => self.read = Some(Reading { after: *after }),
-            Change::Survey(_) => self.survey = true,
+            Change::Survey(_) | Change::Offline(_) => self.survey = true,
             Change::Data(update) => {
                 let mut update = update.clone();
                 let fence = (self.epoch > 0).then_some(DataWrite::Fence(self.epoch));

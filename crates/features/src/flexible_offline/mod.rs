@@ -10,6 +10,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -19,15 +20,14 @@ use rookery_extension::{
 };
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use rookery_stanza::{Condition, RowId, StanzaError, ns};
-use rookery_storage::message_log::MessageLog;
+use rookery_storage::message_log::{Header, MessageLog};
 use rookery_xml::Element;
 
 use crate::Parts;
-use queue::{Queue, Selected};
+use queue::Queue;
 use request::OfflineRequest;
 
 /// Lets clients take what is owed to them by themselves.
-#[derive(Clone)]
 pub struct FlexibleOffline {
     log: Arc<dyn MessageLog>,
 }
@@ -36,7 +36,7 @@ pub struct FlexibleOffline {
 struct OfflineHandler(FlexibleOffline);
 
 /// Answers service discovery (§2.2, §2.3).
-struct OfflineNode(FlexibleOffline);
+struct OfflineNode;
 
 /// What every request of a client does first. As long as a session of the account follows this topic, nothing that is
 /// owed is handed out by itself (§2.2, §2.6).
@@ -56,24 +56,9 @@ impl FlexibleOffline {
             log: Arc::clone(&self.log),
             account: context.account.jid.clone(),
             has_archive: context.host.archive,
-            handed: context.account.sessions.handed().into_iter().collect(),
         }
     }
 }
-
-/// An answer that has to read the log, and what is done before it.
-fn ordered(
-    answer: impl Future<Output = Result<Option<Element>, StanzaError>> + Send + 'static,
-) -> Answer {
-    let outcome = |answer| Outcome {
-        answer,
-        before: vec![FIRST],
-        after: Vec::new(),
-    };
-    Answer::Ordered(answer.map(outcome).boxed())
-}
-
-// === impl FlexibleOffline ===
 
 impl Feature for FlexibleOffline {
     fn spec(&self) -> Spec {
@@ -93,7 +78,7 @@ impl Feature for FlexibleOffline {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_node(OfflineNode((*self).clone()));
+        registry.account_node(OfflineNode);
         registry.iq(OfflineHandler(*self));
     }
 }
@@ -106,19 +91,17 @@ impl AccountNode for OfflineNode {
     }
 
     /// §2.2: how many there are.
-    fn info(&self, context: IqContext<'_>) -> Answer {
-        let queue = self.0.queue(&context);
-        ordered(async move { Ok(Some(info(queue.count().await?))) })
+    fn info(&self, _: IqContext<'_>) -> Answer {
+        Answer::Offline(Box::new(|offline| answer(info(offline.len()))))
     }
 
     /// §2.3: from whom they are.
     fn items(&self, context: IqContext<'_>) -> Answer {
-        let queue = self.0.queue(&context);
-        ordered(async move {
-            let jid = queue.account.to_string();
+        let jid = context.account.jid.to_string();
+        Answer::Offline(Box::new(move |offline| {
             let mut items =
                 Element::new("query", ns::DISCO_ITEMS).with_attribute("node", ns::FLEXIBLE_OFFLINE);
-            for header in queue.headers().await? {
+            for header in offline {
                 items.push(
                     Element::new("item", ns::DISCO_ITEMS)
                         .with_attribute("jid", jid.clone())
@@ -126,13 +109,23 @@ impl AccountNode for OfflineNode {
                         .with_attribute("name", header.with.to_string()),
                 );
             }
-            Ok(Some(items))
-        })
+            answer(items)
+        }))
     }
 }
 
+/// An answer with this payload, and what is done before it.
+fn answer(payload: Element) -> Answer {
+    let outcome = Outcome {
+        answer: Ok(Some(payload)),
+        before: vec![FIRST],
+        after: Vec::new(),
+    };
+    Answer::Ordered(ready(outcome).boxed())
+}
+
 /// The queue, as service discovery describes it (§2.2).
-fn info(messages: u64) -> Element {
+fn info(messages: usize) -> Element {
     let number = Field::new("number_of_messages").with_value(messages.to_string());
     Element::new("query", ns::DISCO_INFO)
         .with_attribute("node", ns::FLEXIBLE_OFFLINE)
@@ -164,71 +157,55 @@ impl IqHandler for OfflineHandler {
 
     fn handle(&self, request: OfflineRequest, context: IqContext<'_>) -> Answer {
         let queue = self.0.queue(&context);
-        match request {
-            OfflineRequest::View(ids) => view(queue, ids),
-            OfflineRequest::Fetch => fetch(queue),
-            OfflineRequest::Remove(ids) => remove(async move {
-                let found = queue.find(ids).await?;
-                queue.remove(found).await
-            }),
-            OfflineRequest::Purge => remove(async move {
-                let headers = queue.headers().await?;
-                let all = Selected {
-                    bytes: headers.iter().map(|header| header.bytes as u64).sum(),
-                    ids: headers.into_iter().map(|header| header.id).collect(),
-                };
-                queue.remove(all).await
-            }),
-        }
+        Answer::Offline(Box::new(move |offline| match request {
+            OfflineRequest::View(ids) => send(queue, select(offline, &ids)),
+            OfflineRequest::Fetch => send(queue, Ok(offline)),
+            OfflineRequest::Remove(ids) => remove(queue, select(offline, &ids)),
+            OfflineRequest::Purge => remove(queue, Ok(offline)),
+        }))
     }
 }
 
-/// §2.4: these messages, which stay where they are.
-fn view(queue: Queue, ids: BTreeSet<RowId>) -> Answer {
-    sending(Results::new(|mut asker| async move {
-        let found = queue.find(ids).await?;
-        let mut left = found.ids.as_slice();
-        while !left.is_empty() {
-            let rows = queue.some_of(left).await?;
-            left = left.get(rows.len()..).unwrap_or_default();
-            let mut messages = rows.into_iter().filter_map(|row| queue.message(row));
-            asker.send(&mut messages).await?;
-        }
+/// The messages that a request is about, or why there are none.
+type Selected = Result<Vec<Header>, StanzaError>;
+
+/// Those with these ids; `item-not-found` if one of them is not there (§2.4, §2.5).
+fn select(mut offline: Vec<Header>, ids: &BTreeSet<RowId>) -> Selected {
+    offline.retain(|header| ids.contains(&header.id));
+    if offline.len() < ids.len() {
+        return Err(Condition::ItemNotFound.into());
+    }
+    Ok(offline)
+}
+
+fn ids(messages: &[Header]) -> Vec<RowId> {
+    messages.iter().map(|header| header.id).collect()
+}
+
+/// §2.4, §2.6: the client gets these, and they stay where they are.
+fn send(queue: Queue, messages: Selected) -> Answer {
+    let ids = messages.map(|messages| ids(&messages));
+    let mut results = Results::new(|mut asker| async move {
+        queue.send(&ids?, &mut *asker).await?;
         Ok(None)
-    }))
-}
-
-/// §2.6: all messages, which stay where they are.
-fn fetch(queue: Queue) -> Answer {
-    sending(Results::new(|mut asker| async move {
-        let mut last = None;
-        loop {
-            let rows = queue.page(last).await?;
-            let Some(newest) = rows.last() else {
-                return Ok(None);
-            };
-            last = Some(newest.id);
-            let mut messages = rows.into_iter().filter_map(|row| queue.message(row));
-            asker.send(&mut messages).await?;
-        }
-    }))
-}
-
-fn sending(mut results: Results) -> Answer {
+    });
     results.orders.push(FIRST);
     Answer::Results(results)
 }
 
 /// §2.5, §2.7: these are owed no longer.
-fn remove(removed: impl Future<Output = Result<Selected, StanzaError>> + Send + 'static) -> Answer {
-    let outcome = removed.map(|removed| match removed {
-        Ok(some) => Outcome {
+fn remove(queue: Queue, messages: Selected) -> Answer {
+    let removed = async move {
+        let messages = messages?;
+        queue.remove(ids(&messages)).await?;
+        let bytes = messages.iter().map(|header| header.bytes as u64).sum();
+        Ok(Outcome {
             answer: Ok(None),
-            before: vec![FIRST, Order::Removed(some.ids, some.bytes)],
+            before: vec![FIRST, Order::Removed(ids(&messages), bytes)],
             after: Vec::new(),
-        },
-        Err(error) => Err(error).into(),
-    });
+        })
+    };
+    let outcome = removed.map(|removed| removed.unwrap_or_else(|error| Err(error).into()));
     Answer::Ordered(outcome.boxed())
 }
 

@@ -1,0 +1,56 @@
+//! Requests about offline messages (XEP-0013 §2): the rows that the account is owed, and that no client has.
+//!
+//! The home lists them after the log has noted what clients have confirmed, and handles nothing else meanwhile. So the list has
+//! no row that a client got a moment ago.
+
+use std::fmt;
+
+use rookery_extension::WithOffline;
+use rookery_stanza::{Condition, Stanza};
+use rookery_storage::message_log::Header;
+
+use super::effect::{Change, Step, Write};
+use super::{Account, Context};
+
+/// A request, and what a feature answers when it has the list.
+pub(crate) struct OfflineRequest {
+    request: Box<Stanza>,
+    answer: WithOffline,
+}
+
+// === impl Step ===
+
+impl Step {
+    /// Has the log list what is owed before a request is answered.
+    pub(super) fn list_offline(&mut self, request: Stanza, answer: WithOffline) {
+        let write = Write::new(Change::Offline(OfflineRequest {
+            request: Box::new(request.clone()),
+            answer,
+        }));
+        self.write(write.or_bounce(request, Condition::ResourceConstraint));
+    }
+}
+
+// === impl Account ===
+
+impl Account {
+    /// The log has listed what is owed.
+    pub(super) fn answer_offline(
+        &mut self,
+        OfflineRequest { request, answer }: OfflineRequest,
+        mut owed: Vec<Header>,
+        cx: &Context<'_>,
+        step: &mut Step,
+    ) {
+        owed.retain(|row| !self.sessions.have(row.id) && !self.owed.is_unnoted(row.id));
+        self.carry_out(*request, answer(owed), cx, step);
+    }
+}
+
+impl fmt::Debug for OfflineRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("OfflineRequest")
+            .field(&self.request)
+            .finish()
+    }
+}
