@@ -327,17 +327,7 @@ impl SessionActor {
         self.send(waited, ctx);
     }
 
-    /// What a connection was passed before stream management was enabled, and has not sent.
-    fn send_late(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
-        if self.has_place(&batch) {
-            self.send(batch, ctx);
-        } else {
-            self.late.extend(batch);
-            self.detached_ends(DetachedEnd::Full, ctx);
-        }
-    }
-
-    fn send(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
+    pub(crate) fn send(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
         if batch.is_empty() {
             return;
         }
@@ -439,7 +429,7 @@ impl Handler<ConnectionClosed> for SessionActor {
         match self.attachment {
             Attachment::Connected(_) if is_present => {
                 if !closed.finished && self.detach(ctx) {
-                    self.send_late(closed.undelivered, ctx);
+                    self.send_late(closed, ctx);
                     self.tell_home(ctx);
                 } else {
                     self.finish(closed.undelivered, ctx);
@@ -448,7 +438,7 @@ impl Handler<ConnectionClosed> for SessionActor {
             Attachment::Ending | Attachment::Over if is_present => {
                 self.finish(closed.undelivered, ctx);
             }
-            _ => self.send_late(closed.undelivered, ctx),
+            _ => self.send_late(closed, ctx),
         }
         self.go_on_leaving(ctx);
     }

@@ -8,7 +8,7 @@ use rookery_delivery::{Close, Custody, Delivery};
 use rookery_stanza::{Condition, Kind};
 
 use crate::actor::{Attachment, RETRY, SessionActor};
-use crate::link::{Claim, NotResumed, Resumed, Takeover, ToConnection};
+use crate::link::{Claim, ConnectionClosed, NotResumed, Resumed, Takeover, ToConnection};
 use crate::metrics::Limiter;
 use crate::resumable_streams::DetachedPermit;
 use crate::stream_management::{Attempt, DetachedEnd, Failed, Reply, ResumeError};
@@ -91,6 +91,21 @@ impl SessionActor {
         self.budget.set_away(true);
         self.set_timer(ctx);
         true
+    }
+
+    /// What a connection was passed before stream management was enabled, and has not sent. It keeps its place ahead of the rest
+    /// (RFC 6120 §10.1), unless the client has resumed and may have counted some of that.
+    pub(crate) fn send_late(&mut self, closed: ConnectionClosed, ctx: &mut Ctx) {
+        let (batch, has_resumed) = (closed.undelivered, closed.link != self.link);
+        if !self.has_place(&batch) {
+            self.late.extend(batch);
+            return self.detached_ends(DetachedEnd::Full, ctx);
+        }
+        let count = batch.len();
+        self.send(batch, ctx);
+        if let Some(managed) = self.managed.as_mut().filter(|_| !has_resumed) {
+            managed.core.put_first(count);
+        }
     }
 
     /// Has the session end that waits for longest, if there are too many.

@@ -230,6 +230,13 @@ impl StreamManagement {
         }
     }
 
+    /// The last `count` stanzas that were kept are from before it was enabled: a client that resumes gets them first.
+    pub fn put_first(&mut self, count: usize) {
+        if let Some(managed) = &mut self.managed {
+            managed.outbound.put_first(count);
+        }
+    }
+
     /// The client has answered a request that it was sent: when the session ends, nobody else has to.
     pub fn answers(&mut self, answer: &Stanza) {
         if let Some(managed) = &mut self.managed {

@@ -125,6 +125,11 @@ impl Outbound {
         });
     }
 
+    /// The last `count` stanzas that were kept are older than the rest, and are sent first.
+    pub fn put_first(&mut self, count: usize) {
+        self.queue.rotate_right(count.min(self.queue.len()));
+    }
+
     fn push(&mut self, stanza: Unacknowledged) {
         self.bytes += size(&stanza.delivery);
         self.awaited += usize::from(stanza.is_awaited());

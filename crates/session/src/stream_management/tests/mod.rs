@@ -290,6 +290,19 @@ fn queue_has_bounds_of_stanzas_and_bytes() {
 }
 
 #[test]
+fn what_was_not_sent_before_it_was_enabled_is_sent_first_rfc6120_s10_1() {
+    let mut management = enabled();
+    for number in [3, 4, 1, 2] {
+        management.sent(&delivery(number, None), 0);
+    }
+    management.detach(0);
+    management.put_first(2);
+    assert_eq!(management.resume(0).unwrap().again.len(), 4);
+    let confirmed = management.answered(4, Instant::now());
+    assert_eq!(shown(&confirmed), ["confirmed 1 2 3 4"]);
+}
+
+#[test]
 fn resumption_carries_counts_over_and_sends_again_what_was_lost_s5() {
     let mut management = with_queue(4);
     let number = management.received().unwrap();
