@@ -50,6 +50,11 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     /// Has the session with this stream come here, if any other node has it. Ends when it is on its way.
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>>;
 
+    /// Whether this node stops, and writes down the sessions of this account that wait for their clients.
+    fn saves(&self, _account: &BareJid) -> bool {
+        false
+    }
+
     /// Ends when sessions may go there.
     fn ready(&self, to: NodeId) -> BoxFuture<'static, ()>;
 

@@ -108,7 +108,7 @@ impl Members {
     }
 
     /// Whether the run is alive, and its node is not to give away what it has.
-    pub(crate) fn takes_sessions(&self, run: RunId) -> bool {
+    pub fn takes_sessions(&self, run: RunId) -> bool {
         let member = self.owner(run).and_then(|id| self.get(id));
         member.is_some_and(|member| member.standing != Standing::Draining)
     }

@@ -31,9 +31,22 @@ impl SessionActor {
                 self.tell(last);
                 self.attachment = Attachment::Ending;
             }
-            Attachment::Detached => self.detached_ends(DetachedEnd::of(&last), ctx),
+            Attachment::Detached => match DetachedEnd::of(&last) {
+                DetachedEnd::Stopped if self.is_saved() => {}
+                why => self.detached_ends(why, ctx),
+            },
             Attachment::Ending | Attachment::Over | Attachment::Gone => {}
         }
+    }
+
+    /// Whether its node, which stops, is going to write it down. The node has not asked a session yet that has just come from another one.
+    fn is_saved(&self) -> bool {
+        let asked = self
+            .shared
+            .session_transfer
+            .as_ref()
+            .zip(self.session.key());
+        asked.is_some_and(|(session_transfer, key)| session_transfer.saves(&key.jid.bare()))
     }
 
     /// The last word on a connection: what has arrived need not be sent again (XEP-0198 §4).

@@ -12,7 +12,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Delivery, LocalSessions, MoveReason, NodeId, NotMoved, SessionKey, SessionPort, SessionTransfer,
+    Close, Delivery, LocalSessions, MoveReason, NodeId, NotMoved, SessionKey, SessionPort,
+    SessionTransfer,
 };
 use rookery_stanza::BareJid;
 
@@ -30,6 +31,8 @@ struct Between {
     home: Mutex<Home>,
     /// The table does not change.
     is_stuck: AtomicBool,
+    /// The nodes stop, and write their sessions down.
+    is_saving: AtomicBool,
 }
 
 /// Hands over to where the session is, and keeps what comes while it is nowhere.
@@ -87,6 +90,10 @@ impl SessionTransfer for View {
         let (local_sessions, _) = &self.0.nodes.get().unwrap()[1 - self.1];
         let here = NodeId(self.1 as u64);
         local_sessions.give(account, stream, here, MoveReason::Resumed)
+    }
+
+    fn saves(&self, _: &BareJid) -> bool {
+        self.0.is_saving.load(Ordering::SeqCst)
     }
 
     fn ready(&self, _: NodeId) -> BoxFuture<'static, ()> {
@@ -279,6 +286,20 @@ fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
     let (mut client, answer) = resume(second, &id, 1);
     assert!(answer.contains("<resumed "), "{answer}");
     assert!(client.read_until("</message>").contains("id='2'"));
+}
+
+#[test]
+fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
+    let pair = Pair::start();
+    let [first, second] = &pair.nodes;
+    let (client, port, id) = managed(first);
+    pair.set_port(Arc::clone(&port));
+    client.reset();
+    first.wait_for_metric("sm_detached_sessions", 1);
+    pair.between.is_saving.store(true, Ordering::SeqCst);
+    port.close(Close::SystemShutdown);
+    let (_, answer) = resume(second, &id, 0);
+    assert!(answer.contains("<resumed "), "{answer}");
 }
 
 /// A client that goes from node to node while messages come in.

@@ -162,8 +162,11 @@ impl ClusterView {
         if to != self.run {
             return homes.left(session).await;
         }
-        if let Some(written) = self.exit.arriving.take(session.id) {
-            return homes.arrived(session, written).await;
+        let id = session.id;
+        if let Some(written) = self.exit.arriving.get(id) {
+            homes.arrived(session, written).await;
+            // Not earlier: a node that stops waits for it.
+            return self.exit.arriving.forget(id);
         }
         // Its node thought too long about it.
         tracing::error!(session = %session.jid, "a session that comes here was forgotten; it ends");

@@ -47,9 +47,14 @@ impl IncomingSessions {
         has_room
     }
 
+    /// A session, as it was written down.
+    pub(super) fn get(&self, session: SessionId) -> Option<Bytes> {
+        self.0.lock().get(&session).map(|it| it.written.clone())
+    }
+
     /// A session lives here now.
-    pub(super) fn take(&self, session: SessionId) -> Option<Bytes> {
-        self.0.lock().remove(&session).map(|it| it.written)
+    pub(super) fn forget(&self, session: SessionId) {
+        self.0.lock().remove(&session);
     }
 
     /// Whether a session of this account is on its way.
@@ -57,9 +62,13 @@ impl IncomingSessions {
         self.0.lock().values().any(|it| it.account == *account)
     }
 
-    /// Whether any is.
-    pub(super) fn has_some(&self) -> bool {
-        !self.0.lock().is_empty()
+    /// All that are.
+    pub(super) fn all(&self) -> Vec<(BareJid, SessionId)> {
+        let waiting = self.0.lock();
+        waiting
+            .iter()
+            .map(|(id, it)| (it.account.clone(), *id))
+            .collect()
     }
 }
 
@@ -77,7 +86,9 @@ mod tests {
         assert!(!arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
         tokio::time::advance(PATIENCE).await;
         assert!(arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
-        assert_eq!(arriving.take(SessionId(1)), None);
-        assert!(arriving.take(SessionId(2)).is_some() && !arriving.has_some());
+        assert_eq!(arriving.get(SessionId(1)), None);
+        assert_eq!(arriving.all(), [(juliet, SessionId(2))]);
+        arriving.forget(SessionId(2));
+        assert!(arriving.all().is_empty());
     }
 }

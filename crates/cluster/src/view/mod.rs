@@ -6,7 +6,7 @@
 //!   the home of its account, and free for others when that home has let the session go;
 //! * [`PeerSessions`] is the port of the sessions to the other nodes, for those that go from one to another; `exit` is where the
 //!   others ask for them, `draining` gives all of them away, and `rebalancing` some;
-//! * `arriving` keeps those that come here;
+//! * `incoming` keeps those that come here;
 //! * `events`: what the log means for this node.
 
 mod binding;

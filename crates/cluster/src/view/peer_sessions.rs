@@ -9,8 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
-use rookery_delivery::{HttpSessions, NodeId, Nodes as _, NotMoved, SessionKey, SessionTransfer};
-use rookery_routing::{Change, OnConflict, Outcome, RunId};
+use rookery_delivery::{
+    HttpSessions, NodeId, Nodes as _, NotMoved, SessionId, SessionKey, SessionTransfer,
+};
+use rookery_routing::{Change, OnConflict, Outcome, Route, RunId};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
@@ -51,9 +53,20 @@ impl PeerSessions {
         self.view.home(account).is_none()
     }
 
-    /// Whether a session is on its way here from another node.
+    /// Whether a session is on its way here from another node. Once this node drains, only those come that the log has given it before.
     pub fn are_coming(&self) -> bool {
-        self.view.exit.arriving.has_some()
+        let ClusterView {
+            table, run, exit, ..
+        } = &*self.view;
+        let takes_more = table.members().takes_sessions(*run);
+        let is_given = |(account, id): &(BareJid, SessionId)| {
+            let is_here = |route: &Route| route.place.session == *id && route.acting() == *run;
+            table.routes(account).iter().any(is_here)
+        };
+        exit.arriving
+            .all()
+            .iter()
+            .any(|it| takes_more || is_given(it))
     }
 
     /// A session that lived on this node before it stopped is here again. False if its resource is somebody else's by now, or
@@ -104,7 +117,7 @@ impl PeerSessions {
             let routes = self.view.table.routes(&account);
             let mut nodes: Vec<RunId> = routes
                 .iter()
-                .map(rookery_routing::Route::acting)
+                .map(Route::acting)
                 .filter(|run| *run != self.view.run)
                 .collect();
             nodes.sort_unstable();

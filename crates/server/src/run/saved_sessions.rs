@@ -11,7 +11,7 @@ use std::io;
 use std::mem;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -47,6 +47,8 @@ pub(super) struct SavedSessions {
 
 #[derive(Debug, Default)]
 struct State {
+    /// The node stops, and no other one serves.
+    has_begun: AtomicBool,
     /// How many sessions have parted with their clients, and know what became of all that these had sent.
     settled: AtomicUsize,
     /// Nothing is under way any more.
@@ -56,8 +58,7 @@ struct State {
 
 /// Sessions that are about to be written down.
 pub(super) struct SessionsToSave {
-    state: Arc<State>,
-    others: Option<PeerSessions>,
+    saved: SavedSessions,
     local_sessions: Arc<dyn LocalSessions>,
     /// The streams of those that were asked.
     asked: HashSet<Box<str>>,
@@ -77,9 +78,9 @@ impl SavedSessions {
 
     /// Has all sessions whose streams can be resumed part with their clients.
     pub(super) fn begin(&self, local_sessions: Arc<dyn LocalSessions>) -> SessionsToSave {
+        self.state.has_begun.store(true, Ordering::Release);
         let mut asleep = SessionsToSave {
-            state: Arc::clone(&self.state),
-            others: self.others.clone(),
+            saved: self.clone(),
             local_sessions,
             asked: HashSet::new(),
             sessions: Vec::new(),
@@ -135,6 +136,12 @@ impl SessionTransfer for SavedSessions {
         }
     }
 
+    /// One whose home is on another node ends: what that knows is not here.
+    fn saves(&self, account: &BareJid) -> bool {
+        let is_home = |others: &PeerSessions| others.is_home_here(account);
+        self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
+    }
+
     fn ready(&self, to: NodeId) -> BoxFuture<'static, ()> {
         if to != NOWHERE {
             return ready(()).boxed();
@@ -178,9 +185,13 @@ impl SessionsToSave {
 
     async fn until_settled(&mut self, router: &Router) {
         loop {
-            let are_coming = self.others.as_ref().is_some_and(PeerSessions::are_coming);
+            let are_coming = self
+                .saved
+                .others
+                .as_ref()
+                .is_some_and(PeerSessions::are_coming);
             let sessions = router.sessions().await;
-            if !are_coming && sessions <= self.state.settled.load(Ordering::Relaxed) {
+            if !are_coming && sessions <= self.saved.state.settled.load(Ordering::Relaxed) {
                 return;
             }
             sleep(LOOK).await;
@@ -189,11 +200,10 @@ impl SessionsToSave {
         }
     }
 
-    /// Asks those that were not asked yet. One whose home is on another node ends: what that knows is not here.
+    /// Asks those that were not asked yet.
     fn ask(&mut self) {
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
-            let is_home = |others: &PeerSessions| others.is_home_here(&account);
-            if !self.asked.contains(&stream) && self.others.as_ref().is_none_or(is_home) {
+            if !self.asked.contains(&stream) && self.saved.saves(&account) {
                 let why = MoveReason::GivenAway;
                 let asked = self.local_sessions.give(&account, &stream, NOWHERE, why);
                 self.sessions.push(asked);
@@ -204,13 +214,13 @@ impl SessionsToSave {
 
     /// Writes them down, when nothing is under way any more: what goes into the file, and how many they are.
     pub(super) async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
-        if self.state.is_quiet.set(()).is_err() {
+        if self.saved.state.is_quiet.set(()).is_err() {
             tracing::error!("the sessions of this node are written down twice");
         }
         if timeout(within, join_all(self.sessions)).await.is_err() {
             tracing::info!("some sessions are not written down in time");
         }
-        let written = mem::take(&mut *self.state.written.lock());
+        let written = mem::take(&mut *self.saved.state.written.lock());
         let count = written.len();
         let mut sessions: HashMap<BareJid, Vec<_>> = HashMap::new();
         for session in written {
