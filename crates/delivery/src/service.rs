@@ -4,7 +4,7 @@
 //! their domains, and take from a [`ServiceInlet`] what comes from it. Where a service is only on some nodes, the routing table
 //! says on which ([`ServiceDirectory`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,6 +39,10 @@ pub enum Unreachable {
     NoServer,
     /// The server of the domain does not answer.
     NoAnswer,
+    /// It refuses the stream or the stanza, or its certificate is not trusted.
+    Refused,
+    /// Too much waits for it, or for all other servers.
+    Full,
     /// The server of the domain takes nothing as large (XEP-0478).
     TooLarge,
     /// It does not believe that this one speaks for the sender's domain.
@@ -147,6 +151,8 @@ pub struct Services {
     by_domain: Arc<BTreeMap<String, Arc<dyn Service>>>,
     /// Who serves all other domains, if anybody does.
     others: Option<Arc<dyn Service>>,
+    /// The domains of the hosts, which no service has.
+    hosts: Arc<BTreeSet<String>>,
 }
 
 // === impl Unreachable ===
@@ -176,6 +182,14 @@ impl Unreachable {
                 Condition::InternalServerError,
                 "the other server does not believe who this one is",
             ),
+            Self::Refused => (
+                Condition::RemoteServerTimeout,
+                "the other server refuses it, or is not trusted",
+            ),
+            Self::Full => (
+                Condition::RemoteServerTimeout,
+                "too much waits for the other server",
+            ),
             Self::NoAnswer => (
                 Condition::RemoteServerTimeout,
                 "the other server does not answer",
@@ -201,19 +215,24 @@ impl Services {
         Self {
             by_domain: Arc::new(by_domain),
             all,
-            others: None,
+            ..Self::default()
         }
     }
 
-    /// With somebody who serves every domain that is nobody else's.
+    /// With somebody who serves every domain that is neither one of `hosts` nor another service's.
     #[must_use]
-    pub fn with_others(mut self, others: Arc<dyn Service>) -> Self {
-        self.others = Some(others);
+    pub fn with_others(mut self, others: Arc<dyn Service>, hosts: BTreeSet<String>) -> Self {
+        (self.others, self.hosts) = (Some(others), Arc::new(hosts));
         self
     }
 
     fn of(&self, domain: &str) -> Option<&Arc<dyn Service>> {
-        self.by_domain.get(domain).or(self.others.as_ref())
+        let others = || {
+            self.others
+                .as_ref()
+                .filter(|_| !self.hosts.contains(domain))
+        };
+        self.by_domain.get(domain).or_else(others)
     }
 
     /// The domains of all of them.

@@ -8,6 +8,11 @@ use rookery_stanza::Jid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::policy;
+
+/// The most seconds that a stream may be idle.
+const LONGEST_IDLE: u64 = 365 * 24 * 60 * 60;
+
 /// `[federation]`: streams with other servers, so that people here talk with people there. Without an address to listen on there are
 /// none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -23,6 +28,9 @@ pub struct Federation {
     /// DNS is. TLS is required all the same.
     #[schemars(extend("x-reload" = true))]
     pub dialback: bool,
+    /// The domains that have to prove themselves by a certificate although `dialback` is on, such as `example.org` or `*.example.org`.
+    #[schemars(extend("x-reload" = true))]
+    pub require_certificate: Vec<String>,
     /// PEM file with the authorities whose certificates prove a domain. Left out, those that the system trusts.
     pub authorities: Option<PathBuf>,
     /// The domains to talk with, such as `example.org` or `*.example.org`. Empty: all that are not denied.
@@ -97,6 +105,12 @@ pub enum ConfigError {
     /// A limit that leaves no room for anything.
     #[error("federation.{0} must be at least 1")]
     Nothing(&'static str),
+    /// A time that is too long.
+    #[error("federation.idle_seconds must be at most {LONGEST_IDLE}, which is a year")]
+    Idle,
+    /// It matches no domain.
+    #[error("federation.{0}: {1:?} is not a domain, such as example.org or *.example.org")]
+    NoDomain(&'static str, String),
     /// It names no service, or no node.
     #[error(
         "federation.block_list_nodes: {0} is not a service and its node, such as example.org/node"
@@ -130,6 +144,18 @@ impl Federation {
         if let Some((key, _)) = none {
             return Err(ConfigError::Nothing(key));
         }
+        if self.idle_seconds > LONGEST_IDLE {
+            return Err(ConfigError::Idle);
+        }
+        for (key, patterns) in [
+            ("allow", &self.allow),
+            ("deny", &self.deny),
+            ("require_certificate", &self.require_certificate),
+        ] {
+            if let Some(wrong) = patterns.iter().find(|it| policy::prepared(it).is_none()) {
+                return Err(ConfigError::NoDomain(key, wrong.clone()));
+            }
+        }
         let is_node = |name: &&String| match name.split_once('/') {
             Some((service, node)) => Jid::parse(service).is_ok() && !node.is_empty(),
             None => false,
@@ -145,6 +171,7 @@ impl Default for Federation {
             address: Vec::new(),
             tls_address: Vec::new(),
             dialback: true,
+            require_certificate: Vec::new(),
             authorities: None,
             allow: Vec::new(),
             deny: Vec::new(),
@@ -173,6 +200,43 @@ impl Default for Federation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_would_match_no_domain_is_named() {
+        let denying = |pattern: &str| Federation {
+            deny: vec![pattern.to_owned()],
+            ..Federation::default()
+        };
+        for pattern in [
+            "",
+            "*",
+            "*.",
+            "*evil.example",
+            "a.*.example",
+            "https://spam.example/",
+            "spammer@evil.example",
+        ] {
+            let wrong = ConfigError::NoDomain("deny", pattern.to_owned());
+            assert_eq!(denying(pattern).validate(), Err(wrong));
+        }
+        for pattern in [
+            "*.Example.org",
+            "bücher.example",
+            "xn--bcher-kva.example",
+            "[2001:db8::1]",
+        ] {
+            assert_eq!(denying(pattern).validate(), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_time_that_no_clock_reaches_is_refused() {
+        let federation = Federation {
+            idle_seconds: u64::MAX / 2,
+            ..Federation::default()
+        };
+        assert_eq!(federation.validate(), Err(ConfigError::Idle));
+    }
 
     #[test]
     fn a_limit_of_nothing_is_named() {

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use hickory_resolver::net::NetError;
 use rookery_delivery::Unreachable;
 use rookery_stanza::{Condition, StreamCondition};
 use rookery_tls::{ServerIdentity, Unproven};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 
 use crate::dialback::Verdict;
@@ -143,7 +144,10 @@ async fn begin(
         // Whoever waits for the verdict hears of it before his own time is over.
         patience = patience * 2 / 3;
     }
-    let negotiated = timeout(patience, negotiate(reach, pair, purpose, tell)).await;
+    let deadline = Instant::now() + patience;
+    let found = timeout_at(deadline, reach.resolver.find(&pair.remote)).await;
+    let targets = found.unwrap_or(Err(NotFound::Dns(NetError::Timeout)))?;
+    let negotiated = timeout_at(deadline, negotiate(reach, pair, purpose, targets, tell)).await;
     negotiated.map_err(|_| Failure::Late)?
 }
 
@@ -151,9 +155,9 @@ async fn negotiate(
     reach: &Reach,
     pair: &Pair,
     purpose: Purpose,
+    mut targets: Vec<Target>,
     tell: Tell<'_>,
 ) -> Result<Talked, Failure> {
-    let mut targets = reach.resolver.find(&pair.remote).await?;
     let named: Vec<String> = targets.iter().map(ToString::to_string).collect();
     tell(format!("{} is at {}", pair.remote, named.join(", ")));
     loop {
@@ -315,13 +319,16 @@ impl Failure {
     /// What the senders of stanzas are told (RFC 6120 §8.3.3.16, §8.3.3.17).
     pub(crate) fn unreachable(&self) -> Unreachable {
         match self {
-            Self::NotFound(NotFound::NoServer | NotFound::Private(_)) => Unreachable::NoServer,
+            Self::NotFound(NotFound::NoServer | NotFound::NoAddress(_) | NotFound::Private(_)) => {
+                Unreachable::NoServer
+            }
             Self::Refused(Refusal::Stream(error))
                 if error.condition == StreamCondition::HostUnknown =>
             {
                 Unreachable::NoServer
             }
             Self::Refused(Refusal::Disbelieved(Verdict::Invalid)) => Unreachable::Disbelieved,
+            Self::Refused(_) | Self::Tls(_) | Self::Unpublished(_) => Unreachable::Refused,
             _ => Unreachable::NoAnswer,
         }
     }

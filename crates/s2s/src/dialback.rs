@@ -27,6 +27,16 @@ pub(crate) enum Verdict {
     Error(Condition),
 }
 
+impl fmt::Display for Verdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Valid => "the key is valid",
+            Self::Invalid => "the key is invalid",
+            Self::Error(condition) => condition.as_str(),
+        })
+    }
+}
+
 /// The addresses on an element of this protocol.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addresses<'a> {

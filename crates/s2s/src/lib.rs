@@ -47,7 +47,7 @@ use std::time::Duration;
 
 use rookery_delivery::{Nodes, ServiceInlet};
 use rookery_lifecycle::{
-    Accepting, Clock, DrainSignal, ListenError, Settings, TaskScope, watch_files,
+    Accepting, Clock, ListenError, ScopeClosed, Settings, TaskScope, watch_files,
 };
 use rookery_telemetry::{FileKind, Registry, Reloads};
 use rookery_tls::ServerTls;
@@ -97,20 +97,18 @@ pub struct Running {
     pub clock: Clock,
     /// Owns the connections.
     pub scope: TaskScope,
-    /// When they end.
-    pub drain: DrainSignal,
 }
 
 /// Why there is no federation.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// An address that cannot be listened on.
+    /// The node ends.
     #[error(transparent)]
-    Listen(#[from] ListenError),
+    Ended(#[from] ScopeClosed),
     /// A list of who is refused that cannot be used.
     #[error(transparent)]
     BlockList(#[from] BlockListError),
-    /// No name servers are known.
+    /// No name servers are known, or the keys of the DNS cannot be read.
     #[error("{0}")]
     Dns(String),
 }
@@ -129,6 +127,11 @@ pub async fn check(
     let reach = Reach::new(config, identity, Settings::new(BlockList::default()))
         .map_err(|error| said(&error))?;
     let remote = header::prepared(remote).map_err(|error| said(&error))?;
+    if reach.policy.is_local(&remote) {
+        return Err(format!(
+            "{remote} is served here; name the domain of another server"
+        ));
+    }
     if !reach.policy.talks_with(&remote) {
         return Err(format!(
             "federation.allow and federation.deny keep {remote} away"
@@ -172,6 +175,18 @@ impl Servers {
         Self::new(config, Metrics::register(registry), lists)
     }
 
+    /// Reads the files that `[federation]` names for lists and for the DNS, as [`open`](Self::open) does.
+    ///
+    /// # Errors
+    /// The first one that cannot be used.
+    pub fn check_files(config: &Federation) -> Result<(), OpenError> {
+        let servers = Self::prepare(config, &Registry::new(), &Clock::system());
+        servers.shared().block_lists.look()?;
+        let keys = resolver::trusted_keys(config);
+        keys.map(drop)
+            .map_err(|error| OpenError::Dns(error.to_string()))
+    }
+
     /// From now on these settings hold.
     pub fn configure(&self, config: &Federation, stream: &rookery_stream::Config) {
         self.shared().settings.set(config.clone());
@@ -181,15 +196,11 @@ impl Servers {
         }
     }
 
-    /// Begins to talk with them, and gives the addresses where they can connect.
+    /// From now on stanzas go to them: before any service says something, since a room drops an occupant whom it cannot reach.
     ///
     /// # Errors
-    /// When an address cannot be listened on, or the DNS not asked.
-    pub fn open(
-        &self,
-        config: &Federation,
-        running: Running,
-    ) -> Result<Vec<SocketAddr>, OpenError> {
+    /// When a block list cannot be read, or the DNS not asked.
+    pub fn open(&self, config: &Federation, running: Running) -> Result<(), OpenError> {
         let (metrics, settings) = (&self.shared().metrics, &self.shared().settings);
         let admission = Admission::new(settings.clone(), running.clock.clone(), metrics.clone());
         let world = Arc::new(World {
@@ -198,7 +209,7 @@ impl Servers {
             nodes: running.nodes,
             clock: running.clock,
             scope: running.scope,
-            drain: running.drain,
+            drain: self.shared().signal.clone(),
             metrics: metrics.clone(),
             settings: settings.clone(),
             admission: Arc::new(admission),
@@ -207,21 +218,30 @@ impl Servers {
             two_way: TwoWay::default(),
         });
         self.follow_block_lists(&world)?;
-        let following = published::follow(Arc::clone(&world));
-        let followed = world.scope.spawn("s2s-block-lists", following);
-        followed.map_err(ListenError::from)?;
+        // Nobody opens it twice.
+        drop(self.shared().running.set(world));
+        Ok(())
+    }
+
+    /// From now on they can connect, at the addresses that this gives: after all services are there. At none unless it is open.
+    ///
+    /// # Errors
+    /// When an address cannot be listened on.
+    pub fn listen(&self, config: &Federation) -> Result<Vec<SocketAddr>, ListenError> {
+        let Some(world) = self.shared().running.get() else {
+            return Ok(Vec::new());
+        };
+        let following = published::follow(Arc::clone(world));
+        world.scope.spawn("s2s-block-lists", following)?;
         let _runtime = world.scope.runtime().enter();
         let mut local = Vec::new();
         for (addresses, is_direct) in [(&config.address, false), (&config.tls_address, true)] {
             for listener in ACCEPTING.bind(addresses)? {
                 local.extend(listener.local_addr());
-                let keeping = incoming::keep(listener, is_direct, Arc::clone(&world));
-                let kept = world.scope.spawn("s2s-listener", keeping);
-                kept.map_err(ListenError::from)?;
+                let keeping = incoming::keep(listener, is_direct, Arc::clone(world));
+                world.scope.spawn("s2s-listener", keeping)?;
             }
         }
-        // Nobody opens it twice.
-        drop(self.shared().running.set(world));
         Ok(local)
     }
 
@@ -237,7 +257,11 @@ impl Servers {
                 tracing::error!(%error, "the lists stay as they were");
             }
         };
-        let watching = watch_files("block_lists_watch", &world.scope, world.drain.clone(), look);
-        watching.map_err(|error| OpenError::Listen(error.into()))
+        Ok(watch_files(
+            "block_lists_watch",
+            &world.scope,
+            world.drain.clone(),
+            look,
+        )?)
     }
 }

@@ -47,7 +47,7 @@ pub(crate) enum Refusal {
     Untrusted,
     #[error("it offers no way to prove who we are")]
     NoProof,
-    #[error("it does not believe who we are: {0:?}")]
+    #[error("it does not believe who we are: {0}")]
     Disbelieved(Verdict),
     #[error("it ends the stream: {0}")]
     Stream(StreamError),
@@ -156,7 +156,7 @@ impl Opening {
     /// TLS is there. Whether the certificate is one of the domain.
     pub(crate) fn secured(&mut self, is_proven: bool, effects: &mut Vec<Effect>) {
         self.is_proven = Some(is_proven);
-        if is_proven || self.policy.has_dialback() {
+        if is_proven || self.policy.trusts_dns_for(&self.pair.remote) {
             self.begin(effects);
         } else {
             self.fail(Refusal::Untrusted, effects);

@@ -30,6 +30,7 @@ pub(crate) struct Policy {
 #[derive(Debug)]
 struct Rules {
     has_dialback: bool,
+    require_certificate: Domains,
     allow: Domains,
     deny: Domains,
 }
@@ -63,9 +64,15 @@ impl Policy {
         self.rules.set(Rules::of(config));
     }
 
-    /// Whether a server may prove itself by dialback where its certificate proves nothing.
+    /// Whether dialback is on.
     pub(crate) fn has_dialback(&self) -> bool {
         self.rules.get().has_dialback
+    }
+
+    /// Whether the server of `domain` is believed where its certificate proves nothing.
+    pub(crate) fn trusts_dns_for(&self, domain: &str) -> bool {
+        let rules = self.rules.get();
+        rules.has_dialback && !rules.require_certificate.cover(domain)
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -96,23 +103,26 @@ impl Policy {
 
 impl Rules {
     fn of(config: &Federation) -> Self {
-        let domains = |list: &[String]| Domains(list.iter().map(|it| prepared(it)).collect());
+        let domains =
+            |list: &[String]| Domains(list.iter().filter_map(|it| prepared(it)).collect());
         Self {
             has_dialback: config.dialback,
+            require_certificate: domains(&config.require_certificate),
             allow: domains(&config.allow),
             deny: domains(&config.deny),
         }
     }
 }
 
-/// As domains are compared.
-fn prepared(pattern: &str) -> String {
+/// As domains are compared; nothing if it matches none.
+pub(crate) fn prepared(pattern: &str) -> Option<String> {
     let (all, domain) = match pattern.strip_prefix("*.") {
         Some(domain) => ("*.", domain),
         None => ("", pattern),
     };
-    let domain = header::prepared(domain).unwrap_or_else(|_| domain.to_owned());
-    format!("{all}{domain}")
+    let prepared = header::prepared(domain).ok();
+    let prepared = prepared.filter(|_| !domain.contains(['*', '@', '/']))?;
+    Some(format!("{all}{prepared}"))
 }
 
 // === impl Domains ===
@@ -130,6 +140,19 @@ impl Domains {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dialback_is_switched_off_for_all_domains_or_for_some() {
+        let mut config = Federation {
+            require_certificate: vec!["*.example.org".to_owned()],
+            ..Federation::default()
+        };
+        let policy = Policy::new(&config, Vec::new(), b"");
+        assert!(policy.trusts_dns_for("example.net") && !policy.trusts_dns_for("a.example.org"));
+        config.dialback = false;
+        policy.configure(&config);
+        assert!(!policy.trusts_dns_for("example.net"));
+    }
 
     #[test]
     fn what_is_denied_counts_more_than_what_is_allowed() {

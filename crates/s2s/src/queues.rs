@@ -66,8 +66,11 @@ impl Queues {
     ) -> Result<bool, Box<NotTaken>> {
         let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
         let is_new = !self.links.contains_key(way);
-        if self.is_closed || is_new && self.links.len() >= limits.servers && !self.make_room() {
+        if self.is_closed {
             return refused(outward, Unreachable::NoAnswer);
+        }
+        if is_new && self.links.len() >= limits.servers && !self.make_room() {
+            return refused(outward, Unreachable::Full);
         }
         let size = outward.stanza.size();
         let all = self.bytes.saturating_add(size);
@@ -80,7 +83,7 @@ impl Queues {
             stanzas >= limits.queue_stanzas || bytes.saturating_add(size) > limits.queue_bytes;
         // One that is larger than all of the room may wait alone.
         if is_full && stanzas > 0 || all > limits.all_queues_bytes && self.bytes > 0 {
-            return refused(outward, Unreachable::NoAnswer);
+            return refused(outward, Unreachable::Full);
         }
         let link = self.links.entry(way.clone());
         link.or_insert_with(|| Link::new(now)).push(outward, now);

@@ -45,7 +45,7 @@ impl Servers {
                     if end == End::Refused {
                         let refused = self.shared().with(&way, Link::objected).flatten();
                         let refused = refused.into_iter().collect();
-                        self.give_back(&world, refused, Unreachable::NoAnswer).await;
+                        self.give_back(&world, refused, Unreachable::Refused).await;
                     }
                     if !self.shared().has_more(&way, &wake).await {
                         return;

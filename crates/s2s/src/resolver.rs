@@ -98,6 +98,8 @@ struct Service {
 pub(crate) enum NotFound {
     #[error("the domain has no server")]
     NoServer,
+    #[error("the domain has no server: {0} has no address")]
+    NoAddress(String),
     #[error("its address {0} is in a private network; see federation.private_networks")]
     Private(IpAddr),
     #[error("the DNS does not answer: {0}")]
@@ -111,6 +113,13 @@ pub(crate) enum Unusable {
     Dns(#[from] NetError),
     #[error("federation.dnssec_keys: {0}")]
     Keys(String),
+}
+
+/// The keys of the DNS that are trusted in place of those of its root, if any.
+pub(crate) fn trusted_keys(config: &Federation) -> Result<Option<TrustAnchors>, Unusable> {
+    let path = config.dnssec_keys.as_ref().filter(|_| config.dnssec);
+    let keys = path.map(|path| TrustAnchors::from_file(path)).transpose();
+    keys.map_err(|error| Unusable::Keys(error.to_string()))
 }
 
 // === impl Target ===
@@ -154,9 +163,7 @@ impl Resolver {
             options.cache_size = 0;
             options.preserve_intermediates = true;
         }
-        if let Some(path) = config.dnssec_keys.as_ref().filter(|_| config.dnssec) {
-            let keys = TrustAnchors::from_file(path);
-            let keys = keys.map_err(|error| Unusable::Keys(error.to_string()))?;
+        if let Some(keys) = trusted_keys(config)? {
             builder = builder.with_trust_anchor(Arc::new(keys));
         }
         let ranges = NOT_PUBLIC.iter().map(|range| AddressRange::from_str(range));
@@ -215,7 +222,11 @@ impl Resolver {
         for service in ordered(services, random).into_iter().take(RECORDS) {
             match self.targets(&service).await {
                 Ok(found) => targets.extend(found),
-                Err(error) if is_nothing(&error) => {}
+                Err(error) if is_nothing(&error) => {
+                    if matches!(failed, NotFound::NoServer) {
+                        failed = NotFound::NoAddress(service.host);
+                    }
+                }
                 Err(error) => failed = NotFound::Dns(error),
             }
         }

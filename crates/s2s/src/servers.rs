@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_delivery::{ForService, Nodes, NotTaken, Service, Unreachable};
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::{Drain, DrainSignal, Settings};
 use rookery_stanza::{BareJid, Jid, Stanza};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep};
 
 use crate::block_list::BlockListFiles;
 use crate::config::Federation;
@@ -37,12 +37,16 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings<Federation>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<Queues>,
+    /// Ends the streams. It begins after that of the node, whose clients and rooms have more to say.
+    drain: Drain,
+    pub(crate) signal: DrainSignal,
 }
 
 // === impl Servers ===
 
 impl Servers {
     pub(crate) fn new(config: &Federation, metrics: Metrics, block_lists: BlockListFiles) -> Self {
+        let (drain, signal) = Drain::new();
         Self {
             shared: Arc::new(Shared {
                 running: OnceLock::new(),
@@ -50,6 +54,8 @@ impl Servers {
                 settings: Settings::new(config.clone()),
                 block_lists: Arc::new(block_lists),
                 queues: Mutex::default(),
+                drain,
+                signal,
             }),
         }
     }
@@ -58,26 +64,29 @@ impl Servers {
         &self.shared
     }
 
-    /// Takes nothing more, waits up to `patience` until the streams have brought over what waits, and gives back the rest.
+    /// Brings over what waits, such as the last presence of clients, and ends the streams. What is left after `patience` is given back.
     pub async fn stop(&self, patience: Duration) {
         let Some(world) = self.shared.running.get() else {
             return;
         };
+        let is_any =
+            |is: fn(&Link) -> bool| self.shared.queues.lock().all().any(|(_, link)| is(link));
+        // Other servers can still connect meanwhile: a new stream may need dialback.
+        until(patience / 2, || !is_any(|link| link.stanzas() > 0)).await;
         self.shared.queues.lock().close();
-        let is_sending = || {
-            let queues = self.shared.queues.lock();
-            let mut links = queues.all();
-            links.any(|(_, link)| link.is_there && link.stanzas() > 0)
+        self.shared.drain.start();
+        let is_heard = || {
+            world
+                .admission
+                .visitors()
+                .iter()
+                .any(|it| !it.pairs.is_empty())
         };
-        let sent = async {
-            while is_sending() {
-                tokio::time::sleep(LOOK).await;
-            }
-        };
-        let is_late = timeout(patience, sent).await.is_err();
+        let is_sending = |link: &Link| link.peer.is_some() || link.is_there && link.stanzas() > 0;
+        until(patience / 2, || !is_any(is_sending) && !is_heard()).await;
         let left = self.shared.queues.lock().each(|_, link| link.abandon());
         let left: Vec<_> = left.into_iter().flatten().collect();
-        if is_late || !left.is_empty() {
+        if !left.is_empty() {
             tracing::info!(
                 stanzas = left.len(),
                 "other servers do not get these any more, and their senders are told"
@@ -190,6 +199,17 @@ impl fmt::Debug for Servers {
         let queues = self.shared.queues.lock();
         let ways = queues.all().map(|(way, _)| way);
         f.debug_set().entries(ways).finish()
+    }
+}
+
+/// Waits until something holds, or the time is over.
+async fn until(patience: Duration, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + patience;
+    while Instant::now() < deadline {
+        sleep(LOOK).await;
+        if holds() {
+            return;
+        }
     }
 }
 

@@ -60,8 +60,23 @@ pub enum Unproven {
     #[error("it is none of those that the domain publishes")]
     Unpublished,
     /// It is not valid for the domain.
-    #[error("{0}")]
+    #[error("{}", plainly(.0))]
     Invalid(Error),
+}
+
+/// The usual faults of a certificate, in an operator's words.
+fn plainly(error: &Error) -> String {
+    use rustls::CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
+    match error {
+        Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
+            "it is for other names".to_owned()
+        }
+        Error::InvalidCertificate(UnknownIssuer) => {
+            "no trusted authority has signed it, or an intermediate certificate is missing"
+                .to_owned()
+        }
+        other => other.to_string(),
+    }
 }
 
 /// Takes any certificate whose key the other side has.
@@ -86,13 +101,7 @@ impl ServerTls {
         let provider = Arc::clone(store.provider());
         let system = PathBuf::from("/etc/ssl/certs");
         let path = authorities.unwrap_or(&system);
-        let trusted = match authorities {
-            Some(path) => {
-                let pem = std::fs::read(path).map_err(|error| distrusted(path, &error))?;
-                roots(path, &pem)?
-            }
-            None => of_system(),
-        };
+        let trusted = trusted(authorities)?;
         let judge =
             WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
         let judge = judge.build().map_err(|error| distrusted(path, &error))?;
@@ -111,6 +120,14 @@ impl ServerTls {
             called: Arc::new(called),
             called_directly: Arc::new(called_directly),
         })
+    }
+
+    /// Reads the file of authorities, as [`new`](Self::new) does.
+    ///
+    /// # Errors
+    /// When it cannot be read, or has none.
+    pub fn check_authorities(authorities: Option<&Path>) -> Result<(), CertificateError> {
+        trusted(authorities).map(drop)
     }
 
     /// Takes the connection of another server. `is_direct`: TLS was there from the start (XEP-0368).
@@ -168,6 +185,15 @@ impl ServerTls {
             provider: Arc::clone(&self.provider),
         }
     }
+}
+
+/// The authorities in this PEM file, or else those that the system trusts.
+fn trusted(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError> {
+    let Some(path) = authorities else {
+        return Ok(of_system());
+    };
+    let pem = std::fs::read(path).map_err(|error| distrusted(path, &error))?;
+    roots(path, &pem)
 }
 
 /// The authorities that the system trusts. Where it has none, no certificate proves anything.

@@ -97,7 +97,7 @@ impl Stream {
             None if self.proof.as_ref().is_some_and(|it| it(&claim.remote)) => {
                 self.verified(&claim, Verdict::Valid, effects);
             }
-            None if !self.policy.has_dialback() => {
+            None if !self.policy.trusts_dns_for(&claim.remote) => {
                 let verdict = Verdict::Error(Condition::NotAuthorized);
                 self.verified(&claim, verdict, effects);
             }

@@ -218,6 +218,7 @@ fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
     let loaded = load(file)?;
     let warnings = run::check_certificates(&loaded.config)?;
     run::check_components(&loaded.config)?;
+    run::check_federation_files(&loaded.config)?;
     run::check_tracing(&loaded.config)?;
     let place = match loaded.file {
         Some(file) => file.display().to_string(),

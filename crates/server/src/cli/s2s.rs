@@ -59,6 +59,7 @@ pub(super) fn execute(
         S2sCommand::Close { domain } => {
             let request = Request::CloseStreams { domain };
             match Server::reach(&load()?)?.ask(&request)? {
+                Response::Closed { streams: 1 } => output::print("1 stream ends\n"),
                 Response::Closed { streams } => output::print(&format!("{streams} streams end\n")),
                 other => Err(unexpected(other)),
             }

@@ -152,7 +152,8 @@ impl NodeContext {
         ];
         let mut services = Services::new(all);
         if config.federation.is_on() {
-            services = services.with_others(Arc::new(servers.clone()));
+            let names = hosts.iter().map(|host| host.name().to_owned());
+            services = services.with_others(Arc::new(servers.clone()), names.collect());
         }
         Ok(Self {
             config,
@@ -349,6 +350,7 @@ impl NodeContext {
         router: &Router,
         cluster: Option<&Cluster>,
     ) -> Result<(), StartError> {
+        federation::open(self, certificates, router, cluster)?;
         self.rooms.open(rookery_muc::Running {
             store: stores.store(),
             log: stores.log(),
@@ -372,7 +374,7 @@ impl NodeContext {
             relay.configure(config.listener.relay.clone());
         });
         relay::open(self, Arc::new(router.clone()))?;
-        federation::open(self, certificates, router, cluster)
+        federation::listen(self)
     }
 
     pub(super) fn not_listening(&self, error: ListenError) -> StartError {

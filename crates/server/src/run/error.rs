@@ -48,12 +48,9 @@ pub enum StartError {
     /// Messages that an earlier version kept cannot be moved into the message log.
     #[error("messages of an earlier version cannot be moved into the message log: {0}")]
     KeptMessages(#[from] StoreError),
-    /// A list of who is refused cannot be used.
+    /// A list of who is refused cannot be used, or the DNS not be asked for other servers.
     #[error(transparent)]
-    BlockList(#[from] rookery_s2s::BlockListError),
-    /// The DNS cannot be asked for other servers.
-    #[error("federation.name_servers: {0}")]
-    NameServers(String),
+    Federation(#[from] rookery_s2s::OpenError),
     /// An address cannot be listened on.
     #[error("{key}: {address} {what}")]
     Address {
@@ -162,6 +159,7 @@ impl StartError {
                 | Self::Certificate(_)
                 | Self::ComponentSecret { .. }
                 | Self::Token(_)
+                | Self::Federation(_)
                 | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
                 | Self::Cluster(
                     ClusterError::DifferentClusters(..)

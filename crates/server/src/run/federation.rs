@@ -6,7 +6,8 @@ use rookery_accounts::Router;
 use rookery_admin::Streams;
 use rookery_admin::streams::{Direction, Stream};
 use rookery_lifecycle::Clock;
-use rookery_s2s::{Identity, OpenError, Running, Servers};
+use rookery_s2s::{Identity, Running, Servers};
+use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 use rookery_tls::{CertificateStore, ServerTls};
 
@@ -17,7 +18,7 @@ use super::error::StartError;
 use super::{accounts, certificates as own};
 use crate::config::Config;
 
-/// Begins to talk with other servers, if `[federation]` says so.
+/// Has stanzas go to other servers, if `[federation]` says so.
 pub(super) fn open(
     context: &NodeContext,
     certificates: &Arc<CertificateStore>,
@@ -41,21 +42,35 @@ pub(super) fn open(
         nodes: cluster.map(Cluster::nodes),
         clock: context.clock.clone(),
         scope: context.scopes.servers.clone(),
-        drain: context.signal.clone(),
     };
     let servers = context.servers.clone();
     context
         .settings
         .tell(move |config| servers.configure(&config.federation, &config.stream));
-    match context.servers.open(config, running) {
-        Ok(addresses) => {
-            tracing::info!(?addresses, "other servers can connect");
-            Ok(())
-        }
-        Err(OpenError::Listen(error)) => Err(context.not_listening(error)),
-        Err(OpenError::BlockList(error)) => Err(StartError::BlockList(error)),
-        Err(OpenError::Dns(error)) => Err(StartError::NameServers(error)),
+    Ok(context.servers.open(config, running)?)
+}
+
+/// Lets other servers connect.
+pub(super) fn listen(context: &NodeContext) -> Result<(), StartError> {
+    let listening = context.servers.listen(&context.config.federation);
+    let addresses = listening.map_err(|error| context.not_listening(error))?;
+    if !addresses.is_empty() {
+        tracing::info!(?addresses, "other servers can connect");
     }
+    Ok(())
+}
+
+/// Reads the files that `[federation]` names, as a node does that starts.
+///
+/// # Errors
+/// The first one that cannot be used.
+pub fn check_files(config: &Config) -> Result<(), StartError> {
+    let federation = &config.federation;
+    if !federation.is_on() {
+        return Ok(());
+    }
+    ServerTls::check_authorities(federation.authorities.as_deref())?;
+    Ok(Servers::check_files(federation)?)
 }
 
 /// Makes a stream to the server of a domain, as the running server would, and tells how far it comes. The first host makes it if none
@@ -109,6 +124,8 @@ impl Streams for StreamsOf {
                 waiting: stream.waiting,
             }
         });
+        let prepared = domain.and_then(|domain| BareJid::parse(domain).ok());
+        let domain = prepared.as_ref().map(|jid| jid.domain()).or(domain);
         let is_meant = |stream: &Stream| domain.is_none() || stream.domain.as_deref() == domain;
         let mut streams: Vec<_> = streams.filter(is_meant).collect();
         streams.sort();

@@ -63,7 +63,7 @@ pub use components::check as check_components;
 pub use context::features;
 pub use directory::DataDirectory;
 pub use error::StartError;
-pub use federation::check as check_federation;
+pub use federation::{check as check_federation, check_files as check_federation_files};
 pub use files::open as open_files;
 pub use stores::Stores;
 pub use threads::control_runtime;

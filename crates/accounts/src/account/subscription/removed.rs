@@ -114,7 +114,7 @@ impl Account {
         })));
     }
 
-    /// The account itself is removed. Its contacts here have notes of that; those whom components serve are told now.
+    /// The account itself is removed. Its contacts here have notes of that; those of components and other servers are told now.
     fn part(&self, cx: &Context<'_>, out: &mut Effects) {
         if self.exists() {
             return;
