@@ -271,6 +271,11 @@ impl Features {
         self.react(|events| events.admitted(contact, account))
     }
 
+    /// What the features want done before a stanza of a client goes to another server.
+    pub fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
+        self.react(|events| events.sent_to_other_server(stanza, account))
+    }
+
     /// What the features want done about a presence probe, if one of them knows what is in it.
     pub fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let mut events = self.inner.events.iter();
@@ -342,6 +347,14 @@ impl Features {
             let handled = AssertUnwindSafe(|| handler.handle(stanza, host, account));
             catch_unwind(handled)
                 .unwrap_or_else(|_| Some(Err(Condition::InternalServerError.into())))
+        })
+    }
+
+    /// What a host sends in place of a message that came for it from elsewhere, if a feature understands that.
+    pub fn received_at_host(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
+        self.inner.host.iter().find_map(|handler| {
+            let received = AssertUnwindSafe(|| handler.receive(message, host));
+            catch_unwind(received).unwrap_or_default()
         })
     }
 

@@ -1,4 +1,4 @@
-//! The extension point for messages and presence that a client sends to a host itself.
+//! The extension point for messages and presence that are addressed to a host itself.
 
 use std::sync::Arc;
 
@@ -9,12 +9,20 @@ use crate::host::Host;
 
 /// Takes messages and presence that are addressed to a host.
 pub trait HostHandler: Send + Sync + 'static {
-    /// The stanzas that are sent in its place, as if the client had sent them; an error for the sender;
+    /// A client sent this. The stanzas that are sent in its place, as if the client had sent them; an error for the sender;
     /// or `None`, when it is nothing that this handler understands.
     fn handle(
         &self,
-        stanza: &Stanza,
-        host: &Arc<Host>,
-        account: AccountView<'_>,
-    ) -> Option<Result<Vec<Stanza>, StanzaError>>;
+        _stanza: &Stanza,
+        _host: &Arc<Host>,
+        _account: AccountView<'_>,
+    ) -> Option<Result<Vec<Stanza>, StanzaError>> {
+        None
+    }
+
+    /// This came from elsewhere, such as another server. The messages that the host sends in its place; or `None`, when it is
+    /// nothing that this handler understands.
+    fn receive(&self, _message: &Stanza, _host: &Arc<Host>) -> Option<Vec<Stanza>> {
+        None
+    }
 }

@@ -40,6 +40,11 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// A client of the account sends this to another server.
+    fn sent_to_other_server(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
+        Vec::new()
+    }
+
     /// A presence probe came that has something in it. `None`: it is none of this feature, and a mere probe.
     fn probed(&self, _probe: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
         None

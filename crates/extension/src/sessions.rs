@@ -26,7 +26,8 @@ pub trait Sessions: Send + Sync + fmt::Debug {
     /// Shows one after the other.
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>));
 
-    /// Whether any of them has sent presence to this address itself (RFC 6121 §4.6), such as to a room that it is in.
+    /// Whether any of them has sent presence (RFC 6121 §4.6) to the bare address of `jid` or a resource of that, such as to a room
+    /// that it is in.
     fn show_themselves_to(&self, _jid: &Jid) -> bool {
         false
     }

@@ -142,6 +142,17 @@ impl Scene {
         self.look(|view| self.features.to_host(&stanza, &self.host, view))
     }
 
+    /// What the host sends in place of a message from elsewhere.
+    pub(crate) fn received_at_host(&self, xml: &str) -> Option<Vec<Stanza>> {
+        self.features.received_at_host(&stanza(xml), &self.host)
+    }
+
+    /// A client of juliet's sends this to another server.
+    pub(crate) fn send_to_other_server(&self, xml: &str) {
+        let orders = self.look(|view| self.features.sent_to_other_server(&stanza(xml), view));
+        self.obey(orders);
+    }
+
     /// Whether presence passes between juliet and this address.
     pub(crate) fn shares_presence(&self, with: &str) -> bool {
         let with = Jid::parse(with).unwrap();

@@ -2,13 +2,14 @@
 //!
 //! A report comes inside of a request to block (`blocking/mod.rs`). It is counted, logged without what
 //! anybody wrote, and sent to the people whom the operator names; and to the server of the reported address, if
-//! the reporter allows that (§5). It goes to no third party.
+//! the reporter allows that (§5). It goes to no third party. What other servers report about accounts of this one goes to the
+//! operator's people as well.
 
 use std::sync::Arc;
 
-use rookery_extension::{Feature, Order, Registry, Spec, Standard, Status};
+use rookery_extension::{Feature, Host, HostHandler, Order, Registry, Spec, Standard, Status};
 use rookery_lifecycle::Settings;
-use rookery_stanza::{BareJid, Jid, MessageType, Stanza, ns};
+use rookery_stanza::{BareJid, Jid, Kind, MessageType, Stanza, ns};
 use rookery_telemetry::{CounterFamily, Label as _, label};
 use rookery_xml::{Element, XML_NAMESPACE};
 use schemars::JsonSchema;
@@ -22,6 +23,9 @@ pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
 /// The namespace around a report that is sent on, as it was around it when it came.
 const BLOCKING: &str = "urn:xmpp:blocking";
 
+/// COMPAT: Prosody names the reported address inside of the report, in this namespace.
+const ADDRESS: &str = "urn:xmpp:jid:0";
+
 /// `[features.reports]`: what becomes of reports of spam and abuse, which clients send when they block
 /// somebody (XEP-0377).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +33,8 @@ const BLOCKING: &str = "urn:xmpp:blocking";
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
     /// Addresses of the people who run this server, such as `abuse@example.org`. Each gets a message for
-    /// each report, in the name of the account that reports. Without any, reports are counted and logged.
+    /// each report, in the name of the account that reports, or of the host if another server reports one of its accounts.
+    /// Without any, reports are counted and logged.
     pub forward_to: Vec<String>,
     /// Whether a report also goes to the server of the reported address, if the reporter allows that. It does not say who reports.
     pub forward_to_origin: bool,
@@ -52,6 +57,7 @@ pub struct Reports {
 struct Inner {
     settings: Settings<crate::Config>,
     counted: CounterFamily<Reason>,
+    received: CounterFamily<Reason>,
 }
 
 label! {
@@ -109,6 +115,10 @@ impl Reports {
                 "abuse_reports_total",
                 "What do users report when they block somebody?",
             ),
+            received: parts.metrics.counters(
+                "abuse_reports_received_total",
+                "What do other servers report about accounts of this one?",
+            ),
         };
         Self {
             inner: Arc::new(inner),
@@ -133,9 +143,11 @@ impl Reports {
             tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported");
             let allows_origin = report.child("report-origin", NAMESPACE).is_some();
             let report = config.bounded(report);
-            let to = config.forward_to.iter();
-            let to = to.filter_map(|text| Jid::parse(text).ok());
-            orders.extend(to.map(|to| Order::Send(message(reporter, &to, reported, &report))));
+            orders.extend(
+                config
+                    .messages(reporter, reported, &report)
+                    .map(Order::Send),
+            );
             let is_elsewhere = reported.domain() != reporter.domain();
             if allows_origin && is_elsewhere && config.forward_to_origin {
                 let hosts = (Jid::parse(reporter.domain()), Jid::parse(reported.domain()));
@@ -149,9 +161,57 @@ impl Reports {
     }
 }
 
+impl HostHandler for Reports {
+    /// Another server reports an account of this host (§5).
+    fn receive(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
+        let reporter = message.from.as_ref()?.bare();
+        let is_message = matches!(message.kind, Kind::Message(kind) if kind != MessageType::Error);
+        let (reported, report) = report_in(message).filter(|_| is_message)?;
+        if reported.domain() != host.name() || reporter.domain() == host.name() {
+            return None;
+        }
+        let reason = Reason::of(&report);
+        self.inner.received.of(reason).increment();
+        if reason == Reason::Missing {
+            return Some(Vec::new());
+        }
+        tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported by another server");
+        let (settings, from) = (self.inner.settings.keep(), Jid::parse(host.name()).ok()?);
+        let report = settings.reports.bounded(&report);
+        let messages = settings.reports.messages(&reporter, &reported, &report);
+        Some(messages.map(|it| it.with_from(from.clone())).collect())
+    }
+}
+
+/// Whom a message reports, and the report.
+fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
+    if let Some(block) = message.child("block", BLOCKING).ok()? {
+        let item = block.child("item", BLOCKING)?;
+        let reported = Jid::parse(item.attribute("jid")?).ok()?;
+        return Some((reported, item.child("report", NAMESPACE)?.clone()));
+    }
+    let report = message.child("report", NAMESPACE).ok()??;
+    let reported = Jid::parse(report.child("jid", ADDRESS)?.text().trim()).ok()?;
+    Some((reported, report))
+}
+
 // === impl Config ===
 
 impl Config {
+    /// A report, for each of the people who run this server.
+    fn messages(
+        &self,
+        reporter: &BareJid,
+        reported: &Jid,
+        report: &Element,
+    ) -> impl Iterator<Item = Stanza> {
+        let to = self
+            .forward_to
+            .iter()
+            .filter_map(|text| Jid::parse(text).ok());
+        to.map(move |to| message(reporter, &to, reported, report))
+    }
+
     /// What is sent on of a report: its reason, and as much of the rest as is allowed.
     fn bounded(&self, report: &Element) -> Element {
         let reason = report.attribute("reason").unwrap_or_default();
@@ -245,7 +305,9 @@ impl Feature for Reports {
         }
     }
 
-    fn install(self: Box<Self>, _registry: &mut Registry) {}
+    fn install(self: Box<Self>, registry: &mut Registry) {
+        registry.host_handler(*self);
+    }
 }
 
 #[cfg(test)]
@@ -302,6 +364,36 @@ mod tests {
     #[test]
     fn host_announces_it_by_s3() {
         assert!(Scene::new().host_announces("urn:xmpp:reporting:1"));
+    }
+
+    #[test]
+    fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5() {
+        let scene = scene(forwarding());
+        let receive = |payload: &str| {
+            scene.received_at_host(&format!(
+                "<message from='example.net' to='montague.lit'>{payload}</message>"
+            ))
+        };
+        let about_others = block("reason='urn:xmpp:reporting:spam'>");
+        assert!(receive(&about_others).is_none());
+        let in_block = about_others.replace("example.net", "montague.lit");
+        let alone = "<report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'>\
+                     <jid xmlns='urn:xmpp:jid:0'>romeo@montague.lit</jid></report>";
+        for payload in [&in_block, alone] {
+            let sent = receive(payload).unwrap();
+            let [message] = &sent[..] else {
+                panic!("{sent:?}")
+            };
+            assert_eq!(message.from, Jid::parse("montague.lit").ok());
+            assert_eq!(message.to, Jid::parse("abuse@montague.lit").ok());
+            let body = message.child("body", ns::CLIENT).unwrap().unwrap();
+            assert_eq!(
+                body.text(),
+                "example.net reports romeo@montague.lit: urn:xmpp:reporting:spam"
+            );
+        }
+        let counted = "rookery_abuse_reports_received_total{reason=\"spam\"} 2\n";
+        assert!(scene.metrics.render().contains(counted));
     }
 
     #[test]

@@ -3,19 +3,19 @@
 
 use rookery_stanza::{Condition, Jid, Kind, Stanza};
 
-use super::effect::Step;
+use super::effect::{Effect, Effects, Step};
 use super::outbound::unread;
 use super::{Account, Context};
 use crate::metrics::Outcome;
 
 impl Account {
-    /// Requests are answered; messages and presence are not read.
+    /// Requests are answered; messages and presence are for features.
     pub(super) fn received_at_host(&self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         let Kind::Iq(kind) = stanza.kind else {
             return match self.send_for(&stanza, cx, step.now()) {
                 Some(Ok(())) => step.now().settled(stanza.kind, Outcome::Local),
                 Some(Err(condition)) => step.now().bounce(stanza, condition),
-                None => unread(stanza, step.now()),
+                None => self.read_at_host(stanza, cx, step.now()),
             };
         };
         if !kind.is_request() {
@@ -25,6 +25,19 @@ impl Account {
         match self.host(cx) {
             Some(host) if is_host => self.iq_to_host(stanza, host, cx, step),
             _ => step.now().bounce(stanza, Condition::ServiceUnavailable),
+        }
+    }
+
+    /// Sends what a feature makes of it.
+    fn read_at_host(&self, stanza: Stanza, cx: &Context<'_>, out: &mut Effects) {
+        let read = |host| cx.rules.features.received_at_host(&stanza, host);
+        let Some(messages) = self.host(cx).and_then(read) else {
+            return unread(stanza, out);
+        };
+        out.settled(stanza.kind, Outcome::Local);
+        for message in messages {
+            out.push(Effect::Accepted);
+            out.route(message);
         }
     }
 }

@@ -22,7 +22,8 @@ impl rookery_extension::Sessions for Sessions {
     }
 
     fn show_themselves_to(&self, jid: &Jid) -> bool {
-        self.list.iter().any(|session| session.shares_with(jid))
+        let mut shared = self.list.iter().flat_map(|session| &session.shared);
+        shared.any(|to| to.bare_str() == jid.bare_str())
     }
 }
 
