@@ -9,7 +9,7 @@
 //! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
 //! * `appending`: what goes into the account's log before it leaves; `handing`: how sessions get it; `owed`: what clients
 //!   have not confirmed (XEP-0160), `backlog`: how it comes to them, `unlogged`: what is in no log and waits behind that;
-//! * `carbons` (XEP-0280), `offline` (XEP-0013);
+//! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
 //! * `bind` (RFC 6120 §7), `survey` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: who is looked at;
 //! * `registration`: sessions that a new home learns of from their nodes;
 //! * `orders`: what features want done; `waiting`: what they are told of messages that wait.
@@ -21,6 +21,7 @@ mod backlog;
 mod bind;
 mod carbons;
 mod detached;
+mod directed;
 mod durable;
 mod effect;
 mod handing;
@@ -62,6 +63,7 @@ use rookery_storage::message_log::Tail;
 pub(crate) use answers::Answers;
 pub(crate) use appending::{Append, Ingress};
 pub(crate) use backlog::PAGE;
+pub(crate) use directed::DIRECTED;
 pub(crate) use durable::Stored;
 pub(crate) use effect::{Answered, Change, Effect, Effects, Step, Write, messages};
 pub(crate) use home::{Broken, Home, Next, Then, Turn};
@@ -122,6 +124,7 @@ pub(crate) struct Account {
     sessions: Sessions,
     pending: Vec<Pending>,
     owed: Owed,
+    directed: directed::Directed,
     /// The messages of late that were copied to other clients, once there were any.
     copied: Option<Box<CopiedMessages>>,
     ingress: Ingress,
@@ -148,6 +151,7 @@ impl Account {
             sessions: Sessions::default(),
             pending: Vec::new(),
             owed: Owed::default(),
+            directed: directed::Directed::default(),
             copied: None,
             ingress: Ingress::new(ingress),
             epoch: 0,
@@ -174,6 +178,7 @@ impl Account {
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
             self.roster = Roster::from(state.roster);
+            self.directed = directed::Directed::read(&self.jid, &state.data);
             self.owed.found(tail);
             self.kept.read_again(kept);
         }

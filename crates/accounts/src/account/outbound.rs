@@ -111,14 +111,15 @@ impl Account {
             }
             Kind::Presence(PresenceType::Available) => {
                 let id = session.id;
-                let mut session = self.sessions.get_mut(id);
-                if session
-                    .as_mut()
+                if self
+                    .sessions
+                    .get_mut(id)
                     .is_some_and(|session| !session.share_with(to))
                 {
                     return step.now().over_limit(Limit::DirectedPresence, stanza);
                 }
                 if cx.rules.hosts.is_component(to.domain()) {
+                    self.note_directed(&session.jid, to, cx, step);
                     step.now().push(Effect::Introduce(stanza, id));
                 } else {
                     self.pass_on(stanza, to, cx, step);
@@ -158,6 +159,13 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
+        if !cx.rules.hosts.serve(to.domain()) {
+            let orders = cx
+                .rules
+                .features
+                .sent_to_other_server(&stanza, self.view(cx));
+            self.obey(orders, Some(&session.jid), cx, step);
+        }
         match stanza.kind {
             Kind::Iq(_) => step.now().route(stanza),
             Kind::Message(_) | Kind::Presence(_) => {
@@ -219,7 +227,7 @@ impl Account {
         self.filter_sent(session, copy, cx, step);
     }
 
-    /// RFC 6120 §10.4: there is no way to other servers yet. What ends a subscription, or approves of one ahead (RFC 6121
+    /// RFC 6120 §10.4, where federation is off. What ends a subscription, or approves of one ahead (RFC 6121
     /// §3.4), still changes the roster; errors and answers find nobody.
     fn sent_abroad(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
         if let Kind::Presence(

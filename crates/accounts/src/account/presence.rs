@@ -133,6 +133,7 @@ impl Account {
             return;
         }
         self.tell_end(jid, stanza.with_from(jid.clone()), ended, cx, step);
+        self.forget_directed(jid, step);
     }
 
     /// The sessions that have presence, when the account falls with all of them.
@@ -157,6 +158,9 @@ impl Account {
             mut shared,
         } in sessions
         {
+            if self.sessions.at(&jid).is_none() {
+                shared.extend(self.directed.of(&jid));
+            }
             let next = self.sessions.at_mut(&jid);
             if let Some(next) = next.filter(|next| next.presence.is_some()) {
                 // Its address is that of another session by now, whose presence is newer.
@@ -170,6 +174,7 @@ impl Account {
                 kept: FeatureState::default(),
             };
             self.tell_end(&jid, stanza, ended, cx, step);
+            self.forget_directed(&jid, step);
         }
     }
 

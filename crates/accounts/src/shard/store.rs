@@ -14,7 +14,7 @@ use tokio::sync::RwLock;
 
 use super::appends::are_small;
 use super::tombstones::Retraction;
-use crate::account::{Answers, Change, Debt, PAGE, Survey};
+use crate::account::{Answers, Change, DIRECTED, Debt, PAGE, Survey};
 
 /// Everything that one account asks of the store at once.
 pub(crate) struct Job {
@@ -183,7 +183,11 @@ pub(crate) async fn read_account(
     (account, epoch): (&BareJid, Option<u64>),
     kinds: &[&'static str],
 ) -> Result<StoredAccount, StoreError> {
-    let kinds: Vec<_> = kinds.iter().copied().chain([removal::REMOVED]).collect();
+    let kinds: Vec<_> = kinds
+        .iter()
+        .copied()
+        .chain([removal::REMOVED, DIRECTED])
+        .collect();
     let Some(state) = store.load_account(account, &kinds).await? else {
         return Ok(StoredAccount::Nobody);
     };

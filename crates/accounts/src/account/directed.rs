@@ -1,0 +1,119 @@
+//! Directed presence to other servers (RFC 6121 §4.6), such as to their rooms.
+//!
+//! Only a session and its home know who got it, and both may die with one node. So the account has a record for each recipient.
+//! The next home tells them that the session is gone (§4.6.3); a server that runs alone does at the account's next login.
+
+use std::collections::BTreeSet;
+
+use rookery_stanza::{BareJid, Jid};
+use rookery_storage::{DataUpdate, DataWrite, Datum};
+
+use super::effect::{Change, Step, Write};
+use super::{Account, Context, Fallen};
+
+/// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between them.
+pub(crate) const DIRECTED: &str = "directed_presence";
+
+/// The full JIDs of sessions, each with an address that it sent presence to. It may have ended that by now.
+#[derive(Debug, Default)]
+pub(super) struct Directed(BTreeSet<(Jid, Jid)>);
+
+// === impl Directed ===
+
+impl Directed {
+    /// What the records of an account say.
+    pub(super) fn read(account: &BareJid, records: &[Datum]) -> Self {
+        let records = records.iter().filter(|record| record.kind == DIRECTED);
+        let read = |record: &Datum| {
+            let (resource, to) = record.name.split_once('\n')?;
+            Some((account.with_resource(resource).ok()?, Jid::parse(to).ok()?))
+        };
+        Self(records.filter_map(read).collect())
+    }
+
+    /// Whom a session has sent presence.
+    pub(super) fn of(&self, session: &Jid) -> impl Iterator<Item = Jid> {
+        let its = self.0.iter().filter(move |(from, _)| from == session);
+        its.map(|(_, to)| to.clone())
+    }
+}
+
+fn name((session, to): &(Jid, Jid)) -> String {
+    format!("{}\n{to}", session.resource().unwrap_or_default())
+}
+
+// === impl Account ===
+
+impl Account {
+    /// A session is about to send presence to this address.
+    pub(super) fn note_directed(
+        &mut self,
+        session: &Jid,
+        to: &Jid,
+        cx: &Context<'_>,
+        step: &mut Step,
+    ) {
+        if !self.is_stored() || cx.rules.hosts.serve(to.domain()) {
+            return;
+        }
+        let directed = (session.clone(), to.clone());
+        let name = name(&directed);
+        if self.directed.0.insert(directed) {
+            let mut writes = self.take_ended(session);
+            writes.push(DataWrite::Put {
+                kind: DIRECTED,
+                name,
+                value: Vec::new(),
+                terms: Vec::new(),
+            });
+            self.write_directed(writes, step);
+        }
+    }
+
+    /// A session is gone, and its recipients are told.
+    pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut Step) {
+        let writes = self.take_ended(session);
+        if !writes.is_empty() {
+            self.write_directed(writes, step);
+        }
+    }
+
+    /// Tells the recipients of all sessions that are not here. For a server that runs alone: these were lost in a crash.
+    pub(super) fn end_directed(&mut self, cx: &Context<'_>, step: &mut Step) {
+        let sessions = self.directed.0.iter().map(|(session, _)| session);
+        let lost: BTreeSet<&Jid> = sessions
+            .filter(|it| self.sessions.at(it).is_none())
+            .collect();
+        let fallen = lost.into_iter().map(|jid| Fallen {
+            jid: jid.clone(),
+            was_available: false,
+            shared: BTreeSet::new(),
+        });
+        self.fallen(fallen.collect(), cx, step);
+    }
+
+    /// Forgets the recipients who do not have the presence of this address any more.
+    fn take_ended(&mut self, session: &Jid) -> Vec<DataWrite> {
+        let shared = self.sessions.at(session).map(|session| &session.shared);
+        let has_ended =
+            |(from, to): &(Jid, Jid)| from == session && !shared.is_some_and(|it| it.contains(to));
+        let remove = |ended| DataWrite::Remove {
+            kind: DIRECTED,
+            name: name(&ended),
+        };
+        self.directed
+            .0
+            .extract_if(.., has_ended)
+            .map(remove)
+            .collect()
+    }
+
+    fn write_directed(&self, writes: Vec<DataWrite>, step: &mut Step) {
+        step.write(Write::new(Change::Data(DataUpdate {
+            account: self.jid.clone(),
+            writes,
+            // A session has a limit for its recipients.
+            limit: u64::MAX,
+        })));
+    }
+}
