@@ -14,11 +14,13 @@ class Person(slixmpp.ClientXMPP):
 
     def __init__(self, name: str, server: Server):
         super().__init__(f"{name}@{server.domain}/test", PASSWORD)
-        self.heard, self.seen = asyncio.Queue(), asyncio.Queue()
+        self.heard, self.seen, self.missed = asyncio.Queue(), asyncio.Queue(), asyncio.Queue()
         self.ssl_context.check_hostname = False
         self.ssl_context.verify_mode = ssl.CERT_NONE
         self.add_event_handler("message", self.heard.put_nowait)
         self.add_event_handler("presence_available", self.seen.put_nowait)
+        for event in ("presence_unavailable", "groupchat_presence"):
+            self.add_event_handler(event, lambda presence: presence["type"] == "unavailable" and self.missed.put_nowait(presence))
         self.register_plugin("xep_0045")
         self.port = server.clients
 
@@ -39,6 +41,11 @@ class Person(slixmpp.ClientXMPP):
 
     async def see(self, who: str) -> None:
         while (await asyncio.wait_for(self.seen.get(), PATIENCE))["from"].bare != who:
+            pass
+
+    async def miss(self, who: str) -> None:
+        """Waits until a session or an occupant is unavailable."""
+        while (await asyncio.wait_for(self.missed.get(), PATIENCE))["from"].full != who:
             pass
 
 
@@ -64,12 +71,15 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
                 sender.send_message(recipient.boundjid.bare, str(number))
             heard = [(await recipient.hear())["body"] for _ in range(100)]
             self.assertEqual(heard, [str(number) for number in range(100)])
+        await self.befriend(one, other)
+
+    async def befriend(self, one: Person, other: Person):
         one.send_presence_subscription(other.boundjid.bare)
         await one.see(other.boundjid.bare)
         await other.see(one.boundjid.bare)
 
-    async def meet(self, host: Person, guest: Person):
-        """In a room of the host's server."""
+    async def meet(self, host: Person, guest: Person) -> str:
+        """In a room of the host's server, which this gives."""
         room = f"orchard{free_port()}@conference.{host.boundjid.domain}"
         await host["xep_0045"].join_muc_wait(room, "host", timeout=20)
         await host["xep_0045"].set_room_config(room, await host["xep_0045"].get_room_config(room))
@@ -79,3 +89,4 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
             while (message := await person.hear("groupchat"))["body"] != "good night":
                 pass
             self.assertEqual(message["from"], f"{room}/guest")
+        return room

@@ -126,6 +126,12 @@ class Nodes(UnderLoad):
         self.check(here, all_heard(romeo))
         self.check(there, all_heard(juliet))
 
+    async def test_a_room_of_another_server_is_told_who_died_with_a_node_rfc6121_s4_6_3(self):
+        romeo, dies = await self.person("romeo", self.montague), self.cluster.nodes[2]
+        room = await self.meet(romeo, await self.person("juliet", dies))
+        self.cluster.kill(dies)
+        await romeo.miss(f"{room}/guest")
+
     async def test_who_is_in_a_room_stays_there_when_its_node_dies(self):
         before, host = self.cluster.rooms(), await self.person("nurse", self.cluster.nodes[0])
         room = await self.open_room(host)

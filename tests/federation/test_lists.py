@@ -5,7 +5,7 @@ import time
 from hashlib import sha256
 from xml.etree.ElementTree import Element
 
-from names import NameServer
+from names import NameServer, with_services
 from people import Meeting, Person
 from stage import LOOPBACK, PATIENCE, Rookery, begin
 
@@ -14,6 +14,8 @@ block_lists = ["{list}"]
 {denied}
 [features.strangers]
 messages = "refuse"
+[features.reports]
+forward_to = ["juliet@capulet.example"]
 """
 
 
@@ -24,8 +26,7 @@ class Lists(Meeting):
         await super().asyncSetUp()
         path, authority = begin(self.addCleanup)
         self.capulet, self.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
-        ports = {server.domain: server.servers for server in (self.capulet, self.montague)}
-        names = NameServer("127.0.0.1", 0, ports | {"pubsub.montague.example": self.montague.servers})
+        names = NameServer("127.0.0.1", 0, with_services(self.capulet, self.montague))
         for end in (names.close, self.capulet.end, self.montague.end):
             self.addCleanup(end)
         self.list = path / "blocked"
@@ -64,6 +65,21 @@ class Lists(Meeting):
         config.write_text(config.read_text().replace("deny = []", 'deny = ["montague.example"]'))
         await self.until("remote-server-not-found", juliet, romeo)
 
+    async def test_who_was_written_to_or_is_in_the_same_room_is_no_stranger(self):
+        juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
+        room = await self.meet(romeo, juliet)
+        romeo.send_message(f"{room}/guest", "hist", mtype="chat")
+        self.assertEqual((await juliet.hear("chat"))["body"], "hist")
+        self.assertEqual(await self.says(romeo, juliet), "policy-violation")
+        self.assertIsNone(await self.says(juliet, romeo))
+        self.assertIsNone(await self.says(romeo, juliet))
+
+    async def test_a_report_reaches_the_operators_of_the_reported_account_xep0377_s5(self):
+        juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
+        romeo.send_raw("<iq type='set' id='r'><block xmlns='urn:xmpp:blocking'><item jid='tybalt@capulet.example'>"
+                       "<report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'><report-origin/></report></item></block></iq>")
+        self.assertEqual((await juliet.hear())["body"], "montague.example reports tybalt@capulet.example: urn:xmpp:reporting:spam")
+
     async def test_a_list_holds_that_a_service_publishes_xep0060(self):
         juliet, romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
         await juliet.update_roster(romeo.boundjid.bare)
@@ -97,5 +113,5 @@ class Lists(Meeting):
         listed = await asyncio.to_thread(self.capulet.ask, "s2s", "list", "montague.example")
         self.assertRegex(listed, r"montague.example +out +0 +127.0.0.1:\d+ +capulet.example")
         closed = await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
-        self.assertRegex(closed, r"^[12] streams end")
+        self.assertRegex(closed, r"^(1 stream ends|2 streams end)")
         self.assertIsNone(await self.says(juliet, romeo))

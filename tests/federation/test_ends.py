@@ -1,0 +1,65 @@
+"""An account or a server ends, and people on another server hear of it."""
+
+import asyncio
+
+from names import NameServer, with_services
+from people import Meeting, Person
+from stage import LOOPBACK, PATIENCE, Rookery, begin
+
+
+class Ends(Meeting):
+    """capulet.example proves itself by dialback alone, which needs its listener."""
+
+    async def asyncSetUp(self):
+        await super().asyncSetUp()
+        path, authority = begin(self.addCleanup)
+        self.capulet, self.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
+        names = NameServer("127.0.0.1", 0, with_services(self.capulet, self.montague))
+        for end in (names.close, self.capulet.end, self.montague.end):
+            self.addCleanup(end)
+        self.capulet.start([names.address], authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
+        self.montague.start([names.address], authority, ["romeo"], LOOPBACK)
+        self.juliet, self.romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
+
+    async def start_again(self, server: Rookery) -> None:
+        await asyncio.to_thread(server.end)
+        await asyncio.to_thread(server.begin, server.command)
+
+    async def test_contacts_here_and_there_lose_an_account_that_is_deleted(self):
+        contacts = (self.romeo, await self.person("nurse", self.capulet))
+        for contact in contacts:
+            await self.befriend(self.juliet, contact)
+        await asyncio.to_thread(self.capulet.ask, "user", "delete", "juliet@capulet.example")
+        for contact in contacts:
+            await asyncio.wait_for(self.lose(contact, "juliet@capulet.example"), PATIENCE)
+
+    async def lose(self, person: Person, contact: str) -> None:
+        while person.client_roster[contact]["subscription"] != "none":
+            await asyncio.sleep(0.05)
+
+    async def test_contacts_see_people_go_when_their_server_ends_rfc6121_s4_5_2(self):
+        await self.befriend(self.juliet, self.romeo)
+        # Their last presence needs a new stream.
+        await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
+        self.capulet.process.terminate()
+        await self.romeo.miss(self.juliet.boundjid.full)
+
+    async def test_rooms_are_told_at_the_next_login_who_was_lost_in_a_crash_rfc6121_s4_6_3(self):
+        room = await self.meet(self.romeo, self.juliet)
+        await self.start_again(self.capulet)
+        await self.person("juliet", self.capulet)
+        await self.romeo.miss(f"{room}/guest")
+
+    async def test_people_of_other_servers_stay_in_a_room_whose_server_crashes(self):
+        room = await self.meet(self.romeo, self.juliet)
+        await self.start_again(self.montague)
+        await self.juliet.miss(f"{room}/host")
+        self.juliet.send_message(room, "alone", mtype="groupchat")
+        self.assertEqual((await self.juliet.hear("groupchat"))["body"], "alone")
+
+    async def test_dialback_is_switched_off_for_one_domain(self):
+        config = self.montague.folder / "rookery.toml"
+        config.write_text(config.read_text() + 'require_certificate = ["capulet.example"]\n')
+        await self.start_again(self.montague)
+        for server, other, reason in ((self.capulet, self.montague, "not-authorized"), (self.montague, self.capulet, "nothing else counts")):
+            self.assertIn(reason, (await asyncio.to_thread(server.check, other.domain)).stderr)
