@@ -95,17 +95,17 @@ impl Account {
     /// Forgets the recipients who do not have the presence of this address any more.
     fn take_ended(&mut self, session: &Jid) -> Vec<DataWrite> {
         let shared = self.sessions.at(session).map(|session| &session.shared);
-        let has_ended =
-            |(from, to): &(Jid, Jid)| from == session && !shared.is_some_and(|it| it.contains(to));
-        let remove = |ended| DataWrite::Remove {
-            kind: DIRECTED,
-            name: name(&ended),
-        };
-        self.directed
-            .0
-            .extract_if(.., has_ended)
-            .map(remove)
-            .collect()
+        let mut writes = Vec::new();
+        self.directed.0.retain(|directed| {
+            let (from, to) = directed;
+            let stays = from != session || shared.is_some_and(|it| it.contains(to));
+            if !stays {
+                let (kind, name) = (DIRECTED, name(directed));
+                writes.push(DataWrite::Remove { kind, name });
+            }
+            stays
+        });
+        writes
     }
 
     fn write_directed(&self, writes: Vec<DataWrite>, step: &mut Step) {

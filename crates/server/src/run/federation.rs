@@ -125,7 +125,7 @@ impl Streams for StreamsOf {
             }
         });
         let prepared = domain.and_then(|domain| BareJid::parse(domain).ok());
-        let domain = prepared.as_ref().map(|jid| jid.domain()).or(domain);
+        let domain = prepared.as_ref().map(BareJid::domain).or(domain);
         let is_meant = |stream: &Stream| domain.is_none() || stream.domain.as_deref() == domain;
         let mut streams: Vec<_> = streams.filter(is_meant).collect();
         streams.sort();
