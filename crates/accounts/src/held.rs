@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use rookery_delivery::ForService;
 
 /// How many stanzas may wait.
-const MOST: usize = 100_000;
+pub(crate) const MOST: usize = 100_000;
 
 /// What becomes of a stanza.
 #[derive(Debug)]

@@ -31,6 +31,7 @@ use crate::shard::{
     Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard, Submit,
     Suspend, Unbind, WaitsForNodes,
 };
+use crate::ways::Ways;
 
 /// Messages that may wait in the mailbox of one shard. One message carries a batch.
 const MAILBOX: usize = 16_384;
@@ -83,6 +84,8 @@ pub(crate) struct Shards {
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
     /// What waits for services while a node falls.
     pub(crate) held: Held,
+    /// What waits for other servers while their homes move.
+    pub(crate) ways: Ways,
     /// The sessions of this node, for those that come from other ones.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }
@@ -108,6 +111,7 @@ impl Router {
             services: parts.services,
             nodes: parts.nodes.clone(),
             held: Held::default(),
+            ways: Ways::default(),
             local_sessions: OnceLock::new(),
         });
         let Parts {

@@ -10,7 +10,8 @@
 //! * `shard`: the actor that runs it: mailbox, store, hand-over;
 //! * `saved`: accounts whose node stops, and comes back;
 //! * `removal`: what becomes of the contacts of an account that is removed;
-//! * `outside`: the way in for what components send; `handler`: for what other nodes send;
+//! * `outside`: the way in for what components send; `peers`: for what other nodes send;
+//! * `held`, `ways`: what waits for services and other servers while their homes change;
 //! * [`Router`]: the way in, for sessions ([`Homes`](rookery_delivery::Homes)) and for the operator.
 //!
 //! This crate knows neither connections nor sessions, only their ports.
@@ -26,6 +27,7 @@ mod peers;
 mod removal;
 mod saved;
 mod shard;
+mod ways;
 
 pub use config::{Config, Conflict, StrangersRequests};
 pub use homes::{Parts, Router};

@@ -79,7 +79,7 @@ label! {
         Shard = "account_shard",
         /// Inputs of accounts that wait for the store; counted once a second.
         Account = "account",
-        /// Stanzas for rooms and other servers that wait while a node falls.
+        /// Stanzas for rooms and other servers that wait while a node falls or their home moves.
         Service = "service",
     }
 }
@@ -103,7 +103,7 @@ label! {
         Session = "session",
         /// The peer messages to another node.
         Node = "node",
-        /// What is for rooms and other servers while a node falls.
+        /// What is for rooms and other servers while a node falls or their home moves.
         Service = "service",
     }
 }

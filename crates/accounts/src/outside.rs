@@ -8,14 +8,14 @@ use rookery_delivery::{
     Bound, Envelope, ForService, Nodes, NotTaken, PeerMessage, Permit, Routed, ServiceInlet,
     Stanzas, Unreachable,
 };
-use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};
+use rookery_stanza::{BareJid, Condition, IngressId, Jid, Kind, Stanza, StanzaError};
 
 use crate::account::messages;
 use crate::decide::{Destination, decide};
 use crate::held::Kept;
 use crate::homes::{Router, Shards};
 use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
-use crate::shard::{Hop, SessionAt};
+use crate::shard::{Hop, SessionAt, WatchWays};
 
 /// For each shard, what is on its way there.
 type Hops = Vec<Vec<Routed>>;
@@ -27,7 +27,7 @@ pub(crate) enum Origin {
     Here,
     /// Another node's, which takes the component to be here.
     Elsewhere,
-    /// Somebody's on this node, which a node had that fell, or which waited for that.
+    /// Somebody's on this node, which a node had that fell, or which has waited for its turn.
     Fallen,
 }
 
@@ -40,11 +40,10 @@ impl Shards {
         metrics: &Metrics,
     ) -> Result<(), Box<NotTaken>> {
         let to = outward.stanza.to.as_ref();
-        let has_home = to.is_some_and(|to| self.services.home_of(to).is_some());
-        let kept = match &self.nodes {
-            Some(nodes) if has_home && from == Origin::Here => {
-                self.held.keep(outward, || nodes.is_any_falling())
-            }
+        let home = to.and_then(|to| self.services.home_of(to));
+        let has_home = home.is_some();
+        let kept = match (&self.nodes, home) {
+            (Some(nodes), Some(home)) if from == Origin::Here => self.keep(outward, home, &**nodes),
             _ => Kept::Passes(outward),
         };
         let outward = match kept {
@@ -71,6 +70,26 @@ impl Shards {
             (Unreachable::Absent, Origin::Here | Origin::Fallen) => self.post_out(untaken, metrics),
             _ => Err(untaken),
         }
+    }
+
+    /// Has a stanza wait that would overtake earlier ones for the same home.
+    fn keep(&self, outward: ForService, home: BareJid, nodes: &dyn Nodes) -> Kept {
+        let kept = if self.services.is_of_others(home.domain()) {
+            let node = nodes.home(&home);
+            self.ways.keep(home, node, outward)
+        } else {
+            Kept::Passes(outward)
+        };
+        if let Kept::Passes(outward) = kept {
+            return self.held.keep(outward, || nodes.is_any_falling());
+        }
+        if self.ways.needs_watching()
+            && let Some(first) = self.all().first()
+            && first.try_send(WatchWays).is_err()
+        {
+            tracing::debug!("the first shard is busy, and releases what waits with its next tick");
+        }
+        kept
     }
 
     /// Posts a stanza to the node where who serves its domain is connected.
@@ -120,6 +139,17 @@ impl Shards {
 }
 
 impl Router {
+    /// Sends stanzas that no session has sent, such as the last ones of an account that is removed.
+    pub async fn send_all(&self, stanzas: Vec<Stanza>) {
+        let routed = stanzas.into_iter().map(|stanza| Routed {
+            content: Stanzas::One(stanza, None),
+            permit: None,
+        });
+        if let Some(passing) = self.pass(routed.collect()) {
+            passing.await;
+        }
+    }
+
     /// Which session has a full JID.
     async fn session_at(&self, client: Jid) -> Bound {
         if !matches!(decide(&client, &self.hosts), Destination::Account) {

@@ -265,6 +265,11 @@ impl Services {
         self.of(to.domain())?.home_of(to)
     }
 
+    /// Whether this domain is another server's.
+    pub fn is_of_others(&self, domain: &str) -> bool {
+        !self.by_domain.contains_key(domain) && self.of(domain).is_some()
+    }
+
     /// Whether somebody is told that he has written to an account that does not exist.
     pub fn is_told(&self, message: &Stanza) -> bool {
         let from = message.from.as_ref();
