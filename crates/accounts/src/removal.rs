@@ -48,7 +48,6 @@ impl Removal {
     pub(crate) async fn tell_all(&self, account: &BareJid) {
         let own = notice(account, account);
         if self.is_removed(account).await {
-            // Those whom components serve are told by its home, and read it when they like.
             self.send(own, None).await;
             self.tell_contacts(account).await;
         } else {

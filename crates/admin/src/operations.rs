@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use rookery_auth::{AccountError, Accounts, NewAccount};
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::{Label, Registry};
 
 use crate::access::Actor;
@@ -21,6 +21,9 @@ use crate::streams::{MOST_STREAMS, Streams};
 pub trait Sessions: Send + Sync + fmt::Debug {
     /// Ends all sessions of an account, because it is gone or its password is another.
     async fn end(&self, account: &BareJid);
+
+    /// Sends these in the name of an account that is gone.
+    async fn send(&self, stanzas: Vec<Stanza>);
 }
 
 /// Everything that an operator can do. Cheap to clone.
@@ -179,9 +182,13 @@ impl Operations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // So that its home knows whom to tell when it is gone.
+        // While its home still knows whom to tell that they are gone.
         self.end_sessions(&account).await;
+        let farewells = self.accounts.farewells(&account).await?;
         let deleted = self.accounts.delete(jid).await;
+        if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
+            sessions.send(farewells).await;
+        }
         // Also of one that is gone already: perhaps the server ended before all of its contacts had lost it.
         self.end_sessions(&account).await;
         deleted.map(drop)

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use rookery_stanza::BareJid;
 use rookery_stanza::jid::{JidError, enforce_localpart};
+use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{
     Belongings, Created, Credentials, DataUpdate, DataWrite, Store, StoreError, removal,
@@ -197,6 +197,16 @@ impl Accounts {
         let existed = self.store.delete_account(&account).await?;
         self.forget_messages(&account).await?;
         existing(existed).map(|()| account)
+    }
+
+    /// What contacts of components and other servers have to be sent when an account is removed. They get no notes.
+    pub async fn farewells(&self, account: &BareJid) -> Result<Vec<Stanza>, AccountError> {
+        let state = self.store.load_account(account, &[]).await?;
+        let items = state.iter().flat_map(|state| &state.roster.items);
+        let outside = items.filter(|item| !self.hosts.contains(item.jid.domain()));
+        Ok(outside
+            .flat_map(|item| removal::farewells(account, item))
+            .collect())
     }
 
     /// Leaves a note to everybody here who has something to do with an account.

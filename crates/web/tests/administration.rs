@@ -40,6 +40,10 @@ impl Sessions for Ended {
     async fn end(&self, account: &BareJid) {
         self.0.send(account.clone()).await.unwrap();
     }
+
+    async fn send(&self, stanzas: Vec<rookery_stanza::Stanza>) {
+        assert!(stanzas.is_empty(), "nobody here has contacts");
+    }
 }
 
 /// A cluster of three, and what it was told to do.

@@ -23,8 +23,8 @@ use rookery_extension::{
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::jid::enforce_localpart;
-use rookery_stanza::{BareJid, ClientId, Condition, PresenceType, Stanza, StanzaError};
-use rookery_storage::{RosterItem, Store, Subscription};
+use rookery_stanza::{BareJid, ClientId, Condition, StanzaError};
+use rookery_storage::{Store, removal};
 use rookery_telemetry::{CounterFamily2, label};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -268,7 +268,7 @@ impl Changes {
             }
             tracing::info!(%account, "account removed by its user");
             let items = state.roster.items.iter();
-            let farewells = items.flat_map(|item| farewells(&account, item));
+            let farewells = items.flat_map(|item| removal::farewells(&account, item));
             let mut after: Vec<Order> = farewells.map(Order::Send).collect();
             after.push(Order::End(Close::NotAuthorized));
             Outcome {
@@ -284,27 +284,6 @@ impl Changes {
         self.counted.of(action, Done::Refused).increment();
         Answer::Now(Err(condition.into()))
     }
-}
-
-/// What ends the subscriptions between an account and one of its contacts, in both directions.
-fn farewells(account: &BareJid, item: &RosterItem) -> impl Iterator<Item = Stanza> + use<> {
-    use Subscription::{Both, From, To};
-    let (account, contact) = (account.to_jid(), item.jid.to_jid());
-    let ends = [
-        (
-            matches!(item.subscription, From | Both),
-            PresenceType::Unsubscribed,
-        ),
-        (
-            item.pending_out || matches!(item.subscription, To | Both),
-            PresenceType::Unsubscribe,
-        ),
-    ];
-    let ends = ends.into_iter().filter(|(ends, _)| *ends);
-    ends.map(move |(_, kind)| {
-        let farewell = Stanza::presence(kind);
-        farewell.with_from(account.clone()).with_to(contact.clone())
-    })
 }
 
 /// What a client is told.

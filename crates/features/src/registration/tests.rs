@@ -17,6 +17,8 @@ use rookery_xml::Element;
 
 use super::*;
 use crate::fixture::{Scene, juliet, montague, parts_on, store};
+use rookery_stanza::PresenceType;
+use rookery_storage::{RosterItem, Subscription};
 
 const GET: &str = "<query xmlns='jabber:iq:register'/>";
 

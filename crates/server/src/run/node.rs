@@ -10,7 +10,7 @@ use rookery_admin::{Operations, Sessions};
 use rookery_c2s::{Listener, Listening};
 use rookery_delivery::{Close, Homes};
 use rookery_lifecycle::Drain;
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::Registry;
 use rookery_tls::CertificateStore;
 use rookery_web::{Ops, Phase, State, WebListener};
@@ -388,5 +388,9 @@ fn administered(
 impl Sessions for SessionsOf {
     async fn end(&self, account: &BareJid) {
         self.0.close_account(account).await;
+    }
+
+    async fn send(&self, stanzas: Vec<Stanza>) {
+        self.0.send_all(stanzas).await;
     }
 }

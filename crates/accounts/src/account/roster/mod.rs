@@ -78,11 +78,6 @@ impl Roster {
         self.contacts.iter().filter(|contact| contact.is_listed())
     }
 
-    /// All contacts, and all requests.
-    pub(super) fn all(&self) -> impl Iterator<Item = RosterItem> {
-        self.contacts.iter().map(Contact::to_item)
-    }
-
     /// How many contacts clients see.
     pub(super) fn listed_count(&self) -> usize {
         self.all_listed().count()

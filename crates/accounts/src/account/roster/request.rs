@@ -149,7 +149,7 @@ impl Account {
     }
 
     /// §2.5.2.
-    pub(in crate::account) fn end_subscriptions(&self, item: &RosterItem, out: &mut Effects) {
+    fn end_subscriptions(&self, item: &RosterItem, out: &mut Effects) {
         let tell = |kind: PresenceType| {
             Stanza::presence(kind)
                 .with_from(self.jid.to_jid())

@@ -57,8 +57,10 @@ impl Account {
         step: &mut Step,
     ) {
         if *contact == self.jid {
-            self.part(cx, step.now());
-        } else if let Some(item) = self.roster.get(contact).filter(is_something) {
+            // The notice had its data read again, which is all that it is for.
+            return;
+        }
+        if let Some(item) = self.roster.get(contact).filter(is_something) {
             self.lose(&item, notice, cx, step);
         } else {
             let forgotten = cx.rules.features.removed(contact, self.view(cx));
@@ -112,20 +114,6 @@ impl Account {
             writes: [removal::REMOVED, Accounts::APPROVED].map(remove).to_vec(),
             limit: u64::MAX,
         })));
-    }
-
-    /// The account itself is removed. Its contacts here have notes of that; those of components and other servers are told now.
-    fn part(&self, cx: &Context<'_>, out: &mut Effects) {
-        if self.exists() {
-            return;
-        }
-        let outside = self.roster.all().filter(|item| {
-            let hosts = &cx.rules.hosts;
-            hosts.is_component(item.jid.domain())
-        });
-        for item in outside {
-            self.end_subscriptions(&item, out);
-        }
     }
 
     /// Notes whom the account has approved ahead, or does no longer, so that he is found if he is removed.

@@ -104,10 +104,11 @@ fn a_component_hears_that_the_contact_of_its_users_is_removed() {
         let romeo = net.account(0, 0);
         let gateway = BareJid::parse("verona@irc.example.com").unwrap();
         befriend(&net, &romeo, &gateway).await;
-        net.router.close_account(&romeo).await;
+        let state = net.store.load_account(&romeo, &[]).await.unwrap().unwrap();
         remove(&net, &romeo, &[]).await;
-        net.router.close_account(&romeo).await;
-        for end in ["unsubscribe", "unsubscribed"] {
+        let farewells = removal::farewells(&romeo, &state.roster.items[0]);
+        net.router.send_all(farewells.collect()).await;
+        for end in ["unsubscribed", "unsubscribe"] {
             let told = net.component.reads(&net).await;
             assert!(told.contains(&format!("type='{end}'")), "{told}");
         }
