@@ -2,7 +2,6 @@
 
 import asyncio
 import subprocess
-import threading
 import time
 import urllib.request
 from collections.abc import Iterable
@@ -52,10 +51,7 @@ class Cluster:
             (folder / f"node-{number}").mkdir()
             self.nodes.append(Rookery(domain, folder / f"node-{number}"))
         self.listen = [free_port() for _ in self.nodes]
-        # Its loop outlives those of the tests.
-        self.way, balancer = Wire(self.nodes[0].servers), asyncio.new_event_loop()
-        threading.Thread(target=balancer.run_forever, daemon=True).start()
-        asyncio.run_coroutine_threadsafe(self.way.lay(), balancer).result()
+        self.way = Wire(self.nodes[0].servers).lay_apart()
         self.servers = self.way.port
 
     def start(self, names: list[str], authority: Authority, people: list[str], more: str = "") -> None:

@@ -48,6 +48,12 @@ class Person(slixmpp.ClientXMPP):
         while (await asyncio.wait_for(self.missed.get(), PATIENCE))["from"].full != who:
             pass
 
+    async def lose(self, contact: str) -> None:
+        """Waits until there is no subscription with a contact."""
+        async with asyncio.timeout(PATIENCE):
+            while self.client_roster[contact]["subscription"] != "none":
+                await asyncio.sleep(0.05)
+
 
 class Meeting(unittest.IsolatedAsyncioTestCase):
     """A test with people. They leave when it ends."""

@@ -1,11 +1,13 @@
 """Servers for domains of their own, with certificates of one authority or without."""
 
 import asyncio
+import contextlib
 import json
 import os
 import socket
 import subprocess
 import tempfile
+import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -139,10 +141,24 @@ class Wire:
     def __init__(self, port: int):
         self.port, self.to = free_port(), port
         self.ends: set[asyncio.StreamWriter] = set()
+        self.held: set[asyncio.StreamWriter] = set()
 
     async def lay(self) -> "Wire":
         self.server = await asyncio.start_server(self.carry, "127.0.0.1", self.port)
         return self
+
+    def lay_apart(self) -> "Wire":
+        """On a loop that outlives those of the tests."""
+        loop = asyncio.new_event_loop()
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+        return asyncio.run_coroutine_threadsafe(self.lay(), loop).result()
+
+    @contextlib.contextmanager
+    def holding(self):
+        """Meanwhile the connections that there are carry nothing. New ones do."""
+        self.held = self.ends.copy()
+        yield
+        self.held = set()
 
     async def carry(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
@@ -155,6 +171,8 @@ class Wire:
     async def pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             while piece := await reader.read(4096):
+                while writer in self.held:
+                    await asyncio.sleep(0.01)
                 writer.write(piece)
                 await writer.drain()
         finally:

@@ -10,7 +10,7 @@ from slixmpp.plugins.xep_0084.stanza import MetaData
 from cluster_stage import WRITERS, Cluster, UnderLoad, all_heard
 from names import NameServer, with_services
 from people import Person
-from stage import LOOPBACK, PATIENCE, Rookery, begin, free_port
+from stage import LOOPBACK, PASSWORD, PATIENCE, Rookery, Wire, begin, free_port
 
 ROMEO, JULIET = "romeo@montague.example", "juliet@capulet.example"
 
@@ -22,7 +22,8 @@ class Nodes(UnderLoad):
     def setUpClass(cls):
         path, authority = begin(cls.addClassCleanup)
         cls.cluster, cls.montague = Cluster("capulet.example", path), Rookery("montague.example", path)
-        names = NameServer("127.0.0.1", 0, with_services(cls.cluster, cls.montague))
+        cls.wire = Wire(cls.montague.servers).lay_apart()
+        names = NameServer("127.0.0.1", 0, with_services(cls.cluster, cls.montague) | {"montague.example": cls.wire.port})
         for end in (names.close, cls.cluster.end, cls.montague.end):
             cls.addClassCleanup(end)
         cls.cluster.start([names.address], authority, ["juliet", "nurse", *WRITERS])
@@ -125,6 +126,34 @@ class Nodes(UnderLoad):
         await self.kill_under_load(self.cluster, dies, dict.fromkeys(here, ROMEO) | dict.fromkeys(there, JULIET))
         self.check(here, all_heard(romeo))
         self.check(there, all_heard(juliet))
+
+    async def test_nothing_overtakes_what_a_node_that_ends_has_not_brought_over_rfc6120_s10_1(self):
+        romeo, nurse = await self.person("romeo", self.montague), await self.person("nurse", self.cluster.nodes[0])
+        nurse.send_message(ROMEO, "good night")
+        await romeo.hear()
+        ends = self.cluster.with_stream("montague.example", "out")
+        self.cluster.way.to = self.cluster.without(ends)[0].servers
+        writers = await self.writers(*self.cluster.without(ends))
+        writing = asyncio.gather(*(writer.write(ROMEO, 100, 0.02) for writer in writers))
+        await asyncio.sleep(0.5)
+        # What the node has for the other server stays in its stream, while the next node could make a new one.
+        with self.wire.holding():
+            await asyncio.sleep(0.2)
+            ends.process.terminate()
+            await asyncio.sleep(1)
+        await writing
+        await asyncio.wait_for(asyncio.gather(*(writer.is_answered() for writer in writers)), PATIENCE)
+        await asyncio.to_thread(ends.process.wait)
+        await asyncio.sleep(1)
+        self.check(writers, all_heard(romeo))
+
+    async def test_contacts_on_another_server_lose_an_account_that_is_deleted_wherever_its_home_is(self):
+        romeo = await self.person("romeo", self.montague)
+        for node in self.cluster.nodes:
+            await asyncio.to_thread(node.ask, "user", "add", "mercutio@capulet.example", "--password", PASSWORD)
+            await self.befriend(await self.person("mercutio", node), romeo)
+            await asyncio.to_thread(node.ask, "user", "delete", "mercutio@capulet.example")
+            await romeo.lose("mercutio@capulet.example")
 
     async def test_a_room_of_another_server_is_told_who_died_with_a_node_rfc6121_s4_6_3(self):
         romeo, dies = await self.person("romeo", self.montague), self.cluster.nodes[2]

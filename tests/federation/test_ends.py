@@ -3,8 +3,8 @@
 import asyncio
 
 from names import NameServer, with_services
-from people import Meeting, Person
-from stage import LOOPBACK, PATIENCE, Rookery, begin
+from people import Meeting
+from stage import LOOPBACK, Rookery, begin
 
 
 class Ends(Meeting):
@@ -31,11 +31,7 @@ class Ends(Meeting):
             await self.befriend(self.juliet, contact)
         await asyncio.to_thread(self.capulet.ask, "user", "delete", "juliet@capulet.example")
         for contact in contacts:
-            await asyncio.wait_for(self.lose(contact, "juliet@capulet.example"), PATIENCE)
-
-    async def lose(self, person: Person, contact: str) -> None:
-        while person.client_roster[contact]["subscription"] != "none":
-            await asyncio.sleep(0.05)
+            await contact.lose("juliet@capulet.example")
 
     async def test_contacts_see_people_go_when_their_server_ends_rfc6121_s4_5_2(self):
         await self.befriend(self.juliet, self.romeo)

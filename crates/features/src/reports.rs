@@ -7,8 +7,9 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rookery_extension::{Feature, Host, HostHandler, Order, Registry, Spec, Standard, Status};
-use rookery_lifecycle::Settings;
+use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::{BareJid, Jid, Kind, MessageType, Stanza, ns};
 use rookery_telemetry::{CounterFamily, Label as _, label};
 use rookery_xml::{Element, XML_NAMESPACE};
@@ -22,6 +23,9 @@ pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
 
 /// The namespace around a report that is sent on, as it was around it when it came.
 const BLOCKING: &str = "urn:xmpp:blocking";
+
+/// How many reports of other servers a node sends on in a minute. The rest are counted and logged.
+const FORWARDED_PER_MINUTE: u32 = 20;
 
 /// COMPAT: Prosody names the reported address inside of the report, in this namespace.
 const ADDRESS: &str = "urn:xmpp:jid:0";
@@ -58,6 +62,15 @@ struct Inner {
     settings: Settings<crate::Config>,
     counted: CounterFamily<Reason>,
     received: CounterFamily<Reason>,
+    forwarded: Mutex<Forwarded>,
+    clock: Clock,
+}
+
+/// How many reports of other servers were sent on in which minute.
+#[derive(Debug, Default)]
+struct Forwarded {
+    minute: u64,
+    count: u32,
 }
 
 label! {
@@ -119,6 +132,8 @@ impl Reports {
                 "abuse_reports_received_total",
                 "What do other servers report about accounts of this one?",
             ),
+            forwarded: Mutex::default(),
+            clock: parts.clock.clone(),
         };
         Self {
             inner: Arc::new(inner),
@@ -164,7 +179,12 @@ impl Reports {
 impl HostHandler for Reports {
     /// Another server reports an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
-        let reporter = message.from.as_ref()?.bare();
+        // Who is no server could write to the operators past their block lists.
+        let reporter = message
+            .from
+            .as_ref()
+            .filter(|it| it.local().is_none())?
+            .bare();
         let is_message = matches!(message.kind, Kind::Message(kind) if kind != MessageType::Error);
         let (reported, report) = report_in(message).filter(|_| is_message)?;
         if reported.domain() != host.name() || reporter.domain() == host.name() {
@@ -176,10 +196,30 @@ impl HostHandler for Reports {
             return Some(Vec::new());
         }
         tracing::info!(%reporter, %reported, reason = reason.value(), "abuse reported by another server");
+        if !self
+            .inner
+            .forwarded
+            .lock()
+            .take(self.inner.clock.unix_millis())
+        {
+            return Some(Vec::new());
+        }
         let (settings, from) = (self.inner.settings.keep(), Jid::parse(host.name()).ok()?);
         let report = settings.reports.bounded(&report);
         let messages = settings.reports.messages(&reporter, &reported, &report);
         Some(messages.map(|it| it.with_from(from.clone())).collect())
+    }
+}
+
+impl Forwarded {
+    /// Whether one more may be sent on at `now`, in unix milliseconds.
+    fn take(&mut self, now: u64) -> bool {
+        let minute = now / 60_000;
+        if minute != self.minute {
+            (self.minute, self.count) = (minute, 0);
+        }
+        self.count = self.count.saturating_add(1);
+        self.count <= FORWARDED_PER_MINUTE
     }
 }
 
@@ -394,6 +434,18 @@ mod tests {
         }
         let counted = "rookery_abuse_reports_received_total{reason=\"spam\"} 2\n";
         assert!(scene.metrics.render().contains(counted));
+    }
+
+    #[test]
+    fn nobody_floods_the_operators_with_reports() {
+        let report =
+            block("reason='urn:xmpp:reporting:spam'>").replace("example.net", "montague.lit");
+        let of_person =
+            format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
+        assert!(scene(forwarding()).received_at_host(&of_person).is_none());
+        let mut forwarded = Forwarded::default();
+        assert_eq!((0..100).filter(|now| forwarded.take(*now)).count(), 20);
+        assert!(forwarded.take(60_000));
     }
 
     #[test]

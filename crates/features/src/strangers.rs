@@ -7,7 +7,7 @@ use rookery_extension::{
     StanzaFilter, Verdict,
 };
 use rookery_lifecycle::Settings;
-use rookery_stanza::{Condition, IqType, Jid, Kind, MessageType, Stanza, StanzaError};
+use rookery_stanza::{Condition, IqType, Jid, Kind, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::{DataUpdate, DataWrite, Datum, StoreError, Subscription};
 use rookery_telemetry::Counter;
 use schemars::JsonSchema;
@@ -132,12 +132,14 @@ impl Feature for Strangers {
 
 impl SessionEvents for Strangers {
     /// Who gets a message may answer, and so may a service that is asked to do something, such as to send what is published. Clients
-    /// send requests of type `get` by themselves, also to strangers.
+    /// send receipts and requests of type `get` by themselves, also to strangers.
     fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
-        let is_meant = matches!(
-            stanza.kind,
-            Kind::Message(MessageType::Chat | MessageType::Normal) | Kind::Iq(IqType::Set)
-        );
+        let is_meant = match stanza.kind {
+            Kind::Message(MessageType::Chat | MessageType::Normal) => {
+                stanza.has("body", ns::CLIENT)
+            }
+            kind => kind == Kind::Iq(IqType::Set),
+        };
         let Some(to) = stanza
             .to
             .as_ref()
@@ -223,7 +225,10 @@ mod tests {
     #[test]
     fn who_was_written_to_may_answer_also_after_a_restart() {
         let scene = refusing();
-        scene.send_to_other_server("<message to='tybalt@capulet.lit/a' type='chat'/>");
+        scene.send_to_other_server(
+            "<message to='tybalt@capulet.lit/a' type='chat'><body>x</body></message>",
+        );
+        scene.send_to_other_server("<message to='sampson@capulet.lit'><received xmlns='urn:xmpp:receipts' id='1'/></message>");
         scene.send_to_other_server(
             "<iq to='news.capulet.lit' type='set' id='1'><a xmlns='b'/></iq>",
         );
@@ -244,7 +249,9 @@ mod tests {
         let scene = refusing();
         for number in (0..=CORRESPONDENTS).rev() {
             scene.at((CORRESPONDENTS - number) as u64);
-            scene.send_to_other_server(&format!("<message to='{number}@capulet.lit'/>"));
+            scene.send_to_other_server(&format!(
+                "<message to='{number}@capulet.lit'><body>x</body></message>"
+            ));
         }
         scene.load_again();
         let is_known = |number: &usize| is_heard(&scene, &format!("{number}@capulet.lit"));

@@ -71,19 +71,22 @@ impl Servers {
         };
         let is_any =
             |is: fn(&Link) -> bool| self.shared.queues.lock().all().any(|(_, link)| is(link));
+        let (share, is_sent) = (patience / 5, || !is_any(|link| link.stanzas() > 0));
         // Other servers can still connect meanwhile: a new stream may need dialback.
-        until(patience / 2, || !is_any(|link| link.stanzas() > 0)).await;
-        self.shared.queues.lock().close();
+        until(2 * share, is_sent).await;
         self.shared.drain.start();
-        let is_heard = || {
+        let has_visitors = || {
             world
                 .admission
                 .visitors()
                 .iter()
                 .any(|it| !it.pairs.is_empty())
         };
-        let is_sending = |link: &Link| link.peer.is_some() || link.is_there && link.stanzas() > 0;
-        until(patience / 2, || !is_any(is_sending) && !is_heard()).await;
+        until(share, || !has_visitors() && !is_any(|link| link.is_two_way)).await;
+        // What they sent last is answered.
+        until(share, is_sent).await;
+        self.shared.queues.lock().close();
+        until(share, || !is_any(|link| link.peer.is_some())).await;
         let left = self.shared.queues.lock().each(|_, link| link.abandon());
         let left: Vec<_> = left.into_iter().flatten().collect();
         if !left.is_empty() {

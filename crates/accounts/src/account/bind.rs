@@ -108,9 +108,7 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
-        if cx.alone {
-            self.end_directed(cx, step);
-        }
+        self.end_directed(cx, step);
         if self.sessions.is_empty() {
             step.now().push(Effect::Online(true));
         }

@@ -1,7 +1,7 @@
 //! Directed presence to other servers (RFC 6121 §4.6), such as to their rooms.
 //!
 //! Only a session and its home know who got it, and both may die with one node. So the account has a record for each recipient.
-//! The next home tells them that the session is gone (§4.6.3); a server that runs alone does at the account's next login.
+//! The next home tells them that the session is gone (§4.6.3); after a crash of all nodes, at the account's next login.
 
 use std::collections::BTreeSet;
 
@@ -78,7 +78,7 @@ impl Account {
         }
     }
 
-    /// Tells the recipients of all sessions that are not here. For a server that runs alone: these were lost in a crash.
+    /// Tells the recipients of all sessions that are not here: these were lost in a crash.
     pub(super) fn end_directed(&mut self, cx: &Context<'_>, step: &mut Step) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
