@@ -51,7 +51,10 @@ class Ends(Meeting):
         await self.start_again(self.montague)
         await self.juliet.miss(f"{room}/host")
         self.juliet.send_message(room, "alone", mtype="groupchat")
-        self.assertEqual((await self.juliet.hear("groupchat"))["body"], "alone")
+        # Her server sends once more what was not acknowledged before the crash.
+        while (said := (await self.juliet.hear("groupchat"))["body"]) == "good night":
+            pass
+        self.assertEqual(said, "alone")
 
     async def test_dialback_is_switched_off_for_one_domain(self):
         config = self.montague.folder / "rookery.toml"

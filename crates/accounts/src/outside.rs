@@ -21,7 +21,7 @@ use crate::shard::{Hop, SessionAt, WatchWays};
 type Hops = Vec<Vec<Routed>>;
 
 /// Whose stanza is for a component.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Origin {
     /// Somebody's on this node: the component may be connected to another one.
     Here,
@@ -43,7 +43,9 @@ impl Shards {
         let home = to.and_then(|to| self.services.home_of(to));
         let has_home = home.is_some();
         let kept = match (&self.nodes, home) {
-            (Some(nodes), Some(home)) if from == Origin::Here => self.keep(outward, home, &**nodes),
+            (Some(nodes), Some(home)) if from != Origin::Fallen => {
+                self.keep(outward, (home, from), &**nodes)
+            }
             _ => Kept::Passes(outward),
         };
         let outward = match kept {
@@ -73,15 +75,24 @@ impl Shards {
     }
 
     /// Has a stanza wait that would overtake earlier ones for the same home.
-    fn keep(&self, outward: ForService, home: BareJid, nodes: &dyn Nodes) -> Kept {
+    fn keep(
+        &self,
+        outward: ForService,
+        (home, from): (BareJid, Origin),
+        nodes: &dyn Nodes,
+    ) -> Kept {
         let kept = if self.services.is_of_others(home.domain()) {
             let node = nodes.home(&home);
-            self.ways.keep(home, node, outward)
+            self.ways.keep((home, from), node, outward)
         } else {
             Kept::Passes(outward)
         };
-        if let Kept::Passes(outward) = kept {
-            return self.held.keep(outward, || nodes.is_any_falling());
+        match kept {
+            Kept::Passes(outward) if from == Origin::Here => {
+                return self.held.keep(outward, || nodes.is_any_falling());
+            }
+            Kept::Passes(_) => return kept,
+            Kept::Waits | Kept::Refused(_) => {}
         }
         if self.ways.needs_watching()
             && let Some(first) = self.all().first()

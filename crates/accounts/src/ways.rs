@@ -1,7 +1,8 @@
 //! By which node the stanzas of this one go to each other server.
 //!
 //! That changes when nodes come and go. New stanzas then wait until the former node has settled the earlier ones, so that they do
-//! not overtake these (RFC 6120 §10.1).
+//! not overtake these (RFC 6120 §10.1). The former node does the same with what others still send to it. Those stanzas have a way of
+//! their own: one that comes back to its sender's node must not wait there for itself.
 
 use std::collections::HashMap;
 
@@ -10,6 +11,7 @@ use rookery_delivery::{ForService, InFlight, NodeId};
 use rookery_stanza::BareJid;
 
 use crate::held::{Kept, MOST};
+use crate::outside::Origin;
 
 /// For how many milliseconds a former node is waited for, whose stream may be stuck.
 const PATIENCE: u64 = 10_000;
@@ -23,7 +25,7 @@ pub(crate) struct Ways(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    by_domain: HashMap<BareJid, Way>,
+    by_domain: HashMap<(BareJid, Origin), Way>,
     /// How many were left when those were removed that are not in use.
     in_use: usize,
     /// How many stanzas wait in all.
@@ -48,7 +50,12 @@ struct Way {
 
 impl Ways {
     /// Keeps a stanza for a domain whose home is on `node` now, if earlier ones are still in flight by another node.
-    pub(crate) fn keep(&self, domain: BareJid, node: Option<NodeId>, outward: ForService) -> Kept {
+    pub(crate) fn keep(
+        &self,
+        domain: (BareJid, Origin),
+        node: Option<NodeId>,
+        outward: ForService,
+    ) -> Kept {
         let state = &mut *self.0.lock();
         if state.by_domain.len() >= FEW.max(2 * state.in_use) {
             state.by_domain.retain(|_, way| way.is_in_use());
@@ -87,7 +94,7 @@ impl Ways {
         let state = &mut *self.0.lock();
         let mut released = Vec::new();
         let changing = state.by_domain.iter_mut();
-        for (domain, way) in changing.filter(|(_, way)| way.waiting.is_some()) {
+        for ((domain, _), way) in changing.filter(|(_, way)| way.waiting.is_some()) {
             let node = home(domain);
             let is_late = now.saturating_sub(*way.since.get_or_insert(now)) >= PATIENCE;
             if !way.is_free_for(node) && !is_late {
@@ -146,7 +153,11 @@ mod tests {
             permit: Some(Credit::new(load).take(load, Instant::now().into_std())),
             ingress: None,
         };
-        match ways.keep(BareJid::parse(domain).unwrap(), node, outward) {
+        match ways.keep(
+            (BareJid::parse(domain).unwrap(), Origin::Here),
+            node,
+            outward,
+        ) {
             Kept::Passes(outward) => Some(outward),
             Kept::Waits | Kept::Refused(_) => None,
         }
