@@ -6,7 +6,8 @@ import unittest
 
 import slixmpp
 
-from stage import PASSWORD, PATIENCE, Server, free_port
+from names import NameServer, with_services
+from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, begin, free_port
 
 
 class Person(slixmpp.ClientXMPP):
@@ -64,6 +65,15 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
     async def asyncTearDown(self):
         for person in self.people:
             await person.disconnect()
+
+    def two_servers(self) -> tuple[Rookery, Rookery, list[str], Authority]:
+        """capulet.example and montague.example, not started yet, with their name server and an authority. They end with the test."""
+        path, authority = begin(self.addCleanup)
+        capulet, montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
+        names = NameServer("127.0.0.1", 0, with_services(capulet, montague))
+        for end in (names.close, capulet.end, montague.end):
+            self.addCleanup(end)
+        return capulet, montague, [names.address], authority
 
     async def person(self, name: str, server: Server) -> Person:
         person = await Person(name, server).enter()

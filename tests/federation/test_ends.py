@@ -2,9 +2,8 @@
 
 import asyncio
 
-from names import NameServer, with_services
 from people import Meeting
-from stage import LOOPBACK, Rookery, begin
+from stage import LOOPBACK, Rookery
 
 
 class Ends(Meeting):
@@ -12,13 +11,9 @@ class Ends(Meeting):
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
-        path, authority = begin(self.addCleanup)
-        self.capulet, self.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
-        names = NameServer("127.0.0.1", 0, with_services(self.capulet, self.montague))
-        for end in (names.close, self.capulet.end, self.montague.end):
-            self.addCleanup(end)
-        self.capulet.start([names.address], authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
-        self.montague.start([names.address], authority, ["romeo"], LOOPBACK)
+        self.capulet, self.montague, names, authority = self.two_servers()
+        self.capulet.start(names, authority, ["juliet", "nurse"], LOOPBACK + "\n[shutdown]\ngrace_seconds = 0", is_signed=False)
+        self.montague.start(names, authority, ["romeo"], LOOPBACK)
         self.juliet, self.romeo = await self.person("juliet", self.capulet), await self.person("romeo", self.montague)
 
     async def start_again(self, server: Rookery) -> None:

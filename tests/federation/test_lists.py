@@ -5,9 +5,8 @@ import time
 from hashlib import sha256
 from xml.etree.ElementTree import Element
 
-from names import NameServer, with_services
 from people import Meeting, Person
-from stage import LOOPBACK, PATIENCE, Rookery, begin
+from stage import LOOPBACK, PATIENCE
 
 SETTINGS = LOOPBACK + """
 block_lists = ["{list}"]
@@ -24,16 +23,12 @@ class Lists(Meeting):
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
-        path, authority = begin(self.addCleanup)
-        self.capulet, self.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
-        names = NameServer("127.0.0.1", 0, with_services(self.capulet, self.montague))
-        for end in (names.close, self.capulet.end, self.montague.end):
-            self.addCleanup(end)
-        self.list = path / "blocked"
+        self.capulet, self.montague, names, authority = self.two_servers()
+        self.list = self.capulet.folder / "blocked"
         self.list.write_text("# nobody\n")
         self.settings = SETTINGS.format(list=self.list, denied="deny = []")
-        self.capulet.start([names.address], authority, ["juliet"], self.settings)
-        self.montague.start([names.address], authority, ["romeo"], LOOPBACK)
+        self.capulet.start(names, authority, ["juliet"], self.settings)
+        self.montague.start(names, authority, ["romeo"], LOOPBACK)
 
     async def says(self, sender: Person, recipient: Person) -> str | None:
         """Nothing when a message arrives, else why it does not."""

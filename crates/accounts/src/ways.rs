@@ -124,7 +124,7 @@ impl Way {
         self.node == node || self.in_flight.is_over()
     }
 
-    /// The stanza is in flight until it is settled. Of one that nobody waits for, that is not known.
+    /// Counts the stanza as in flight until it is settled. A stanza without a permit cannot be tracked.
     fn send(&self, mut outward: ForService) -> ForService {
         outward.permit = outward.permit.map(|permit| permit.by(&self.in_flight));
         outward

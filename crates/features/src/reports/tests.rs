@@ -1,0 +1,235 @@
+//! Reports of users here, and of other servers.
+
+use rookery_extension::Relation;
+use rookery_stanza::{Condition, StanzaError};
+
+use super::*;
+use crate::fixture::Scene;
+
+fn block(report: &str) -> String {
+    format!(
+        "<block xmlns='urn:xmpp:blocking'><item jid='romeo@example.net'>\
+         <report xmlns='urn:xmpp:reporting:1' {report}</report></item></block>"
+    )
+}
+
+fn scene(config: Config) -> Scene {
+    Scene::with_config(&crate::Config {
+        reports: config,
+        ..crate::Config::default()
+    })
+}
+
+fn forwarding() -> Config {
+    Config {
+        forward_to: vec!["abuse@montague.lit".to_owned()],
+        ..Config::default()
+    }
+}
+
+/// The messages that are sent about a request to block.
+fn messages(scene: &Scene, block: &str) -> Vec<Stanza> {
+    assert_eq!(scene.tell_account(block, Relation::Own), Some(Ok(None)));
+    let sent = scene.orders().into_iter().filter_map(|order| match order {
+        Order::Send(stanza) => Some(stanza),
+        _ => None,
+    });
+    sent.collect()
+}
+
+fn counted(scene: &Scene, reason: &str) -> bool {
+    let series = format!("rookery_abuse_reports_total{{reason=\"{reason}\"}} 1\n");
+    scene.metrics.render().contains(&series)
+}
+
+fn reported(message: &Stanza) -> Element {
+    let block = message.child("block", BLOCKING).unwrap().unwrap();
+    let item = block.child("item", BLOCKING).unwrap();
+    assert_eq!(item.attribute("jid"), Some("romeo@example.net"));
+    item.child("report", NAMESPACE).unwrap().clone()
+}
+
+#[test]
+fn host_announces_it_by_s3() {
+    assert!(Scene::new().host_announces("urn:xmpp:reporting:1"));
+}
+
+#[test]
+fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5() {
+    let scene = scene(forwarding());
+    let receive = |payload: &str| {
+        scene.received_at_host(&format!(
+            "<message from='example.net' to='montague.lit'>{payload}</message>"
+        ))
+    };
+    let about_others = block("reason='urn:xmpp:reporting:spam'>");
+    assert!(receive(&about_others).is_none());
+    let in_block = about_others.replace("example.net", "montague.lit");
+    let alone = "<report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'>\
+                 <jid xmlns='urn:xmpp:jid:0'>romeo@montague.lit</jid></report>";
+    for payload in [&in_block, alone] {
+        let sent = receive(payload).unwrap();
+        let [message] = &sent[..] else {
+            panic!("{sent:?}")
+        };
+        assert_eq!(message.from, Jid::parse("montague.lit").ok());
+        assert_eq!(message.to, Jid::parse("abuse@montague.lit").ok());
+        let body = message.child("body", ns::CLIENT).unwrap().unwrap();
+        assert_eq!(
+            body.text(),
+            "example.net reports romeo@montague.lit: urn:xmpp:reporting:spam"
+        );
+    }
+    let counted = "rookery_abuse_reports_received_total{reason=\"spam\"} 2\n";
+    assert!(scene.metrics.render().contains(counted));
+}
+
+#[test]
+fn nobody_floods_the_operators_with_reports() {
+    let report = block("reason='urn:xmpp:reporting:spam'>").replace("example.net", "montague.lit");
+    let of_person =
+        format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
+    assert!(scene(forwarding()).received_at_host(&of_person).is_none());
+    let mut forwarded = Forwarded::default();
+    assert_eq!((0..100).filter(|now| forwarded.take(*now)).count(), 20);
+    assert!(forwarded.take(60_000));
+}
+
+#[test]
+fn reports_are_counted_by_reason_by_s4() {
+    for (report, reason) in [
+        ("reason='urn:xmpp:reporting:spam'>", "spam"),
+        ("reason='urn:xmpp:reporting:abuse'>", "abuse"),
+        ("reason='urn:example:noise'>", "other"),
+        (">", "missing"),
+    ] {
+        let scene = Scene::new();
+        assert!(messages(&scene, &block(report)).is_empty(), "to nobody");
+        assert!(counted(&scene, reason), "{reason}");
+    }
+}
+
+#[test]
+fn a_report_goes_to_the_server_of_the_reported_address_if_the_reporter_allows_that_by_s5() {
+    let allowed = block("reason='urn:xmpp:reporting:spam'><report-origin/>");
+    let sent = messages(&Scene::new(), &allowed);
+    let [message] = &sent[..] else {
+        panic!("{sent:?}")
+    };
+    assert_eq!(message.to, Jid::parse("example.net").ok());
+    assert_eq!(
+        message.from,
+        Jid::parse("montague.lit").ok(),
+        "not who reports"
+    );
+    let config = Config {
+        forward_to_origin: false,
+        ..Config::default()
+    };
+    assert!(messages(&scene(config), &allowed).is_empty());
+}
+
+#[test]
+fn reports_go_to_the_people_of_the_server() {
+    let scene = scene(forwarding());
+    let report = "reason='urn:xmpp:reporting:spam'>\
+        <text xml:lang='en'>Never came trouble to my house like this.</text>\
+        <stanza-id xmlns='urn:xmpp:sid:0' by='romeo@example.net' id='28482'/>";
+    let sent = messages(&scene, &block(report));
+    let [message] = &sent[..] else {
+        panic!("{sent:?}")
+    };
+    assert_eq!(message.to, Jid::parse("abuse@montague.lit").ok());
+    assert_eq!(message.from, Jid::parse("juliet@montague.lit").ok());
+    let body = message.child("body", ns::CLIENT).unwrap().unwrap();
+    assert!(body.text().contains("romeo@example.net"));
+    assert!(
+        body.text()
+            .ends_with("Never came trouble to my house like this.")
+    );
+    let report = reported(message);
+    assert_eq!(report.attribute("reason"), Some("urn:xmpp:reporting:spam"));
+    let id = report.child("stanza-id", ns::STANZA_ID).unwrap();
+    assert_eq!(id.attribute("id"), Some("28482"));
+}
+
+#[test]
+fn report_blocks_as_if_it_were_none_by_s6() {
+    for report in [
+        ">",
+        "reason='urn:xmpp:reporting:spam'>",
+        "reason=''><text/><odd/>",
+    ] {
+        let scene = Scene::new();
+        messages(&scene, &block(report));
+        let list = "<blocklist xmlns='urn:xmpp:blocking'/>";
+        assert_eq!(
+            scene.account_says(list, Relation::Own).children().count(),
+            1
+        );
+    }
+}
+
+#[test]
+fn request_that_is_refused_reports_nothing_by_s6() {
+    let scene = scene(forwarding());
+    let bad = block("reason='urn:xmpp:reporting:spam'>").replace("romeo@example.net", "@");
+    let refused: StanzaError = Condition::JidMalformed.into();
+    assert_eq!(scene.tell_account(&bad, Relation::Own), Some(Err(refused)));
+    assert!(scene.orders().is_empty());
+    assert!(!counted(&scene, "spam"));
+}
+
+#[test]
+fn what_is_sent_on_is_bounded() {
+    let scene = scene(Config {
+        max_text_bytes: 5,
+        max_stanza_ids: 2,
+        ..forwarding()
+    });
+    let ids = "<stanza-id xmlns='urn:xmpp:sid:0' by='romeo@example.net' id='1'/>".repeat(3);
+    let report = format!("reason='urn:xmpp:reporting:abuse'>{ids}<text>dépêche</text>");
+    let report = reported(&messages(&scene, &block(&report))[0]);
+    assert_eq!(report.child("text", NAMESPACE).unwrap().text(), "dép");
+    let ids = report
+        .children()
+        .filter(|child| child.name() == "stanza-id");
+    assert_eq!(ids.count(), 2);
+}
+
+#[test]
+fn one_request_does_not_flood_the_people_of_the_server() {
+    let scene = scene(Config {
+        max_reports: 2,
+        ..forwarding()
+    });
+    let item = |n| {
+        format!(
+            "<item jid='a{n}@example.net'>\
+             <report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'/></item>"
+        )
+    };
+    let items: String = (0..5).map(item).collect();
+    let block = format!("<block xmlns='urn:xmpp:blocking'>{items}</block>");
+    assert_eq!(messages(&scene, &block).len(), 2);
+}
+
+#[test]
+fn address_that_is_none_is_refused_with_its_key() {
+    let config = Config {
+        forward_to: vec!["mailto:@".to_owned()],
+        ..Config::default()
+    };
+    let error = config.validate().unwrap_err().to_string();
+    assert!(
+        error.starts_with("features.reports.forward_to has \"mailto:@\""),
+        "{error}"
+    );
+}
+
+#[test]
+fn text_is_cut_between_characters() {
+    assert_eq!(start_of("é", 1), "");
+    assert_eq!(start_of("éa", 2), "é");
+    assert_eq!(start_of("abc", 5), "abc");
+}
