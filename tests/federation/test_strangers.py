@@ -13,6 +13,8 @@ from stage import LOOPBACK, PATIENCE, Rookery, begin
 
 OURS, PROVEN, OTHER = "capulet.example", "stranger.example", "other.example"
 HELLO = HEADER.format(attributes=f"from='{PROVEN}' to='{OURS}'")
+# More than may wait for one account (`router.waiting_stanzas`).
+BURST = 4000
 
 
 class Row(NamedTuple):
@@ -184,6 +186,18 @@ class Strangers(Meeting):
         too_high = error.find("{urn:xmpp:sm:3}handled-count-too-high")
         self.assertEqual((too_high.get("h"), too_high.get("send-count")), ("7", "1"))
         stream.writer.close()
+
+    async def test_a_burst_for_one_account_is_read_slowly_and_nothing_of_it_is_refused(self):
+        juliet = await self.person("juliet", self.capulet)
+        for end in ("", "</stream:stream>"):
+            stream, _ = await call(self.capulet.servers, PROVEN, OURS, self.context(PROVEN))
+            stream.say("<bidi xmlns='urn:xmpp:bidi'/>")
+            await stream.authenticate(PROVEN, OURS)
+            message = f"<message from='romeo@{PROVEN}' to='juliet@{OURS}' type='chat'><body>{{}}</body></message>"
+            stream.say("".join(map(message.format, range(BURST))) + end)
+            for number in range(BURST):
+                self.assertEqual((await juliet.hear())["body"], str(number))
+            stream.writer.close()
 
     async def test_who_speaks_for_floods_of_domains_takes_nothing_from_others_rfc6120_s13_12(self):
         slow = Peer(self.context("nobody.example", is_server=True))

@@ -40,12 +40,12 @@ pub struct Config {
     /// device of the account is called for what comes (XEP-0357). A client that says when nobody looks at it
     /// (XEP-0352) is believed; nobody looks at one that is `away` or `xa`. With 0, the other devices are always called.
     pub attention_seconds: u64,
-    /// Stanzas that wait for one account while its data is read or written. Further ones are answered
-    /// with `resource-constraint`.
+    /// Stanzas that wait for one account while its data is read or written. Further ones are answered with
+    /// `resource-constraint`. With 64 more than one client, component or server may have in flight, nobody is refused who writes
+    /// alone: he is read more slowly.
     pub waiting_stanzas: usize,
-    /// Bytes of the stanzas that wait for one account while its data is read or written. Further ones are
-    /// answered with `resource-constraint`. With more than `session.max_in_flight_bytes` nobody is refused who writes alone: he
-    /// is read more slowly.
+    /// Bytes of the stanzas that wait for one account while its data is read or written. Further ones are answered with
+    /// `resource-constraint`. Like `waiting_stanzas`, it should be well above what one sender may have in flight.
     pub waiting_bytes: usize,
     /// Bytes of presence, answers and errors that wait at one arbiter for another one whose queue is full.
     /// What would exceed this is dropped, and counted; messages and requests never wait there, but are
@@ -112,7 +112,7 @@ impl Default for Config {
             offline_messages: 1000,
             offline_bytes: 4 * 1024 * 1024,
             attention_seconds: 120,
-            waiting_stanzas: 1000,
+            waiting_stanzas: 2000,
             waiting_bytes: 8 * 1024 * 1024,
             waiting_parcel_bytes: 64 * 1024 * 1024,
             idle_accounts: 10_000,

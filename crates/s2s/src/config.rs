@@ -94,6 +94,10 @@ pub struct Federation {
     /// The most stanzas of one connection that are under way inside of the server. While there are as many, it is not read from.
     #[schemars(extend("x-reload" = true))]
     pub in_flight_stanzas: usize,
+    /// The most bytes of stanzas of one connection that are under way inside of the server. While there are as many, it is not read
+    /// from.
+    #[schemars(extend("x-reload" = true))]
+    pub in_flight_bytes: usize,
     /// After how many seconds without a stanza a stream to another server ends. One from another server ends after twice that time.
     #[schemars(extend("x-reload" = true))]
     pub idle_seconds: u64,
@@ -139,6 +143,7 @@ impl Federation {
             ("queue_bytes", self.queue_bytes),
             ("all_queues_bytes", self.all_queues_bytes),
             ("in_flight_stanzas", self.in_flight_stanzas),
+            ("in_flight_bytes", self.in_flight_bytes),
         ];
         let none = limits.iter().find(|(_, limit)| *limit == 0);
         if let Some((key, _)) = none {
@@ -192,6 +197,7 @@ impl Default for Federation {
             queue_bytes: 8 * 1024 * 1024,
             all_queues_bytes: 256 * 1024 * 1024,
             in_flight_stanzas: 1_000,
+            in_flight_bytes: 4 * 1024 * 1024,
             idle_seconds: 600,
         }
     }

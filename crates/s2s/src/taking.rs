@@ -1,5 +1,6 @@
 //! What another server sends by an open stream: it goes to the homes, and what is settled is acknowledged (XEP-0198).
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -11,7 +12,7 @@ use rookery_lifecycle::{Rate, TokenBucket};
 use rookery_stanza::{Stanza, StanzaFault, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::metrics::Direction;
 use crate::published;
@@ -21,6 +22,12 @@ use crate::world::World;
 
 /// How much is read of a stream for both ways when no more may be under way: behind it, the other server says what it has read of ours.
 const HELD: usize = 1024 * 1024;
+
+/// So many stanzas are handed over together, and by so many the credit is overdrawn at most.
+const AT_ONCE: usize = 64;
+
+/// For how long what is held at the end waits for credit.
+const LAST_WAIT: Duration = Duration::from_secs(5);
 
 /// For how long a server that has said something is expected to say more.
 const RECENT: Duration = Duration::from_secs(60);
@@ -36,7 +43,7 @@ pub(crate) struct Taking {
     /// Which stream this is among all.
     number: u64,
     /// Read, and not handed over yet.
-    held: Vec<Heard>,
+    held: VecDeque<Heard>,
     held_bytes: usize,
     /// What it has left of its rates, and until when nothing is read from it.
     stanzas: Option<TokenBucket>,
@@ -56,7 +63,7 @@ impl Taking {
         let limits = world.settings.get();
         let in_flight = Load {
             stanzas: limits.in_flight_stanzas,
-            bytes: limits.queue_bytes,
+            bytes: limits.in_flight_bytes,
         };
         Self {
             world: Arc::clone(world),
@@ -65,7 +72,7 @@ impl Taking {
             resumable: None,
             received: Arc::default(),
             number: world.repeats.stream(),
-            held: Vec::new(),
+            held: VecDeque::new(),
             held_bytes: 0,
             stanzas: None,
             bytes: None,
@@ -78,16 +85,16 @@ impl Taking {
         self.resumable.as_deref()
     }
 
-    /// Ends when more may be read.
+    /// Ends when more may be read; never while too much is held.
     pub(crate) fn may_read(&self, is_two_way: bool) -> impl Future<Output = ()> + use<> {
-        let (paused, credit) = (self.paused, Arc::clone(&self.credit));
-        let has_room = self.held_bytes < if is_two_way { HELD } else { 0 };
+        let paused = self.paused;
+        let has_room = self.held.is_empty() || (is_two_way && self.held_bytes < HELD);
         async move {
+            if !has_room {
+                return std::future::pending().await;
+            }
             if let Some(until) = paused {
                 sleep_until(until).await;
-            }
-            if !has_room {
-                available(&credit).await;
             }
         }
     }
@@ -122,23 +129,42 @@ impl Taking {
     /// The other server has said this.
     pub(crate) fn take(&mut self, said: Heard) {
         self.heard = self.world.clock.now();
-        let stanza = said.as_ref().unwrap_or_else(|fault| &fault.stanza);
-        self.held_bytes += stanza.size();
-        self.held.push(said);
+        self.held_bytes += size(&said);
+        self.held.push_back(said);
     }
 
-    /// Hands over what was said, unless as much is under way as may be. False if another connection has the stream.
+    /// Hands over what was said, until as much is under way as may be. False if another connection has the stream.
     pub(crate) fn hand_over(&mut self) -> bool {
-        if self.held.is_empty() || !self.credit.is_within_limit() {
-            return true;
+        while !self.held.is_empty() && self.credit.is_within_limit() {
+            if !self.hand_over_first(AT_ONCE) {
+                return false;
+            }
         }
-        self.hand_over_all()
+        true
     }
 
-    fn hand_over_all(&mut self) -> bool {
-        self.held_bytes = 0;
+    /// Nothing more is read: hands over the rest as credit comes, and at once what has waited too long.
+    pub(crate) async fn hand_over_rest(&mut self) -> bool {
+        let paced = async {
+            while self.hand_over() {
+                if self.held.is_empty() {
+                    return true;
+                }
+                available(&self.credit).await;
+            }
+            false
+        };
+        let paced = timeout(LAST_WAIT, paced).await;
+        paced.unwrap_or_else(|_| self.hand_over_first(usize::MAX))
+    }
+
+    fn hand_over_first(&mut self, most: usize) -> bool {
         let mut stanzas = Vec::new();
-        for said in std::mem::take(&mut self.held) {
+        for _ in 0..most {
+            let Some(said) = self.held.pop_front() else {
+                break;
+            };
+            self.held_bytes -= size(&said);
             match said {
                 Ok(stanza) => stanzas.push(stanza),
                 Err(fault) => {
@@ -151,6 +177,10 @@ impl Taking {
                     self.answer(fault.reply());
                 }
             }
+        }
+        if self.held.is_empty() {
+            // An idle stream keeps no large list.
+            self.held = VecDeque::new();
         }
         self.submit(stanzas)
     }
@@ -226,7 +256,7 @@ impl Taking {
 
     /// Nothing more comes. Waits a little until all is settled, so that nothing comes again by the next stream.
     pub(crate) async fn finish(&mut self) {
-        if !self.hand_over_all() || !self.is_managed {
+        if !self.hand_over_rest().await || !self.is_managed {
             return;
         }
         self.ask();
@@ -255,7 +285,7 @@ impl Taking {
     /// Acknowledges from now on, since the other server does.
     pub(crate) fn count_anew(&mut self) -> Arc<Mutex<Received>> {
         // What came before is not counted.
-        self.hand_over_all();
+        self.hand_over_first(usize::MAX);
         self.received = Arc::new(Mutex::new(Received::of(self.number)));
         self.is_managed = true;
         Arc::clone(&self.received)
@@ -321,6 +351,10 @@ impl Taking {
             self.world.streams.left(id, &self.received, is_over);
         }
     }
+}
+
+fn size(said: &Heard) -> usize {
+    said.as_ref().unwrap_or_else(|fault| &fault.stanza).size()
 }
 
 /// Waits until there is credit for more.

@@ -139,6 +139,9 @@ impl Connection {
             let acknowledgement = self.taking.acknowledgement().unwrap_or_default();
             self.line.say(acknowledgement.as_bytes());
             self.line.say(&last);
+        } else if !self.taking.is_managed {
+            // The other server does not send again what was read.
+            self.taking.hand_over_rest().await;
         }
         self.taking.left(&self.stream, is_over);
         if is_over {

@@ -474,10 +474,17 @@ fn the_nodes_that_docker_starts_have_a_good_configuration() {
 }
 
 #[test]
-fn as_much_may_wait_for_an_account_as_one_client_may_have_under_way() {
-    let Config {
-        session, router, ..
-    } = Config::default();
-    assert!(router.waiting_stanzas > session.max_in_flight_stanzas);
-    assert!(router.waiting_bytes > session.max_in_flight_bytes);
+fn more_may_wait_for_an_account_than_one_sender_may_have_in_flight() {
+    let config = Config::default();
+    let (client, component) = (&config.session, &config.listener.component);
+    let server = &config.federation;
+    for (stanzas, bytes) in [
+        (client.max_in_flight_stanzas, client.max_in_flight_bytes),
+        (component.in_flight_stanzas, component.in_flight_bytes),
+        (server.in_flight_stanzas, server.in_flight_bytes),
+    ] {
+        // Each of them overdraws its credit by one batch.
+        assert!(config.router.waiting_stanzas >= stanzas * 3 / 2);
+        assert!(config.router.waiting_bytes >= bytes * 3 / 2);
+    }
 }
