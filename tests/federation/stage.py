@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import itertools
 import json
 import os
+import random
 import socket
 import subprocess
 import tempfile
@@ -19,6 +21,7 @@ PATIENCE = 30
 LOOPBACK = 'private_networks = ["127.0.0.0/8"]'
 # Other servers ask the name server of the system, and know no other port than 53.
 NAMES = "127.0.0.9"
+PORTS = itertools.count(random.randrange(20_000))
 
 CONFIG = """
 data_dir = "{folder}/data"
@@ -61,9 +64,12 @@ Component "conference.{domain}" "muc"
 
 
 def free_port() -> int:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return taken.getsockname()[1]
+    """One that nobody listens on. It is below those that the system gives to connections, and is not given twice."""
+    while True:
+        port = 10_000 + next(PORTS) % 20_000
+        with socket.socket() as trial, contextlib.suppress(OSError):
+            trial.bind(("127.0.0.1", port))
+            return port
 
 
 def openssl(*arguments: str) -> None:

@@ -1,6 +1,9 @@
 """A server that is alone, a cluster with Redis, and a Prometheus that watches them: all on loopback, for one test."""
 
+import contextlib
+import itertools
 import json
+import random
 import socket
 import subprocess
 import time
@@ -14,6 +17,7 @@ from catalogue import program
 from sources import RULES
 
 CLUSTER = 3
+PORTS = itertools.count(random.randrange(20_000))
 
 
 class Failed(Exception):
@@ -21,9 +25,12 @@ class Failed(Exception):
 
 
 def free_port() -> int:
-    with socket.socket() as it:
-        it.bind(("127.0.0.1", 0))
-        return it.getsockname()[1]
+    """One that nobody listens on. It is below those that the system gives to connections, and is not given twice."""
+    while True:
+        port = 10_000 + next(PORTS) % 20_000
+        with socket.socket() as trial, contextlib.suppress(OSError):
+            trial.bind(("127.0.0.1", port))
+            return port
 
 
 def get(port: int, path: str) -> str:

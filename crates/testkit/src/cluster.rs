@@ -7,7 +7,7 @@ use crate::balancer::Balancer;
 use crate::mover::Mover;
 use crate::network::Network;
 use crate::redis::Redis;
-use crate::server::{Options, Server, free_port};
+use crate::server::{Options, Server, free_address};
 
 /// Says how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
@@ -102,7 +102,7 @@ impl Cluster {
     /// When it does not start.
     pub async fn grow(&mut self) -> io::Result<&mut Server> {
         let mut options = self.options.clone();
-        let mut listen = free_port()?;
+        let mut listen = free_address()?;
         if let Some(network) = &mut self.network {
             let (address, under) = network.connect()?;
             listen.set_ip(address);

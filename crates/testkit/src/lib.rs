@@ -24,6 +24,6 @@ pub use cluster::{Cluster, moves, nodes};
 pub use disk::{Disk, Survivors};
 pub use network::Network;
 pub use redis::Redis;
-pub use server::{Options, Server};
+pub use server::{Options, Server, free_address};
 pub use transport::{Trust, TrustError};
 pub use wire::Wire;

@@ -1,7 +1,7 @@
 //! A Redis of a test's own.
 
 use std::io::{self, BufRead, BufReader};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -37,7 +37,7 @@ impl Redis {
 
     /// Starts one on a free port of this address.
     pub(crate) fn start_at(address: IpAddr) -> io::Result<Self> {
-        let address = TcpListener::bind((address, 0))?.local_addr()?;
+        let address = SocketAddr::new(address, crate::free_address()?.port());
         let directory = tempfile::tempdir()?;
         let program = Self::program();
         let mut child = Command::new(&program)

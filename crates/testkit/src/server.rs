@@ -86,7 +86,7 @@ impl Server {
                 .for_each(|address| port.set_ip(address));
             port
         };
-        let [c2s, c2s_tls, http, relay, ops] = [(); 5].map(|()| free_port());
+        let [c2s, c2s_tls, http, relay, ops] = [(); 5].map(|()| free_address());
         let [c2s, c2s_tls, http, relay, ops] = [c2s?, c2s_tls?, http?, relay?, ops?].map(at);
         let data = options.data.clone();
         let data = data.unwrap_or_else(|| directory.path().join("data"));
@@ -459,9 +459,9 @@ fn toml_string(path: &Path) -> String {
 static NEXT_PORT: LazyLock<AtomicU64> =
     LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
 
-/// A port that nobody listens on, outside of the range from which systems take the ports of outgoing
-/// connections: one of those could take it before the server does.
-pub(crate) fn free_port() -> io::Result<SocketAddr> {
+/// An address of loopback that nobody listens on. Its port is outside of the range from which systems take the ports
+/// of outgoing connections: one of those could take it before the server does.
+pub fn free_address() -> io::Result<SocketAddr> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for _ in 0..100 {
         let next = NEXT_PORT.fetch_add(1, Ordering::Relaxed) % 20_000;

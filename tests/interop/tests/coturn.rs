@@ -2,10 +2,9 @@
 
 use std::process::Command;
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Options, Server, free_address};
 
 use crate::process::Process;
-use crate::stage::free_address;
 
 const SECRET: &str = "north-north-west";
 
@@ -22,7 +21,7 @@ fn relays(port: &str, name: &str, password: &str) -> bool {
 
 #[tokio::test]
 async fn believes_the_credentials_that_clients_are_given_xep_0215() {
-    let port = free_address().port().to_string();
+    let port = free_address().unwrap().port().to_string();
     let mut turn = Command::new("turnserver");
     turn.args([
         "-n",

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::Command;
 
-use rookery_testkit::Server;
+use rookery_testkit::{Server, free_address};
 
 use crate::process::Process;
 use crate::slixmpp;
-use crate::stage::{Stage, free_address};
+use crate::stage::Stage;
 
 /// A scene of a script, which connects here.
 fn scene(stage: &Stage, script: &str, scene: &str, service: &str) -> Command {
@@ -55,7 +55,7 @@ fn bosh(stage: &Stage) -> String {
 
 #[tokio::test]
 async fn xmpp_js_takes_its_stream_up_again_over_websocket_rfc7395_s3_6() {
-    let stage = Stage::with_https(Some(free_address())).await;
+    let stage = Stage::with_https(Some(free_address().unwrap())).await;
     let port = stage.https.unwrap().port();
     let service = format!("wss://localhost:{port}/xmpp-websocket");
     play_at(&stage, "devices.mjs", "killed", &service);

@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Client, Options, Server, Trust};
+use rookery_testkit::{Authority, Client, Options, Server, Trust, free_address};
 use tokio::time::{Instant, sleep};
 
 use crate::process::Process;
-use crate::stage::free_address;
 
 /// Programs that `.ci/setup test` builds where it can.
 fn program(name: &str) -> PathBuf {
@@ -40,13 +39,13 @@ async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
         return;
     }
     let home = tempfile::tempdir().unwrap();
-    let (http, directory, names) = (free_address(), free_address(), free_address());
+    let [http, directory, names, management] = [(); 4].map(|()| free_address().unwrap());
     configure(home.path(), &directory.to_string(), http.port());
     let mut name_server = Command::new(program("pebble-challtestsrv"));
     name_server.args(["-http01=", "-https01=", "-tlsalpn01=", "-doh="]);
     name_server.args([
         format!("-dnsserver={names}"),
-        format!("-management={}", free_address()),
+        format!("-management={management}"),
     ]);
     name_server.arg("-defaultIPv6=");
     let _name_server = Process::start(&mut name_server);

@@ -1,9 +1,9 @@
 //! A server with two people, and the two authorities that a client may trust.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use rookery_testkit::{Authority, Options, Server};
+use rookery_testkit::{Authority, Options, Server, free_address};
 use tempfile::TempDir;
 
 pub(crate) const ROMEO: &str = "romeo@localhost";
@@ -32,7 +32,7 @@ impl Stage {
 
     pub(crate) async fn with_https(https: Option<SocketAddr>) -> Self {
         let accounts = vec!["romeo".to_owned(), "juliet".to_owned()];
-        let component = free_address();
+        let component = free_address().unwrap();
         let extra = format!(
             "[[component]]\nname = \"echo.localhost\"\nsecret = \"{SECRET}\"\nrosters = \"both\"\nmessages = true\n\
              requests = [\"http://jabber.org/protocol/pubsub\"]\n"
@@ -77,10 +77,4 @@ impl Stage {
         std::fs::write(&path, other.pem()).unwrap();
         path
     }
-}
-
-/// An address of loopback that nobody listens on.
-pub(crate) fn free_address() -> SocketAddr {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap()
 }

@@ -39,17 +39,10 @@ pub(crate) struct Lodging {
 /// A port that nobody has at the moment.
 pub(crate) fn free_port() -> u16 {
     loop {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
+        let port = rookery_testkit::free_address().unwrap().port();
         // A member of a cluster listens 10000 above, too.
-        if port < 50_000 {
+        if TcpListener::bind(("127.0.0.1", port + 10_000)).is_ok() {
             return port;
-        }
-        let low = 20_000 + port % 20_000;
-        if TcpListener::bind(("127.0.0.1", low)).is_ok()
-            && TcpListener::bind(("127.0.0.1", low + 10_000)).is_ok()
-        {
-            return low;
         }
     }
 }

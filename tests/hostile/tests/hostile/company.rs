@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Options, Server};
+use rookery_testkit::{Client, ClientError, Options, Server, free_address};
 use tokio::time::timeout;
 
 use crate::component;
@@ -49,7 +49,7 @@ impl Company {
                       max_element_bytes = 4096\nmax_elements = 10\n[features.blocking]\n\
                       max_items = 20\n[features.registration]\naccounts_per_address = 2\n\
                       [[host]]\nname = \"localhost\"\nregistration = true\narchive = false\n";
-        let components = component::free_address().unwrap();
+        let components = free_address().unwrap();
         let component = component::settings(components);
         Self {
             server: Server::start(options(&component)).await.unwrap(),
@@ -61,12 +61,16 @@ impl Company {
 
     /// A server that serves nobody else, with these settings.
     pub(crate) async fn alone(settings: &str, accounts: &[&str]) -> io::Result<Server> {
-        Server::start(Options {
+        Server::start(Self::options(settings, accounts)).await
+    }
+
+    /// Those of such a server.
+    pub(crate) fn options(settings: &str, accounts: &[&str]) -> Options {
+        Options {
             accounts: accounts.iter().map(|name| (*name).to_owned()).collect(),
             extra: format!("[log]\nlevel = \"warn\"\n{settings}"),
             ..Options::default()
-        })
-        .await
+        }
     }
 
     /// The servers that many rows share.

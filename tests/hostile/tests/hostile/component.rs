@@ -1,7 +1,6 @@
 //! Connections of components (XEP-0114).
 
-use std::io;
-use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr};
 
 use rookery_testkit::{Client, ClientError, Received};
 use sha1::{Digest as _, Sha1};
@@ -19,11 +18,6 @@ pub(crate) fn settings(address: SocketAddr) -> String {
         "[listener.component]\naddress = [\"{address}\"]\n\
          [[component]]\nname = \"{NAME}\"\nsecret = \"{SECRET}\"\n"
     )
-}
-
-/// An address of loopback that nobody listens on.
-pub(crate) fn free_address() -> io::Result<SocketAddr> {
-    TcpListener::bind("127.0.0.1:0")?.local_addr()
 }
 
 /// A connection at a stage.

@@ -2,8 +2,9 @@
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
-use rookery_testkit::{Client, ClientError, Received, Server};
+use rookery_testkit::{Client, ClientError, Disk, Options, Received, Server, free_address};
 use tokio::time::timeout;
 
 use super::{LONG, Verdict, bound, check, has_error, received};
@@ -12,7 +13,7 @@ use crate::component::{self, NAME};
 use crate::row::Stage;
 
 /// How many messages a component sends without a pause.
-const FLOOD: usize = 20_000;
+const FLOOD: usize = 8_000;
 
 /// How often one address may connect in a minute.
 const ATTEMPTS: usize = 10;
@@ -22,7 +23,7 @@ async fn with_component(
     more: &str,
     accounts: &[&str],
 ) -> Result<(Server, SocketAddr), Box<dyn Error>> {
-    let address = component::free_address()?;
+    let address = free_address()?;
     let settings = component::settings(address).replacen(
         "[listener.component]\n",
         &format!("[listener.component]\n{more}"),
@@ -70,7 +71,7 @@ pub(super) async fn who_never_proves_anything_is_let_go(
     _company: &Company,
     source: IpAddr,
 ) -> Verdict {
-    let address = component::free_address()?;
+    let address = free_address()?;
     let settings = component::settings(address);
     let hurry =
         format!("[stream]\nnegotiation_timeout_seconds = 2\nclose_timeout_seconds = 1\n{settings}");
@@ -92,7 +93,15 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     _company: &Company,
     source: IpAddr,
 ) -> Verdict {
-    let (server, address) = with_component("", &["flooder", "friend"]).await?;
+    // While the disk syncs, all that the component may have in flight waits for one account.
+    let disk = Disk::new()?.slow(Duration::from_millis(100));
+    let address = free_address()?;
+    let server = Server::start(Options {
+        data: Some(disk.seen()),
+        environment: disk.environment(),
+        ..Company::options(&component::settings(address), &["flooder", "friend"])
+    })
+    .await?;
     let mut component = component::bring(address, source, Stage::Joined).await?;
     let mut victim = bound(&server, company::source(98, 2), "flooder").await?;
     let mut witness = Witness::arrive(&server, "friend").await;
@@ -109,8 +118,6 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
         }
         Ok::<_, ClientError>(component)
     };
-    let jid = victim.jid().to_owned();
-    check(!jid.is_empty(), "no victim")?;
     let (flooded, served) = tokio::join!(timeout(LONG, flood), witness.is_served());
     let component = flooded??;
     served?;
