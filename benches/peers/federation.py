@@ -16,9 +16,9 @@ TESTS = Path(__file__).resolve().parents[2] / "tests/federation"
 sys.path.insert(0, str(TESTS))
 
 from names import A, SRV, NameServer, question, wire  # noqa: E402
+from others import NAMES, Ejabberd, Prosody  # noqa: E402
 from peer import Peer, presenting  # noqa: E402
-from stage import LOOPBACK, NAMES, PASSWORD, ROOKERY, Authority, Prosody, Rookery, Server  # noqa: E402
-from test_ejabberd import Ejabberd  # noqa: E402
+from stage import LOOPBACK, PASSWORD, ROOKERY, Authority, Rookery, Server  # noqa: E402
 
 IN_FLIGHT = 100
 MESSAGES = 50_000
@@ -136,10 +136,8 @@ async def main() -> None:
                 for server, person in zip(pair, ("juliet", "romeo"), strict=True):
                     if isinstance(server, Rookery):
                         server.start([names.address], authority, [person], LOOPBACK + "\nservers = 20000")
-                    elif isinstance(server, Prosody):
-                        server.start(NAMES, authority, [person], insists=True)
                     else:
-                        server.start(authority, person, insists=True)
+                        server.start(authority, [person], insists=True)
                 await chat(*pair)
                 if isinstance(pair[0], Rookery):
                     await domains(pair[0], names)

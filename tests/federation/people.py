@@ -5,6 +5,7 @@ import ssl
 import unittest
 
 import slixmpp
+from slixmpp.plugins.xep_0084.stanza import MetaData
 
 from names import NameServer, with_services
 from stage import PASSWORD, PATIENCE, Authority, Rookery, Server, begin, free_port
@@ -93,6 +94,22 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
         one.send_presence_subscription(other.boundjid.bare)
         await one.see(other.boundjid.bare)
         await other.see(one.boundjid.bare)
+
+    async def show_avatars(self, one: Person, other: Person):
+        """Two contacts publish one each, and each is told of the other's (XEP-0084)."""
+        told = {}
+        for person in (one, other):
+            person.register_plugin("xep_0084")
+            person["xep_0163"].register_pep("avatar_metadata", MetaData)
+            told[person] = asyncio.Queue()
+            person.add_event_handler("avatar_metadata_publish", told[person].put_nowait)
+            await person["xep_0115"].update_caps(broadcast=False)
+            person.send_presence()
+        for owner, contact in ((one, other), (other, one)):
+            await owner["xep_0084"].publish_avatar_metadata({"id": owner.boundjid.user, "type": "image/png", "bytes": 1})
+            while (event := await asyncio.wait_for(told[contact].get(), PATIENCE))["from"].bare != owner.boundjid.bare:
+                pass
+            self.assertEqual(event["pubsub_event"]["items"]["item"]["id"], owner.boundjid.user)
 
     async def meet(self, host: Person, guest: Person) -> str:
         """In a room of the host's server, which this gives."""

@@ -19,8 +19,6 @@ ROOKERY = os.environ.get("ROOKERY", str(ROOT / "target/debug/rookery"))
 PASSWORD = "wherefore-art-thou"
 PATIENCE = 30
 LOOPBACK = 'private_networks = ["127.0.0.0/8"]'
-# Other servers ask the name server of the system, and know no other port than 53.
-NAMES = "127.0.0.9"
 PORTS = itertools.count(random.randrange(20_000))
 
 CONFIG = """
@@ -48,20 +46,6 @@ authorities = "{authorities}"
 {federation}
 """
 
-PROSODY = """
-daemonize = false; run_as_root = true
-data_path = "{folder}/data"; pidfile = "{folder}/prosody.pid"; log = "{folder}/log"
-interfaces = {{ "127.0.0.1" }}
-c2s_ports = {{ {clients} }}; s2s_ports = {{ {servers} }}; c2s_direct_tls_ports = {{}}; s2s_direct_tls_ports = {{}}
-modules_enabled = {{ "roster"; "saslauth"; "tls"; "dialback"; "disco"; "presence"; "message"; "iq"; "ping"; "smacks"; "s2s"; "s2s_bidi"; "c2s" }}
-smacks_enabled_s2s = true
-modules_disabled = {{ "http" }}
-s2s_require_encryption = true; s2s_secure_auth = {insists}; authentication = "internal_plain"
-ssl = {{ key = "{folder}/key.pem"; certificate = "{folder}/certificate.pem"; cafile = "{authorities}" }}
-VirtualHost "{domain}"
-Component "conference.{domain}" "muc"
-"""
-
 
 def free_port() -> int:
     """One that nobody listens on. It is below those that the system gives to connections, and is not given twice."""
@@ -74,11 +58,6 @@ def free_port() -> int:
 
 def openssl(*arguments: str) -> None:
     subprocess.run(["openssl", *arguments], check=True, capture_output=True)
-
-
-def has_own_systems() -> bool:
-    """Whether a process can be given a file system of its own, with another name server."""
-    return subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode == 0
 
 
 class Authority:
@@ -113,11 +92,12 @@ class Server:
     def __init__(self, domain: str, folder: Path):
         self.domain, self.folder = domain, folder / domain
         self.folder.mkdir()
-        self.clients, self.servers, self.ops = free_port(), free_port(), free_port()
+        self.clients, self.servers, self.direct, self.ops = (free_port() for _ in range(4))
         self.process: subprocess.Popen | None = None
 
     def values(self) -> dict:
-        return {"domain": self.domain, "folder": self.folder, "clients": self.clients, "servers": self.servers, "ops": self.ops}
+        return {"domain": self.domain, "folder": self.folder, "clients": self.clients, "servers": self.servers, "direct": self.direct,
+                "ops": self.ops}
 
     def begin(self, command: list[str]) -> None:
         with (self.folder / "output").open("w") as log:
@@ -218,19 +198,3 @@ class Rookery(Server):
     def check(self, domain: str) -> subprocess.CompletedProcess:
         """What an operator sees who asks how far a stream comes."""
         return subprocess.run([*self.command, "s2s", "check", domain], capture_output=True, text=True)
-
-
-class Prosody(Server):
-    """Prosody of Debian. It asks the name server of the system, so it gets a system of its own."""
-
-    def start(self, names: str, authority: Authority, people: list[str], insists: bool) -> None:
-        authority.sign(self.domain, self.folder)
-        config, resolver = self.folder / "prosody.cfg.lua", self.folder / "resolv.conf"
-        config.write_text(PROSODY.format(**self.values(), authorities=authority.certificate, insists="true" if insists else "false"))
-        resolver.write_text(f"nameserver {names}\n")
-        accounts = self.folder / "data" / self.domain.replace(".", "%2e") / "accounts"
-        accounts.mkdir(parents=True)
-        for name in people:
-            (accounts / f"{name}.dat").write_text(f'return {{ ["password"] = "{PASSWORD}"; }};')
-        own = f"mount --bind {resolver} /etc/resolv.conf && exec prosody -F --config {config}"
-        self.begin(["unshare", "--mount", "sh", "-c", own])

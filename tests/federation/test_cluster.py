@@ -5,8 +5,6 @@ import subprocess
 import time
 from xml.etree.ElementTree import Element
 
-from slixmpp.plugins.xep_0084.stanza import MetaData
-
 from cluster_stage import WRITERS, Cluster, UnderLoad, all_heard
 from names import NameServer, with_services
 from people import Person
@@ -94,22 +92,8 @@ class Nodes(UnderLoad):
 
     async def test_contacts_on_another_server_are_told_of_an_avatar(self):
         juliet, romeo = await self.person("juliet", self.cluster.nodes[0]), await self.person("romeo", self.montague)
-        juliet.send_presence_subscription(ROMEO)
-        await juliet.see(ROMEO)
-        await romeo.see(JULIET)
-        told = {}
-        for person in (juliet, romeo):
-            person.register_plugin("xep_0084")
-            person["xep_0163"].register_pep("avatar_metadata", MetaData)
-            told[person] = asyncio.Queue()
-            person.add_event_handler("avatar_metadata_publish", told[person].put_nowait)
-            await person["xep_0115"].update_caps(broadcast=False)
-            person.send_presence()
-        for owner, contact in ((juliet, romeo), (romeo, juliet)):
-            await owner["xep_0084"].publish_avatar_metadata({"id": owner.boundjid.user, "type": "image/png", "bytes": 1})
-            while (event := await asyncio.wait_for(told[contact].get(), PATIENCE))["from"].bare != owner.boundjid.bare:
-                pass
-            self.assertEqual(event["pubsub_event"]["items"]["item"]["id"], owner.boundjid.user)
+        await self.befriend(juliet, romeo)
+        await self.show_avatars(juliet, romeo)
 
     async def test_nothing_is_lost_or_reordered_either_way_when_the_node_with_both_streams_dies(self):
         romeo, nurse = await self.person("romeo", self.montague), await self.person("nurse", self.cluster.nodes[0])

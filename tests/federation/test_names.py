@@ -9,7 +9,7 @@ from certificates import Office, Wanted
 from names import A, NO_ERROR, SRV, NameServer, message, question, wire
 from peer import Peer, presenting
 from people import Meeting, Person
-from stage import LOOPBACK, Rookery, begin, free_port
+from stage import LOOPBACK, Rookery, begin
 
 SERVER_FAILURE = 2
 # Where a server is that no record of type SRV names (RFC 6120 §3.2.2).
@@ -76,8 +76,7 @@ class Names(Meeting):
         dead.bind(("127.0.0.1", 0))
         cls.addClassCleanup(dead.close)
         cls.capulet, cls.montague = (Rookery(f"{name}.example", path) for name in ("capulet", "montague"))
-        cls.tls_port = free_port()
-        direct, silent = f'\ntls_address = ["127.0.0.1:{cls.tls_port}"]', "127.0.0.1:%d" % dead.getsockname()[1]
+        direct, silent = f'\ntls_address = ["127.0.0.1:{cls.montague.direct}"]', "127.0.0.1:%d" % dead.getsockname()[1]
         for server, names, more in ((cls.capulet, [], ""), (cls.montague, [silent], direct)):
             cls.addClassCleanup(server.end)
             server.start([*names, cls.names.address], authority, ["juliet"], LOOPBACK + more)
@@ -175,7 +174,7 @@ class Names(Meeting):
         self.assertEqual([(session.selected_alpn_protocol(), name) for session, name in told], [("xmpp-server", "told.example")])
 
     async def test_two_of_this_server_begin_with_tls(self):
-        self.names.place("montague.example", self.tls_port, service="xmpps-server")
+        self.names.place("montague.example", self.montague.direct, service="xmpps-server")
         juliet, namesake = await self.person("juliet", self.capulet), await self.person("juliet", self.montague)
         juliet.send_message(namesake.boundjid.bare, "hello")
         self.assertEqual((await namesake.hear())["from"], juliet.boundjid)

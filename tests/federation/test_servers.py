@@ -5,7 +5,7 @@ import socket
 
 from names import NameServer
 from people import Meeting
-from stage import LOOPBACK, NAMES, PATIENCE, Prosody, Rookery, Wire, begin, has_own_systems
+from stage import LOOPBACK, PATIENCE, Rookery, Wire, begin
 
 
 class Servers(Meeting):
@@ -16,12 +16,11 @@ class Servers(Meeting):
     def setUpClass(cls):
         path, authority = begin(cls.addClassCleanup)
         cls.capulet, cls.montague, cls.verona = (Rookery(f"{name}.example", path) for name in ("capulet", "montague", "verona"))
-        cls.prosody, cls.strict = (Prosody(f"{name}.example", path) for name in ("prosody", "strict"))
         # It takes connections and says nothing.
         cls.silent = socket.create_server(("127.0.0.1", 0))
         cls.addClassCleanup(cls.silent.close)
         ports = {"silent.example": cls.silent.getsockname()[1]}
-        for server in (cls.capulet, cls.montague, cls.verona, cls.prosody, cls.strict):
+        for server in (cls.capulet, cls.montague, cls.verona):
             ports |= {server.domain: server.servers, f"conference.{server.domain}": server.servers}
             cls.addClassCleanup(server.end)
         cls.wire = Wire(cls.montague.servers)
@@ -31,7 +30,6 @@ class Servers(Meeting):
         cls.capulet.start([names.address], authority, ["juliet", "nurse"], LOOPBACK)
         cls.montague.start([names.address], authority, ["romeo"], LOOPBACK, is_signed=False)
         cls.verona.start([names.address], authority, ["escalus"], "dialback = false", stream="max_stanza_bytes = 10000")
-        cls.others, cls.authority = ports, authority
 
     async def asyncSetUp(self):
         await super().asyncSetUp()
@@ -139,19 +137,3 @@ class Servers(Meeting):
         escalus = await self.person("escalus", self.verona)
         escalus.send_message("juliet@capulet.example", "come")
         self.assertEqual((await escalus.hear("error"))["error"]["condition"], "remote-server-not-found")
-
-    async def test_prosody_talks_with_it(self):
-        if not has_own_systems():
-            self.skipTest("this system gives no file system of its own to Prosody")
-        names = NameServer(NAMES, 53, self.others)
-        self.addCleanup(names.close)
-        self.prosody.start(NAMES, self.authority, ["tybalt"], insists=False)
-        self.strict.start(NAMES, self.authority, ["paris"], insists=True)
-        juliet, tybalt = await self.person("juliet", self.capulet), await self.person("tybalt", self.prosody)
-        await self.talk(juliet, tybalt)
-        await self.meet(juliet, tybalt)
-        await self.meet(tybalt, juliet)
-        # By certificates alone.
-        await self.talk(juliet, await self.person("paris", self.strict))
-        # By keys.
-        await self.talk(await self.person("romeo", self.montague), tybalt)

@@ -1,0 +1,76 @@
+"""People of this server talk with those of Prosody and of ejabberd, by each kind of stream, whichever server opens it."""
+
+import asyncio
+import unittest
+
+from names import NameServer
+from others import NAMES, Ejabberd, Other, Prosody, has_own_systems
+from people import Meeting
+from stage import LOOPBACK, Authority, Rookery, begin
+
+OURS, THEIRS = ["juliet", "nurse"], ["romeo", "mercutio"]
+
+
+class WithAnother:
+    """Three pairs of servers, each of which has one way to come together."""
+
+    kind: type[Other]
+
+    @classmethod
+    def setUpClass(cls):
+        path, authority = begin(cls.addClassCleanup)
+        (path / "unknown").mkdir()
+        names = NameServer(NAMES, 53, {})
+        cls.addClassCleanup(names.close)
+
+        def pair(name: str, by_certificates: bool, is_direct: bool = False) -> tuple[Rookery, Other]:
+            ours, theirs = Rookery(f"ours.{name}.example", path), cls.kind(f"theirs.{name}.example", path)
+            for server in (ours, theirs):
+                cls.addClassCleanup(server.end)
+                port, service = (server.direct, "xmpps-server") if is_direct else (server.servers, "xmpp-server")
+                for domain in (server.domain, f"conference.{server.domain}"):
+                    names.place(domain, port, service=service)
+            settings = f'{LOOPBACK}\ntls_address = ["127.0.0.1:{ours.direct}"]\ndialback = {str(not by_certificates).lower()}'
+            ours.start([names.address], authority, OURS, settings, is_signed=by_certificates)
+            theirs.start(authority if by_certificates else Authority(path / "unknown"), THEIRS, insists=by_certificates)
+            return ours, theirs
+
+        cls.certificates, cls.keys, cls.direct = pair("certificates", True), pair("keys", False), pair("direct", True, is_direct=True)
+
+    async def do_everything(self, ours: Rookery, theirs: Other):
+        """Our server opens the first stream, and then theirs does."""
+        for one, other in ((("juliet", ours), ("romeo", theirs)), (("mercutio", theirs), ("nurse", ours))):
+            await asyncio.to_thread(ours.ask, "s2s", "close", theirs.domain)
+            one = await self.person(*one)
+            one.send_message(f"{other[0]}@{other[1].domain}", "for when you are back", mtype="chat")
+            # The answer to this comes when the message is there.
+            await one["xep_0030"].get_info(other[1].domain, timeout=20)
+            other = await self.person(*other)
+            self.assertEqual((await other.hear())["body"], "for when you are back")
+            await self.talk(one, other)
+            await self.show_avatars(one, other)
+            await self.meet(one, other)
+
+    async def test_by_certificates_xep0178(self):
+        await self.do_everything(*self.certificates)
+
+    async def test_by_dialback_xep0220(self):
+        await self.do_everything(*self.keys)
+
+    async def test_by_tls_from_the_start_xep0368(self):
+        await self.do_everything(*self.direct)
+
+    async def test_who_insists_on_certificates_hears_nobody_else(self):
+        juliet = await self.person("juliet", self.keys[0])
+        juliet.send_message(f"romeo@{self.certificates[1].domain}", "good morrow")
+        self.assertEqual((await juliet.hear("error"))["error"]["condition"], "remote-server-timeout")
+
+
+@unittest.skipUnless(has_own_systems(), "this system gives no file system of its own to Prosody")
+class WithProsody(WithAnother, Meeting):
+    kind = Prosody
+
+
+@unittest.skipUnless(has_own_systems(), "this system gives no file system of its own to ejabberd")
+class WithEjabberd(WithAnother, Meeting):
+    kind = Ejabberd
