@@ -89,7 +89,7 @@ pub trait HttpSessions: Send + Sync + fmt::Debug {
 
 /// The sessions of this node, as the other nodes see them.
 pub trait LocalSessions: Send + Sync + fmt::Debug {
-    /// The streams that can be resumed and have been here for so long, and whose they are.
+    /// The streams that can be resumed and have been here for so long, and whose they are. The oldest is first.
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)>;
 
     /// Has the session with this stream go to another node. Ends when it has been sent.

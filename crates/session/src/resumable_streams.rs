@@ -34,6 +34,8 @@ pub struct ResumableStreams {
 #[derive(Default)]
 struct Known {
     streams: HashMap<SmId, Stream>,
+    /// How many have come in all.
+    opened: u64,
     /// Those that are over, the oldest first, each with the moment when it is forgotten.
     over: VecDeque<(Instant, SmId)>,
     /// Those whose connections are lost, the oldest first.
@@ -55,6 +57,8 @@ struct Stream {
     account: BareJid,
     /// Since when it is on this node.
     since: Instant,
+    /// How many came before it.
+    number: u64,
     state: State,
 }
 
@@ -121,23 +125,28 @@ impl ResumableStreams {
 
     /// This stream can be resumed from now on.
     pub(crate) fn open(&self, id: SmId, account: BareJid, session: Addr<SessionActor>) {
+        let mut known = self.known.lock();
         let stream = Stream {
             account,
             since: Instant::now(),
+            number: known.opened,
             state: State::Open(session),
         };
-        self.known.lock().streams.insert(id, stream);
+        known.opened += 1;
+        known.streams.insert(id, stream);
     }
 
-    /// The streams that can be resumed and have been on this node for so long, and whose they are.
+    /// The streams that can be resumed and have been on this node for so long, and whose they are. The oldest is first.
     pub(crate) fn all(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
         let known = self.known.lock();
         let streams = known.streams.iter();
         let open = streams.filter(|(_, stream)| {
             matches!(stream.state, State::Open(_)) && stream.since.elapsed() >= age
         });
-        open.map(|(id, stream)| (stream.account.clone(), id.as_str().into()))
-            .collect()
+        let mut open: Vec<_> = open.collect();
+        open.sort_unstable_by_key(|(_, stream)| stream.number);
+        let name = |(id, stream): (&SmId, &Stream)| (stream.account.clone(), id.as_str().into());
+        open.into_iter().map(name).collect()
     }
 
     /// Somebody waits for a stream of another node.

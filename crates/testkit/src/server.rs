@@ -107,7 +107,7 @@ impl Server {
             .iter()
             .map(|user| format!("{user}@localhost"))
             .collect();
-        import(directory.path(), &accounts, &options.environment)?;
+        import(directory.path(), &accounts, &options.environment).await?;
         let child = Mutex::new(spawn(directory.path(), &options)?);
         let server = Self {
             child,
@@ -379,7 +379,7 @@ fn share(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn import(
+async fn import(
     directory: &Path,
     accounts: &[String],
     environment: &[(String, String)],
@@ -393,13 +393,15 @@ fn import(
         .map(|jid| format!("{jid} {}", Server::PASSWORD))
         .collect();
     std::fs::write(&list, lines.join("\n"))?;
-    let output = Command::new(binary()?)
+    let mut command = Command::new(binary()?);
+    command
         .args(["user", "import"])
         .arg(&list)
         .arg("--config")
         .arg(directory.join("rookery.toml"))
-        .envs(environment.iter().map(|(name, value)| (name, value)))
-        .output()?;
+        .envs(environment.iter().map(|(name, value)| (name, value)));
+    // The test may have other clients meanwhile, which must not run out of time.
+    let output = tokio::task::spawn_blocking(move || command.output()).await??;
     if output.status.success() {
         return Ok(());
     }

@@ -5,9 +5,11 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use rookery_testkit::{Authority, Client, Options, Server};
 use rookery_xml::Element;
+use tokio::time::{sleep, timeout};
 
 use crate::stage::{condition, number, text};
 
@@ -21,6 +23,9 @@ exec \"$@\"";
 /// What is taken away later, so that there is room again: as much as the log of the store may hold, since
 /// that has to go into the store before it is written anew.
 const BALLAST: usize = 4 << 20;
+
+/// The bytes of a message. The log tries whether it can write with more than that, so it is not well while these are refused.
+const MESSAGE: usize = 12_000;
 
 /// A server on a small disk.
 struct SmallDisk {
@@ -90,7 +95,7 @@ fn is_root() -> bool {
 
 /// Sends a message to somebody who is away, and gives the error when it is not kept.
 async fn keep(client: &mut Client, number: u64) -> Option<Element> {
-    let body = text(number, 40_000);
+    let body = text(number, MESSAGE);
     client.tell("mercutio@localhost", &body).await.unwrap();
     let question =
         "<iq to='mercutio@localhost' type='get' id='q'><ping xmlns='urn:xmpp:ping'/></iq>";
@@ -133,22 +138,23 @@ async fn a_full_disk_is_told_to_senders_and_to_nobody_else() {
     let mut romeo = disk.available("romeo").await;
     let mut juliet = disk.available("juliet").await;
 
-    let (mut kept, mut refused) = (Vec::new(), 0);
-    for number in 1.. {
-        match keep(&mut romeo, number).await {
-            None => kept.push(number),
-            Some(error) => {
-                assert_eq!(condition(&error), Some("resource-constraint"), "{error:?}");
-                refused += 1;
+    // The store may find some room again, so it is filled until the server has been unable to write for long.
+    let (mut kept, up) = (Vec::new(), "rookery_ready{gate=\"store\"}");
+    let fill = async {
+        for number in 1.. {
+            let Some(error) = keep(&mut romeo, number).await else {
+                kept.push(number);
+                continue;
+            };
+            assert_eq!(condition(&error), Some("resource-constraint"), "{error:?}");
+            if disk.server.metric(up).await.unwrap() == Some(0.0) {
+                break;
             }
+            sleep(Duration::from_millis(200)).await;
         }
-        if refused == 20 {
-            break;
-        }
-    }
+    };
+    timeout(Duration::from_secs(180), fill).await.unwrap();
     assert!(kept.len() > 20, "{kept:?}");
-    let up = "rookery_ready{gate=\"store\"}";
-    disk.server.until_metric(up, 0.0).await.unwrap();
     let log = disk.server.log();
     assert!(log.contains("the message log cannot write"), "{log}");
 

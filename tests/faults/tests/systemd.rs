@@ -35,5 +35,7 @@ async fn systemd_hears_that_the_server_is_ready_lives_and_ends() {
     }
     server.signal("TERM").unwrap();
     while heard(&socket).await != "STOPPING=1" {}
+    // The server would wait for a socket that is full and that nobody reads.
+    drop(socket);
     assert!(server.exited().await.unwrap().success());
 }

@@ -45,6 +45,9 @@ const SEEDS: u64 = 5_000;
 /// In as many histories each mistake has to be found.
 const ENOUGH: u64 = 2500;
 
+/// As many are played twice.
+const TWICE: u64 = 500;
+
 /// What came of a history.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
@@ -146,11 +149,7 @@ fn every_mistake_is_found() {
 
 #[test]
 fn one_seed_is_one_history() {
-    for seed in 0..20 {
-        assert_eq!(
-            play(seed, None, false),
-            play(seed, None, false),
-            "seed {seed}"
-        );
-    }
+    let seeds = 0..setting("SIMULATION_SEEDS").unwrap_or(TWICE);
+    let differ = seeds.filter(|seed| play(*seed, None, false) != play(*seed, None, false));
+    assert_eq!(differ.collect::<Vec<_>>(), [0; 0]);
 }

@@ -1,6 +1,6 @@
 //! Sessions that wait for a resource which another one still has.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use rookery_delivery::{SessionId, SessionKey};
@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 /// The sessions of this node that wait. There are no more of them than clients that bind.
 #[derive(Debug, Default)]
-pub(super) struct Binding(Mutex<HashMap<SessionId, Waiting>>);
+pub(super) struct Binding(Mutex<BTreeMap<SessionId, Waiting>>);
 
 /// One of them.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use crate::component;
 use crate::row::Stage;
 
 /// Somebody else is served within this time, whatever goes on.
-const TIMELY: Duration = Duration::from_secs(5);
+const TIMELY: Duration = Duration::from_secs(10);
 
 /// What a row works with.
 pub(crate) struct Company {

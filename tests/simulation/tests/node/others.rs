@@ -236,10 +236,7 @@ impl SessionTransfer for Moving {
 
 impl LocalSessions for Sessions {
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
-        let mut streams = self.local_sessions.streams(age);
-        // In an order that is the same each time.
-        streams.sort_unstable();
-        streams
+        self.local_sessions.streams(age)
     }
 
     fn give(

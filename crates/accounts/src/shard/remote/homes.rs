@@ -271,7 +271,9 @@ impl HomeShard {
         }
         let homes = self.remote.iter().flat_map(|remote| &remote.homes);
         let moved = homes.filter(|(_, home)| home.node == node);
-        let moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
+        let mut moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
+        // The same order in each run, so that the simulation can play a history again.
+        moved.sort_unstable();
         for account in moved {
             self.go_on(&account);
         }

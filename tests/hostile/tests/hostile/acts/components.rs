@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use rookery_testkit::{Client, ClientError, Disk, Options, Received, Server, free_address};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::{LONG, Verdict, bound, check, has_error, received};
@@ -94,7 +95,8 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
     source: IpAddr,
 ) -> Verdict {
     // While the disk syncs, all that the component may have in flight waits for one account.
-    let disk = Disk::new()?.slow(Duration::from_millis(100));
+    let disk = spawn_blocking(Disk::new).await??;
+    let disk = disk.slow(Duration::from_millis(100));
     let address = free_address()?;
     let server = Server::start(Options {
         data: Some(disk.seen()),
