@@ -199,6 +199,16 @@ class Strangers(Meeting):
                 self.assertEqual((await juliet.hear())["body"], str(number))
             stream.writer.close()
 
+    async def test_who_ends_his_stream_behind_a_burst_is_told_that_all_is_taken_xep0198_s4(self):
+        stream, _ = await call(self.capulet.servers, PROVEN, OURS, self.context(PROVEN))
+        await stream.authenticate(PROVEN, OURS)
+        headline = f"<message from='romeo@{PROVEN}' to='juliet@{OURS}' type='headline'/>"
+        stream.say(f"<enable xmlns='urn:xmpp:sm:3'/>{headline * BURST}</stream:stream>")
+        self.assertEqual((await stream.hear()).tag, "{urn:xmpp:sm:3}enabled")
+        self.assertEqual((await stream.hear()).get("h"), str(BURST))
+        self.assertIsNone(await stream.hear())
+        stream.writer.close()
+
     async def test_who_speaks_for_floods_of_domains_takes_nothing_from_others_rfc6120_s13_12(self):
         slow = Peer(self.context("nobody.example", is_server=True))
         slow.judge = lambda name, asked: ""

@@ -111,20 +111,8 @@ impl Queue {
     /// Gives back what was read before this moment and is not in the owner's buffer. Who sent what is there waits for it no
     /// longer.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
-        let is_overdue = |outward: &ForService| {
-            let permit = outward.permit.as_ref();
-            permit.is_some_and(|permit| permit.since() < before)
-        };
         let handed = self.handed.iter_mut().map(|(_, outward)| outward);
-        handed
-            .filter(|outward| is_overdue(outward))
-            .for_each(|outward| outward.permit = None);
-        if !self.waiting.iter().any(is_overdue) {
-            return Vec::new();
-        }
-        let waiting = std::mem::take(&mut self.waiting).into_iter();
-        let (overdue, left): (Vec<_>, Vec<_>) = waiting.partition(is_overdue);
-        self.waiting = left.into();
+        let overdue = ForService::take_overdue(&mut self.waiting, handed, before);
         let bytes = overdue.iter().map(|outward| outward.stanza.size());
         self.bytes = self.bytes.saturating_sub(bytes.sum());
         overdue
@@ -207,12 +195,14 @@ mod tests {
         let late = start + Duration::from_secs(30);
         let mut queue = Queue::new(ROOM);
         queue.take_over(ConnectionId(1));
-        for (id, since) in [(0, start), (1, start), (2, late)] {
-            let permit = Some(credit.take(load, since));
-            queue.push(ForService {
-                permit,
-                ..message(id)
-            });
+        for (id, since) in [(0, start), (1, start), (2, start), (3, late)] {
+            let mut outward = message(id);
+            outward.permit = Some(credit.take(load, since));
+            if id == 2 {
+                // It can go back to nobody, so it stays.
+                outward.stanza.kind = Kind::Message(MessageType::Error);
+            }
+            queue.push(outward);
             if id == 0 {
                 queue.write(0, &mut Vec::new(), usize::MAX);
             }
@@ -220,7 +210,7 @@ mod tests {
         assert_eq!(ids(&queue.take_overdue(start)), [0; 0]);
         assert_eq!(ids(&queue.take_overdue(late)), [1]);
         assert_eq!(credit.in_flight().stanzas, 1, "that of the last");
-        assert_eq!(ids(&queue.abandon()), [0, 2]);
+        assert_eq!(ids(&queue.abandon()), [0, 2, 3]);
     }
 
     #[test]

@@ -4,13 +4,15 @@
 //! their domains, and take from a [`ServiceInlet`] what comes from it. Where a service is only on some nodes, the routing table
 //! says on which ([`ServiceDirectory`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
-use rookery_stanza::{BareJid, Condition, ErrorType, IngressId, Jid, Kind, Stanza, StanzaError};
+use rookery_stanza::{
+    BareJid, Condition, ErrorType, IngressId, IqType, Jid, Kind, Stanza, StanzaError,
+};
 
 use crate::credit::Permit;
 use crate::routed::Routed;
@@ -153,6 +155,35 @@ pub struct Services {
     others: Option<Arc<dyn Service>>,
     /// The domains of the hosts, which no service has.
     hosts: Arc<BTreeSet<String>>,
+}
+
+// === impl ForService ===
+
+impl ForService {
+    /// Takes what was read before this moment out of `waiting`, so that it goes back to its senders. What is `under_way` cannot go
+    /// back, nor can errors and results: these stay, and only their credit is returned.
+    pub fn take_overdue<'a>(
+        waiting: &'a mut VecDeque<Self>,
+        under_way: impl Iterator<Item = &'a mut Self>,
+        before: Instant,
+    ) -> Vec<Self> {
+        let is_overdue = |outward: &Self| {
+            let permit = outward.permit.as_ref();
+            permit.is_some_and(|permit| permit.since() < before)
+        };
+        let is_answer = |kind: Kind| kind.is_error() || kind == Kind::Iq(IqType::Result);
+        let mut overdue = Vec::new();
+        if waiting.iter().any(is_overdue) {
+            let goes_back = |outward: &Self| is_overdue(outward) && !is_answer(outward.stanza.kind);
+            let left: Vec<_>;
+            (overdue, left) = waiting.drain(..).partition(goes_back);
+            *waiting = left.into();
+        }
+        for outward in under_way.chain(waiting).filter(|it| is_overdue(it)) {
+            outward.permit = None;
+        }
+        overdue
+    }
 }
 
 // === impl Unreachable ===

@@ -297,18 +297,7 @@ impl Link {
 
     /// What was read before this moment, and still waits. Of what was sent, only the credit is returned.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
-        let is_overdue = |outward: &ForService| {
-            let permit = outward.permit.as_ref();
-            permit.is_some_and(|permit| permit.since() < before)
-        };
-        let sent = self.sent.iter_mut().filter(|outward| is_overdue(outward));
-        sent.for_each(|outward| outward.permit = None);
-        if !self.waiting.iter().any(is_overdue) {
-            return Vec::new();
-        }
-        let waiting = std::mem::take(&mut self.waiting).into_iter();
-        let (overdue, left): (Vec<_>, Vec<_>) = waiting.partition(is_overdue);
-        self.waiting = left.into();
+        let overdue = ForService::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.forget(&overdue);
         overdue
     }

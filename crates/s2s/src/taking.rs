@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::metrics::Direction;
 use crate::published;
-use crate::received::{RESUMABLE, Received, settled};
+use crate::received::{LAST_SETTLING, RESUMABLE, Received, settled};
 use crate::stream::Stream;
 use crate::world::World;
 
@@ -26,8 +26,8 @@ const HELD: usize = 1024 * 1024;
 /// So many stanzas are handed over together, and by so many the credit is overdrawn at most.
 const AT_ONCE: usize = 64;
 
-/// For how long what is held at the end waits for credit.
-const LAST_WAIT: Duration = Duration::from_secs(5);
+/// For how long what was read is waited for when a stream is over, unless the node ends.
+const LAST_WAIT: Duration = Duration::from_secs(120);
 
 /// For how long a server that has said something is expected to say more.
 const RECENT: Duration = Duration::from_secs(60);
@@ -143,21 +143,6 @@ impl Taking {
         true
     }
 
-    /// Nothing more is read: hands over the rest as credit comes, and at once what has waited too long.
-    pub(crate) async fn hand_over_rest(&mut self) -> bool {
-        let paced = async {
-            while self.hand_over() {
-                if self.held.is_empty() {
-                    return true;
-                }
-                available(&self.credit).await;
-            }
-            false
-        };
-        let paced = timeout(LAST_WAIT, paced).await;
-        paced.unwrap_or_else(|_| self.hand_over_first(usize::MAX))
-    }
-
     fn hand_over_first(&mut self, most: usize) -> bool {
         let mut stanzas = Vec::new();
         for _ in 0..most {
@@ -217,7 +202,8 @@ impl Taking {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        let permit = self.credit.take(load, self.heard.into_std());
+        // Not since it was read: it may have been held for long, and the homes refuse what is overdue.
+        let permit = self.credit.take(load, self.world.clock.now().into_std());
         let permit = permit.by(&way);
         drop(way);
         self.world.inlet.submit(brought, permit);
@@ -249,18 +235,37 @@ impl Taking {
 
     /// Tells it, once everything is that there was when it asked.
     pub(crate) fn acknowledgement(&self) -> Option<String> {
-        let count = self.received.lock().answer()?;
-        let namespace = ns::STREAM_MANAGEMENT;
-        Some(format!("<a xmlns='{namespace}' h='{count}'/>"))
+        self.received.lock().answer().map(acknowledgement)
     }
 
-    /// Nothing more comes. Waits a little until all is settled, so that nothing comes again by the next stream.
-    pub(crate) async fn finish(&mut self) {
-        if !self.hand_over_rest().await || !self.is_managed {
-            return;
+    /// Nothing more comes. Hands over the rest as credit comes, and waits until all is settled, so that nothing comes again by the next
+    /// stream. Gives the last acknowledgement.
+    pub(crate) async fn finish(&mut self) -> Option<String> {
+        let mut drain = self.world.drain.clone();
+        tokio::select! {
+            biased;
+            () = drain.draining() => {}
+            _ = timeout(LAST_WAIT, self.settle_rest()) => {}
         }
-        self.ask();
-        settled(&self.received).await;
+        if self.is_managed {
+            // The other server sends again what is not acknowledged.
+            self.held.clear();
+        }
+        if timeout(LAST_SETTLING, self.settle_rest()).await.is_err() {
+            tracing::debug!("what another server has sent is not settled in time");
+            self.hand_over_first(usize::MAX);
+        }
+        let mut received = self.received.lock();
+        (self.is_managed && !received.is_taken()).then(|| acknowledgement(received.settled()))
+    }
+
+    async fn settle_rest(&mut self) {
+        while self.hand_over() && !self.held.is_empty() {
+            available(&self.credit).await;
+        }
+        if self.is_managed {
+            settled(&self.received, LAST_WAIT).await;
+        }
     }
 
     /// Acknowledges from now on (§3), as the other server wants. It may be able to take up the stream again.
@@ -314,7 +319,7 @@ impl Taking {
         let earlier = streams.resume(id, &peer)?;
         // The connection that had it takes nothing more.
         earlier.lock().release();
-        settled(&earlier).await;
+        settled(&earlier, LAST_SETTLING).await;
         let count = self.go_on(&earlier);
         if streams.keep(id.to_owned(), peer, Arc::clone(&self.received)) {
             self.resumable = Some(id.to_owned());
@@ -351,6 +356,11 @@ impl Taking {
             self.world.streams.left(id, &self.received, is_over);
         }
     }
+}
+
+fn acknowledgement(count: u32) -> String {
+    let namespace = ns::STREAM_MANAGEMENT;
+    format!("<a xmlns='{namespace}' h='{count}'/>")
 }
 
 fn size(said: &Heard) -> usize {

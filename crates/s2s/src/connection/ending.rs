@@ -135,13 +135,12 @@ impl Connection {
             Attempt::Refused
         };
         if let Some(last) = self.last.take() {
-            self.taking.finish().await;
-            let acknowledgement = self.taking.acknowledgement().unwrap_or_default();
+            let acknowledgement = self.taking.finish().await.unwrap_or_default();
             self.line.say(acknowledgement.as_bytes());
             self.line.say(&last);
         } else if !self.taking.is_managed {
             // The other server does not send again what was read.
-            self.taking.hand_over_rest().await;
+            self.taking.finish().await;
         }
         self.taking.left(&self.stream, is_over);
         if is_over {
