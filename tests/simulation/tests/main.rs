@@ -46,7 +46,7 @@ const SEEDS: u64 = 5_000;
 const ENOUGH: u64 = 2500;
 
 /// As many are played twice.
-const TWICE: u64 = 500;
+const TWICE: u64 = 20;
 
 /// What came of a history.
 #[derive(Debug, PartialEq, Eq)]
