@@ -1,14 +1,23 @@
 """People of this server talk with those of Prosody and of ejabberd, by each kind of stream, whichever server opens it."""
 
 import asyncio
+import time
 import unittest
 
 from names import NameServer
 from others import NAMES, Ejabberd, Other, Prosody, has_own_systems
 from people import Meeting
-from stage import LOOPBACK, Authority, Rookery, begin
+from stage import LOOPBACK, PATIENCE, Authority, Rookery, begin
 
 OURS, THEIRS = ["juliet", "nurse"], ["romeo", "mercutio"]
+
+
+def close(ours: Rookery, theirs: Other) -> None:
+    """Until there is no stream between them: what was still on its way may open another one."""
+    deadline = time.monotonic() + PATIENCE
+    while any(stream["address"] for stream in ours.streams(theirs.domain)) and time.monotonic() < deadline:
+        ours.ask("s2s", "close", theirs.domain)
+        time.sleep(0.2)
 
 
 class WithAnother:
@@ -40,11 +49,13 @@ class WithAnother:
     async def do_everything(self, ours: Rookery, theirs: Other):
         """Our server opens the first stream, and then theirs does."""
         for one, other in ((("juliet", ours), ("romeo", theirs)), (("mercutio", theirs), ("nurse", ours))):
-            await asyncio.to_thread(ours.ask, "s2s", "close", theirs.domain)
-            one = await self.person(*one)
+            await asyncio.to_thread(close, ours, theirs)
+            direction, one = "out" if one[1] is ours else "in", await self.person(*one)
             one.send_message(f"{other[0]}@{other[1].domain}", "for when you are back", mtype="chat")
             # The answer to this comes when the message is there.
             await one["xep_0030"].get_info(other[1].domain, timeout=20)
+            streams = await asyncio.to_thread(ours.streams, theirs.domain)
+            self.assertIn(direction, [stream["direction"] for stream in streams])
             other = await self.person(*other)
             self.assertEqual((await other.hear())["body"], "for when you are back")
             await self.talk(one, other)

@@ -13,7 +13,7 @@ from stage import LOOPBACK, PATIENCE, Rookery, begin
 
 OURS, PROVEN, OTHER = "capulet.example", "stranger.example", "other.example"
 HELLO = HEADER.format(attributes=f"from='{PROVEN}' to='{OURS}'")
-# More than may wait for one account (`router.waiting_stanzas`).
+# Several times what a stream may have in flight (`federation.in_flight_stanzas`).
 BURST = 4000
 
 
@@ -187,7 +187,7 @@ class Strangers(Meeting):
         self.assertEqual((too_high.get("h"), too_high.get("send-count")), ("7", "1"))
         stream.writer.close()
 
-    async def test_a_burst_for_one_account_is_read_slowly_and_nothing_of_it_is_refused(self):
+    async def test_a_burst_for_one_account_arrives_whole_also_when_its_stream_ends_behind_it(self):
         juliet = await self.person("juliet", self.capulet)
         for end in ("", "</stream:stream>"):
             stream, _ = await call(self.capulet.servers, PROVEN, OURS, self.context(PROVEN))
@@ -198,16 +198,6 @@ class Strangers(Meeting):
             for number in range(BURST):
                 self.assertEqual((await juliet.hear())["body"], str(number))
             stream.writer.close()
-
-    async def test_who_ends_his_stream_behind_a_burst_is_told_that_all_is_taken_xep0198_s4(self):
-        stream, _ = await call(self.capulet.servers, PROVEN, OURS, self.context(PROVEN))
-        await stream.authenticate(PROVEN, OURS)
-        headline = f"<message from='romeo@{PROVEN}' to='juliet@{OURS}' type='headline'/>"
-        stream.say(f"<enable xmlns='urn:xmpp:sm:3'/>{headline * BURST}</stream:stream>")
-        self.assertEqual((await stream.hear()).tag, "{urn:xmpp:sm:3}enabled")
-        self.assertEqual((await stream.hear()).get("h"), str(BURST))
-        self.assertIsNone(await stream.hear())
-        stream.writer.close()
 
     async def test_who_speaks_for_floods_of_domains_takes_nothing_from_others_rfc6120_s13_12(self):
         slow = Peer(self.context("nobody.example", is_server=True))

@@ -41,8 +41,8 @@ pub struct Config {
     /// (XEP-0352) is believed; nobody looks at one that is `away` or `xa`. With 0, the other devices are always called.
     pub attention_seconds: u64,
     /// Stanzas that wait for one account while its data is read or written. Further ones are answered with
-    /// `resource-constraint`. With 64 more than one client, component or server may have in flight, nobody is refused who writes
-    /// alone: he is read more slowly.
+    /// `resource-constraint`. Nobody who writes alone is refused while this is well above what he may have in flight: he is read
+    /// more slowly. When the stream of another server ends, up to 1 MiB that was read ahead comes at once.
     pub waiting_stanzas: usize,
     /// Bytes of the stanzas that wait for one account while its data is read or written. Further ones are answered with
     /// `resource-constraint`. Like `waiting_stanzas`, it should be well above what one sender may have in flight.
@@ -112,7 +112,7 @@ impl Default for Config {
             offline_messages: 1000,
             offline_bytes: 4 * 1024 * 1024,
             attention_seconds: 120,
-            waiting_stanzas: 2000,
+            waiting_stanzas: 16_000,
             waiting_bytes: 8 * 1024 * 1024,
             waiting_parcel_bytes: 64 * 1024 * 1024,
             idle_accounts: 10_000,

@@ -12,7 +12,7 @@ use crate::connection::Connection;
 use crate::link::{Link, Resumable};
 use crate::metrics::{Attempt, Direction};
 use crate::pair::{Pair, Way};
-use crate::received::{LAST_SETTLING, settled};
+use crate::received::settled;
 use crate::sending::{End, Order};
 use crate::servers::{Servers, Shared, count};
 use crate::two_way::TwoWay;
@@ -105,7 +105,7 @@ impl Servers {
         let carried = match earlier {
             // The other server says by it what it has read.
             Some(Resumable::ByUs { received, .. }) => {
-                settled(&received, LAST_SETTLING).await;
+                settled(&received).await;
                 Err(order)
             }
             Some(Resumable::ByThem(id)) => {

@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout};
 /// How long a stream can be taken up again after its connection has ended.
 pub(crate) const RESUMABLE: Duration = Duration::from_secs(300);
 
-/// How often is looked whether what was taken is settled, and for how long when the node ends or another connection waits.
+/// How often is looked whether what was taken is settled, and how long at the end.
 pub(crate) const SETTLING: Duration = Duration::from_millis(10);
-pub(crate) const LAST_SETTLING: Duration = Duration::from_secs(2);
+const LAST_SETTLING: Duration = Duration::from_secs(2);
 
 /// How many streams are remembered.
 const STREAMS: usize = 100_000;
@@ -146,14 +146,14 @@ impl Received {
     }
 }
 
-/// Waits until everything is settled, for so long at most. What is not settled by then is not acknowledged.
-pub(crate) async fn settled(received: &Mutex<Received>, patience: Duration) {
+/// Waits a little until everything is settled. What is not settled by then is not acknowledged.
+pub(crate) async fn settled(received: &Mutex<Received>) {
     let settled = async {
         while !received.lock().is_settled() {
             tokio::time::sleep(SETTLING).await;
         }
     };
-    if timeout(patience, settled).await.is_err() {
+    if timeout(LAST_SETTLING, settled).await.is_err() {
         tracing::debug!("what another server has sent is not settled in time");
     }
 }

@@ -12,22 +12,19 @@ use rookery_lifecycle::{Rate, TokenBucket};
 use rookery_stanza::{Stanza, StanzaFault, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::metrics::Direction;
 use crate::published;
-use crate::received::{LAST_SETTLING, RESUMABLE, Received, settled};
+use crate::received::{RESUMABLE, Received, settled};
 use crate::stream::Stream;
 use crate::world::World;
 
 /// How much is read of a stream for both ways when no more may be under way: behind it, the other server says what it has read of ours.
 const HELD: usize = 1024 * 1024;
 
-/// So many stanzas are handed over together, and by so many the credit is overdrawn at most.
+/// So many stanzas are handed over together, so that an open stream overdraws its credit by few.
 const AT_ONCE: usize = 64;
-
-/// For how long what was read is waited for when a stream is over, unless the node ends.
-const LAST_WAIT: Duration = Duration::from_secs(120);
 
 /// For how long a server that has said something is expected to say more.
 const RECENT: Duration = Duration::from_secs(60);
@@ -238,34 +235,17 @@ impl Taking {
         self.received.lock().answer().map(acknowledgement)
     }
 
-    /// Nothing more comes. Hands over the rest as credit comes, and waits until all is settled, so that nothing comes again by the next
-    /// stream. Gives the last acknowledgement.
+    /// Nothing more comes. The rest is handed over at once, whatever the credit, since the next stream must not overtake it. Waits a
+    /// little until all is settled, so that nothing comes again by that stream, and gives the last acknowledgement.
     pub(crate) async fn finish(&mut self) -> Option<String> {
-        let mut drain = self.world.drain.clone();
-        tokio::select! {
-            biased;
-            () = drain.draining() => {}
-            _ = timeout(LAST_WAIT, self.settle_rest()) => {}
+        // A node that ends may have no time to settle the rest. The other server sends again what is not acknowledged.
+        let is_left = self.is_managed && self.world.drain.is_draining();
+        if !(is_left || self.hand_over_first(usize::MAX)) || !self.is_managed {
+            return None;
         }
-        if self.is_managed {
-            // The other server sends again what is not acknowledged.
-            self.held.clear();
-        }
-        if timeout(LAST_SETTLING, self.settle_rest()).await.is_err() {
-            tracing::debug!("what another server has sent is not settled in time");
-            self.hand_over_first(usize::MAX);
-        }
+        settled(&self.received).await;
         let mut received = self.received.lock();
-        (self.is_managed && !received.is_taken()).then(|| acknowledgement(received.settled()))
-    }
-
-    async fn settle_rest(&mut self) {
-        while self.hand_over() && !self.held.is_empty() {
-            available(&self.credit).await;
-        }
-        if self.is_managed {
-            settled(&self.received, LAST_WAIT).await;
-        }
+        (!received.is_taken()).then(|| acknowledgement(received.settled()))
     }
 
     /// Acknowledges from now on (§3), as the other server wants. It may be able to take up the stream again.
@@ -319,7 +299,7 @@ impl Taking {
         let earlier = streams.resume(id, &peer)?;
         // The connection that had it takes nothing more.
         earlier.lock().release();
-        settled(&earlier, LAST_SETTLING).await;
+        settled(&earlier).await;
         let count = self.go_on(&earlier);
         if streams.keep(id.to_owned(), peer, Arc::clone(&self.received)) {
             self.resumable = Some(id.to_owned());
@@ -348,7 +328,10 @@ impl Taking {
 
     /// The stream is over in order, or its connection has broken.
     pub(crate) fn left(&self, stream: &Stream, is_over: bool) {
-        let is_known = || self.received.lock().is_settled();
+        let is_known = || {
+            let mut received = self.received.lock();
+            !received.is_taken() && received.is_settled()
+        };
         if is_over && !stream.was_refused() && is_known() {
             self.world.repeats.end(self.number, stream.pairs());
         }

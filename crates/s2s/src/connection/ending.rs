@@ -121,6 +121,8 @@ impl Connection {
     /// The stream has ended, or its connection has broken.
     pub(super) async fn end(mut self) -> Attempt {
         self.withdraw();
+        // Whoever has just asked this stream to carry stanzas looks for another one at once.
+        self.orders = None;
         let is_over = self.last.is_some();
         if let Some(mut sending) = self.sending.take() {
             sending.give_up(&mut self.stream);
