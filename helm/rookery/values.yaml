@@ -28,6 +28,10 @@ commonLabels: {}
 # -- The address that the server listens on: `[::]` where pods have IPv6 addresses only.
 listenAddress: 0.0.0.0
 
+# -- The address that a pod of a cluster advertises to the other pods: `name`, its DNS name, or `podIP`. With `podIP`, `listenAddress`
+# has to be of the family of the pod's first IP address: `[::]` for IPv6, `0.0.0.0` for IPv4.
+advertise: name
+
 listeners:
   # -- Whether clients can connect with STARTTLS, at port 5222.
   c2s: true
@@ -219,6 +223,8 @@ metrics:
     enabled: false
     # -- Labels by which the operator finds them.
     labels: {}
+    # -- The URL at which you publish the runbooks of `docs/operations/alerts`. It is the base of each alert's `runbook_url`.
+    runbookBaseUrl: ""
   dashboards:
     # -- Whether Grafana's sidecar gets the dashboards.
     enabled: false

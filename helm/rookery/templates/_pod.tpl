@@ -33,14 +33,28 @@
 - {name: ops, port: 9091, from: ops}
 {{- end -}}
 
+{{/* Whether the pods advertise their IP addresses instead of their names: "true" or empty. */}}
+{{- define "rookery.advertisesIP" -}}
+{{- if eq (.Values.advertise | default "name") "podIP" -}}
+true
+{{- end -}}
+{{- end -}}
+
 {{- define "rookery.env" -}}
 - name: ROOKERY_CONFIG
   value: /etc/rookery/config/rookery.toml
 {{- if include "rookery.isCluster" . }}
 - name: POD_NAME
   valueFrom: {fieldRef: {fieldPath: metadata.name}}
+{{- if include "rookery.advertisesIP" . }}
+- name: POD_IP
+  valueFrom: {fieldRef: {fieldPath: status.podIP}}
+- name: ROOKERY_CLUSTER_ADVERTISE
+  value: {{ ternary "[$(POD_IP)]:7280" "$(POD_IP):7280" (hasPrefix "[" .Values.listenAddress) | quote }}
+{{- else }}
 - name: ROOKERY_CLUSTER_ADVERTISE
   value: $(POD_NAME).{{ include "rookery.name" . }}-nodes:7280
+{{- end }}
 {{- end }}
 {{- with .Values.uploads.bucketSecret }}
 - name: ROOKERY_UPLOADS_BUCKET_KEY
