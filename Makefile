@@ -28,6 +28,7 @@ test: ## install what the tests need, then run all of them, cheap ones first
 
 check: ## everything that must hold besides the tests
 	.ci/setup check
+	.ci/lint
 	cargo metadata --locked --format-version 1 >/dev/null
 	cargo fmt --all --check
 	cargo xtask layers
