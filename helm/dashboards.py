@@ -15,19 +15,35 @@ OUTPUT = HERE / "rookery/dashboards"
 DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
 #: Width and height of a panel; a dashboard is 24 wide.
 SIZES = {"stat": (4, 4), "timeseries": (8, 8)}
+COLORS = {"warning": "orange", "critical": "red"}
+#: A step of Grafana includes its value. Added to a limit, this excludes the limit itself.
+EPSILON = 1e-6
 METRIC = re.compile(r"(?<![\w:])((?:job:|instance:)?rookery_\w+(?::\w+)?|process_\w+|ALERTS)(?:\{(.*?)\})?")
 
 
-def choose(expression: str) -> str:
+def choose(expression: str, whole_job: bool) -> str:
     """Adds what was chosen in Grafana to each metric."""
     def selector(match: re.Match) -> str:
         name, matchers = match.groups()
         chosen = ['job="$job"']
         # Alerts and values of a whole job have no instance.
-        if not name.startswith(("job:", "ALERTS")):
+        if not whole_job and not name.startswith(("job:", "ALERTS")):
             chosen.append('instance=~"$instance"')
         return f"{name}{{{','.join([*chosen, *([matchers] if matchers else [])])}}}"
     return METRIC.sub(selector, expression)
+
+
+def steps(thresholds: dict[str, str]) -> list[dict]:
+    """Converts conditions such as `warning: '> 0.8'` into Grafana's ascending steps."""
+    limits = []
+    for severity, color in COLORS.items():
+        if severity in thresholds:
+            operator, limit = thresholds[severity].split()
+            limits.append((operator, float(limit) + (EPSILON if operator in (">", "<=") else 0), color))
+    values, colors = [value for _, value, _ in limits], ["green", *(color for _, _, color in limits)]
+    if limits[0][0].startswith("<"):
+        values, colors = values[::-1], colors[::-1]
+    return [{"color": color, "value": value} for color, value in zip(colors, [None, *values], strict=True)]
 
 
 def panel(number: int, source: dict, x: int, y: int) -> dict:
@@ -42,12 +58,25 @@ def panel(number: int, source: dict, x: int, y: int) -> dict:
         "gridPos": {"x": x, "y": y, "w": width, "h": height},
         "fieldConfig": {"defaults": {"unit": source["unit"], "noValue": "none"}, "overrides": []},
         "targets": [
-            {"refId": chr(ord("A") + index), "datasource": DATASOURCE, "expr": choose(expression), "legendFormat": legend}
+            {"refId": chr(ord("A") + index), "datasource": DATASOURCE, "expr": choose(expression, source.get("whole_job", False)),
+             "legendFormat": legend}
             for index, (legend, expression) in enumerate(source["queries"].items())
         ],
     }
     if kind == "timeseries":
         made["options"] = {"legend": {"displayMode": "list", "placement": "bottom"}, "tooltip": {"mode": "multi", "sort": "desc"}}
+    defaults = made["fieldConfig"]["defaults"]
+    if "thresholds" in source:
+        defaults["thresholds"] = {"mode": "absolute", "steps": steps(source["thresholds"])}
+        if kind == "timeseries":
+            defaults["custom"] = {"thresholdsStyle": {"mode": "line+area"}}
+    elif kind == "stat":
+        # Grafana's default is green, and red from 80 on.
+        defaults["color"] = {"mode": "fixed", "fixedColor": "text"}
+    if kind == "stat":
+        # A range query would keep showing the last value from before an outage.
+        for target in made["targets"]:
+            target.update(instant=True, range=False)
     return made
 
 
@@ -94,7 +123,8 @@ def dashboard(name: str, source: dict) -> dict:
                    "asDropdown": False}],
         "templating": {"list": [
             {"name": "datasource", "type": "datasource", "query": "prometheus"},
-            variable("job", "label_values(rookery_build_info, job)"),
+            # The recorded series keeps a job selectable while it has no pods.
+            variable("job", 'label_values({__name__=~"rookery_build_info|job:rookery_deployment:info"}, job)'),
             variable("instance", 'label_values(rookery_build_info{job="$job"}, instance)',
                      multi=True, includeAll=True, allValue=".*", current={"text": ["All"], "value": ["$__all"]}),
         ]},

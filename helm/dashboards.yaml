@@ -9,6 +9,10 @@
 #         question: what the panel answers
 #         unit: a unit of Grafana
 #         kind: stat for a single number; a graph if it is left out
+#         whole_job: true to ignore the instances that are chosen in Grafana
+#         thresholds: when the value is bad; omitted if it is neither good nor bad
+#           warning, critical: a comparison with <, <=, > or >=
+#           alert: the alert that has the same limits and severities; tests/monitoring compares them
 #         queries: {legend: expression}
 #
 # The job and the instances that are chosen in Grafana are added to each metric.
@@ -21,42 +25,71 @@ overview:
         question: Which alerts fire?
         unit: short
         kind: stat
+        thresholds: {warning: '> 0'}
         queries:
           '{{alertname}}': count by (alertname) (ALERTS{alertname=~"Rookery.*",alertstate="firing"})
       - title: Servers
-        question: How many servers take clients?
+        question: How many nodes are serving and ready?
         unit: short
         kind: stat
+        whole_job: true
+        thresholds: {critical: '<= 0', alert: RookeryNoNodeServing}
         queries:
-          servers: count(rookery_lifecycle_state{state="serving"} == 1)
+          servers: &serving count(rookery_lifecycle_state{state="serving"} == 1 unless on (instance) rookery_ready == 0) or vector(0)
       - title: Users online
         question: How many accounts have a session?
         unit: short
         kind: stat
         queries:
-          users: sum(rookery_users_online)
+          users: sum(rookery_users_online) or vector(0)
       - title: Connections in use
-        question: What part of the connections that may be is in use?
+        question: What part of its connection limit does the fullest node use?
         unit: percentunit
         kind: stat
+        thresholds: {warning: '> 0.85', alert: RookeryConnectionsHigh}
         queries:
-          connections: sum(rookery_connections) / sum(rookery_connection_capacity)
+          connections: max(sum by (instance) (rookery_connections) / on (instance) rookery_connection_capacity)
       - title: Messages lost
         question: How many messages were lost in the time shown? It has to be 0.
         unit: short
         kind: stat
+        thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
           messages: sum(increase(rookery_messages_lost_total{reason!="expired"}[$__range]))
       - title: Messages unaccounted
-        question: Of how many messages does nobody know what became of them? It has to stay near 0.
+        question: How many accepted messages are neither settled, in flight nor counted as lost, on the worst node? It has to stay near 0.
         unit: short
         kind: stat
+        thresholds: {warning: '> 10', alert: RookeryMessagesUnaccounted}
         queries:
-          messages: sum(instance:rookery_messages_unaccounted:sum)
+          # As in the alert, the messages of 5 seconds may be missing.
+          messages: clamp_min(max(abs(instance:rookery_messages_unaccounted:sum) - on (instance) 5 * sum by (instance) (rate(rookery_messages_accepted_total[$__rate_interval]))), 0)
+      - title: Serving nodes
+        question: How many nodes run, how many of them serve, and how many are wanted?
+        unit: short
+        whole_job: true
+        thresholds: {critical: '<= 0', alert: RookeryNoNodeServing}
+        queries:
+          serving: *serving
+          running: count(rookery_build_info) or vector(0)
+          wanted: job:rookery_nodes:desired
+      - title: Missing nodes
+        question: How many of the wanted nodes do not serve? One is normal during a rolling restart.
+        unit: short
+        thresholds: {warning: '> 0', alert: RookeryNodesMissing}
+        queries:
+          missing: clamp_min(job:rookery_nodes:desired - job:rookery_nodes:serving, 0)
+      - title: Restarts
+        question: How often did each node restart within 30 minutes?
+        unit: short
+        thresholds: {warning: '> 2', alert: RookeryCrashLooping}
+        queries:
+          '{{instance}}': changes(process_start_time_seconds[30m])
     Logins:
       - title: Login success
         question: What part of the logins does not fail by a fault of the server? The goal is 99.9 %.
         unit: percentunit
+        thresholds: {warning: '< 0.999', critical: '< 0.9856', alert: RookeryLoginsFailing}
         queries:
           5 minutes: 1 - job:rookery_logins_failed:ratio5m
           6 hours: 1 - job:rookery_logins_failed:ratio6h
@@ -74,6 +107,7 @@ overview:
       - title: Messages within 250 ms
         question: What part of the messages is delivered within 250 ms? The goal is 99 %.
         unit: percentunit
+        thresholds: {warning: '< 0.99', critical: '< 0.856', alert: RookeryMessagesSlow}
         queries:
           5 minutes: 1 - job:rookery_messages_slow:ratio5m
           6 hours: 1 - job:rookery_messages_slow:ratio6h
@@ -174,6 +208,7 @@ overview:
       - title: Components
         question: Which components are connected?
         unit: short
+        thresholds: {warning: '<= 0', alert: RookeryComponentAway}
         queries:
           '{{component}}': max by (component) (rookery_component_connected{component!="other"})
       - title: Stanzas of components
@@ -201,6 +236,7 @@ overview:
       - title: Store up
         question: Can each server use its store? 1 means yes.
         unit: short
+        thresholds: {critical: '<= 0', alert: RookeryStoreDown}
         queries:
           '{{instance}} {{backend}}': min by (instance, backend) (rookery_store_up)
       - title: Failed store operations
@@ -208,6 +244,12 @@ overview:
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval]))
+      - title: Store error ratio
+        question: What part of the store operations fails?
+        unit: percentunit
+        thresholds: {critical: '> 0.01', alert: RookeryStoreFailing}
+        queries:
+          '{{instance}}': sum by (instance) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval])) / sum by (instance) (rate(rookery_store_operations_total[$__rate_interval]))
       - title: Time of store operations (p99)
         question: How long do operations of the store take?
         unit: s
@@ -235,24 +277,28 @@ node:
         question: How long is each certificate still good, by the table of the configuration that names it?
         unit: s
         kind: stat
+        thresholds: {warning: '< 1209600', critical: '< 172800', alert: RookeryCertificateExpires}
         queries:
           '{{certificate}}': min by (certificate) (rookery_tls_certificate_not_after_timestamp_seconds) - time()
       - title: Files in use
         question: Are the newest configuration and certificates in use? 0 means that they cannot be used.
         unit: short
         kind: stat
+        thresholds: {warning: '<= 0', alert: RookeryConfigNotLoaded}
         queries:
           '{{files}}': min by (files) (rookery_config_last_reload_successful)
       - title: Settings that wait for a restart
         question: How many settings in the configuration file hold only after a restart of the server?
         unit: short
         kind: stat
+        thresholds: {warning: '> 0'}
         queries:
           waiting: max(rookery_config_settings_pending_restart)
       - title: Panics
         question: How often did a part of the program fail by a bug in the time shown?
         unit: short
         kind: stat
+        thresholds: {warning: '> 0', alert: RookeryPanic}
         queries:
           panics: sum(increase(rookery_panics_total[$__range]))
       - title: Series
@@ -269,6 +315,7 @@ node:
       - title: Shut readiness gates
         question: Why is a server not ready?
         unit: short
+        thresholds: {critical: '<= 0', alert: RookeryNotReady}
         queries:
           '{{instance}} {{gate}}': rookery_ready == 0
       - title: Start-up time
@@ -363,11 +410,13 @@ node:
       - title: Busiest thread
         question: What part of the time does the busiest thread work?
         unit: percentunit
+        thresholds: {warning: '> 0.9'}
         queries:
           '{{instance}}': max by (instance) (rookery_runtime_worker_busy_ratio)
       - title: Scheduling lag (p99)
         question: How late does work begin that is due?
         unit: s
+        thresholds: {warning: '> 0.25', alert: RookeryOverloaded}
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_runtime_scheduling_lag_seconds_bucket[$__rate_interval])))
       - title: Wait of blocking work (p99)
@@ -381,6 +430,12 @@ node:
         queries:
           '{{instance}} used': process_resident_memory_bytes
           '{{instance}} limit': rookery_memory_limit_bytes
+      - title: Memory in use
+        question: What part of its memory limit does each server use?
+        unit: percentunit
+        thresholds: {warning: '> 0.8', alert: RookeryMemoryHigh}
+        queries:
+          '{{instance}}': process_resident_memory_bytes / on (instance) (rookery_memory_limit_bytes > 0)
       - title: Allocator
         question: What has the server asked for, and what does it take?
         unit: bytes
@@ -389,6 +444,7 @@ node:
       - title: Open files
         question: What part of the files that may be open is open?
         unit: percentunit
+        thresholds: {warning: '> 0.8'}
         queries:
           '{{instance}}': process_open_fds / process_max_fds
       - title: Accounts in memory
@@ -399,6 +455,7 @@ node:
       - title: Restarted accounts
         question: How often did the server start the handling of an account again after a bug?
         unit: ops
+        thresholds: {warning: '> 0'}
         queries:
           '{{instance}} {{cause}}': sum by (instance, cause) (rate(rookery_actor_restarts_total[$__rate_interval]))
     Queues:
@@ -545,6 +602,7 @@ node:
       - title: 'Message log: failures'
         question: Why could the message log not be written?
         unit: ops
+        thresholds: {critical: '> 0'}
         queries:
           '{{instance}} {{reason}}': sum by (instance, reason) (rate(rookery_message_log_failures_total[$__rate_interval]))
       - title: 'Message log: index lag'
@@ -555,6 +613,7 @@ node:
       - title: 'Message log: index failures'
         question: How often could the index of the message log not be written?
         unit: ops
+        thresholds: {critical: '> 0'}
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_message_log_index_failures_total[$__rate_interval]))
     Archives:
@@ -581,6 +640,7 @@ node:
       - title: Missing archive copies
         question: How many messages have no copy in the archive of their sender, because the store failed?
         unit: ops
+        thresholds: {warning: '> 0'}
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_archive_copies_lost_total[$__rate_interval]))
       - title: Clean-up rounds
@@ -647,14 +707,25 @@ cluster:
   folded: true
   rows:
     State:
-      - title: Failure tolerance
-        question: 'How many more voting nodes may be lost? -1: the cluster stands still.'
+      - title: Servers
+        question: How many nodes are serving and ready?
         unit: short
         kind: stat
+        whole_job: true
+        thresholds: {critical: '<= 0', alert: RookeryNoNodeServing}
         queries:
-          nodes: max(rookery_raft_failure_tolerance)
+          servers: *serving
+      - title: Failure tolerance
+        question: 'How many more serving voters may be lost? -1: there is no quorum or no leader.'
+        unit: short
+        kind: stat
+        whole_job: true
+        thresholds: {warning: '< 1', critical: '< 0', alert: RookeryNoNodeToSpare}
+        queries:
+          # Only the leader knows it; the others report 0.
+          nodes: max(rookery_raft_failure_tolerance and on (instance) rookery_raft_state{state="leader"} == 1) or 0 * max(rookery_raft_members) - 1
       - title: Members
-        question: How many nodes vote, and how many only listen?
+        question: How many voters and learners are there, including those that are down?
         unit: short
         kind: stat
         queries:
@@ -663,12 +734,14 @@ cluster:
         question: Do all nodes see the same leader? 0 means none.
         unit: none
         kind: stat
+        thresholds: {critical: '<= 0'}
         queries:
           '{{instance}}': rookery_raft_leader_id
       - title: Lost nodes
         question: From how many nodes did others have to take over in the time shown?
         unit: short
         kind: stat
+        thresholds: {warning: '> 0'}
         queries:
           nodes: sum(increase(rookery_cluster_nodes_given_up_total[$__range]))
       - title: Protocol
@@ -678,11 +751,12 @@ cluster:
         queries:
           version: max(rookery_cluster_protocol_version)
       - title: Leader changes
-        question: How often did the leader change in the time shown?
+        question: How often did the leader change within an hour?
         unit: short
         kind: stat
+        thresholds: {warning: '> 5', alert: RookeryLeaderChanges}
         queries:
-          changes: max(increase(rookery_raft_leader_changes_total[$__range]))
+          changes: max(increase(rookery_raft_leader_changes_total[1h]))
       - title: Raft state
         question: What is each node?
         unit: short
@@ -691,11 +765,13 @@ cluster:
       - title: Lease
         question: Does each node reach a majority? 0 means no, and the node serves nobody.
         unit: short
+        thresholds: {critical: '<= 0', alert: RookeryNodeCutOff}
         queries:
           '{{instance}}': rookery_cluster_lease_held
       - title: Unreachable nodes
         question: Which node does not reach which?
         unit: short
+        thresholds: {warning: '>= 1', alert: RookeryPeerDown}
         queries:
           '{{instance}} to {{peer}}': rookery_cluster_peer_state{state="down"} == 1
     Between nodes:
@@ -710,13 +786,15 @@ cluster:
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_cluster_probe_duration_seconds_bucket[$__rate_interval])))
       - title: Lost probes
-        question: Between which nodes do messages not arrive in time?
-        unit: ops
+        question: What part of the probes between two nodes does not arrive in time?
+        unit: percentunit
+        thresholds: {warning: '> 0.1', alert: RookeryProbesLost}
         queries:
-          '{{instance}} to {{peer}}': sum by (instance, peer) (rate(rookery_cluster_probes_total{result="lost"}[$__rate_interval]))
+          '{{instance}} to {{peer}}': sum by (instance, peer) (rate(rookery_cluster_probes_total{result="lost"}[$__rate_interval])) / sum by (instance, peer) (rate(rookery_cluster_probes_total[$__rate_interval]))
       - title: Clock offset
         question: How far apart are the clocks?
         unit: s
+        thresholds: {warning: '> 0.5', alert: RookeryClocksDiffer}
         queries:
           '{{peer}}': max by (peer) (rookery_cluster_clock_offset_seconds)
       - title: Failed RPCs
@@ -747,6 +825,7 @@ cluster:
       - title: 'Forward queue: oldest'
         question: How long does the oldest stanza wait for another node?
         unit: s
+        thresholds: {warning: '> 5', alert: RookeryPeerMessagesLate}
         queries:
           '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_oldest_seconds)
       - title: 'Forward queue: memory'
@@ -757,11 +836,13 @@ cluster:
       - title: Backpressure
         question: How often was something refused because too much waits for another node?
         unit: ops
+        thresholds: {warning: '> 0'}
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_backpressure_total[$__rate_interval]))
       - title: Lost between nodes
         question: How many messages between nodes could not be read? It has to be 0.
         unit: ops
+        thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_unreadable_letters_total[$__rate_interval]))
       - title: New streams between nodes
@@ -788,11 +869,13 @@ cluster:
       - title: Proposal time (p99)
         question: How long do proposals take?
         unit: s
+        thresholds: {warning: '> 0.5'}
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_proposal_duration_seconds_bucket[$__rate_interval])))
       - title: Append time (p99)
         question: How long do writes to the disk take?
         unit: s
+        thresholds: {warning: '> 0.1'}
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_append_duration_seconds_bucket[$__rate_interval])))
       - title: Apply time (p99)
@@ -818,6 +901,7 @@ cluster:
       - title: Heartbeat age
         question: How long ago did a majority answer the leader, and each node?
         unit: s
+        thresholds: {warning: '> 5'}
         queries:
           majority: max(rookery_raft_quorum_ack_age_seconds)
           '{{peer}}': max by (peer) (rookery_raft_peer_heartbeat_age_seconds)

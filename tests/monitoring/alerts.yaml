@@ -67,6 +67,45 @@ RookeryMessagesUnaccounted:
     'rookery_messages_lost_total{reason="decode"}': 0+0x20
     'rookery_messages_in_flight': 50x20
 
+# test_availability.py has whole outages and rollouts for the next four.
+RookeryNoNodeServing:
+  after: 10m
+  fires:
+    'rookery_build_info{version="1.0.0"}': 1x10
+    'rookery_lifecycle_state{state="serving"}': 1x10
+    'rookery_ready{gate="cluster"}': 0+0x10
+  silent:
+    'rookery_build_info{version="1.0.0"}': 1x10
+    'rookery_lifecycle_state{state="serving"}': 1x10
+    'rookery_ready{gate="cluster"}': 1x10
+
+RookeryNodesMissing:
+  after: 15m
+  fires:
+    'job:rookery_nodes:expected': 2x15
+    'rookery_lifecycle_state{state="serving"}': 1x15
+  silent:
+    'job:rookery_nodes:expected': 1x15
+    'rookery_lifecycle_state{state="serving"}': 1x15
+
+RookeryNodeStuck:
+  after: 15m
+  fires:
+    'rookery_lifecycle_state{state="joining"}': 1x15
+  silent:
+    'rookery_lifecycle_state{state="joining"}': 1x5 0+0x10
+    'rookery_lifecycle_state{state="serving"}': 0+0x5 1x10
+
+RookeryCrashLooping:
+  after: 10m
+  fires:
+    'rookery_build_info{version="1.0.0"}': 1x10
+    'process_start_time_seconds': 0+60x10
+  silent:  # one restart, and another program
+    'rookery_build_info{version="1.0.0"}': 1x10
+    'process_start_time_seconds': 1x5 300x5
+    'process_start_time_seconds{job="web"}': 0+60x10
+
 RookeryDown:
   after: 20m
   fires:
@@ -217,8 +256,10 @@ RookeryNodeCutOff:
   after: 5m
   fires:
     'rookery_cluster_lease_held': 0+0x5
-  silent:
+  silent:  # b is joining
     'rookery_cluster_lease_held': 1x5
+    'rookery_cluster_lease_held{instance="b"}': 0+0x5
+    'rookery_lifecycle_state{state="serving",instance="b"}': 0+0x5
 
 RookeryRaftStopped:
   after: 5m
@@ -232,11 +273,13 @@ RookeryNoNodeToSpare:
   fires:  # in one of two namespaces
     'rookery_raft_failure_tolerance{namespace="test"}': 0+0x15
     'rookery_raft_failure_tolerance{namespace="live"}': 1x15
-    'rookery_raft_members{role="voter",namespace="test"}': 3x15
+    'rookery_raft_members{role="voter",namespace="test"}': 1x15
+    'rookery_raft_members{role="learner",namespace="test"}': 2x15
     'rookery_raft_members{role="voter",namespace="live"}': 3x15
   silent:  # two nodes, of which one votes
     'rookery_raft_failure_tolerance': 0+0x15
     'rookery_raft_members{role="voter"}': 1x15
+    'rookery_raft_members{role="learner"}': 1x15
 
 RookeryPeerDown:
   after: 10m

@@ -9,7 +9,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Labels that Prometheus gives to everything that it scrapes, or that its configuration adds.
-TARGET_LABELS = {"namespace", "job", "instance"}
+TARGET_LABELS = {"namespace", "job", "instance", "pod"}
 
 
 @dataclass
@@ -26,7 +26,9 @@ class Catalogue:
     def __init__(self, listed: list[dict]):
         self.of_server = {each["name"]: Metric(each["type"], each["labels"]) for each in listed}
         alerts = {"alertname": [], "alertstate": [], "severity": []}
-        self.others = {"up": Metric("gauge", {}), "ALERTS": Metric("gauge", alerts)}
+        self.others = {"up": Metric("gauge", {}), "ALERTS": Metric("gauge", alerts),
+                       # Recorded by the chart, or by the operator.
+                       "job:rookery_nodes:expected": Metric("gauge", {})}
 
     def add(self, name: str, labels: set[str]) -> None:
         """Adds what a recording rule makes."""

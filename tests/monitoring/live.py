@@ -91,9 +91,13 @@ class Setup:
 
     def watch(self, jobs: dict[str, list[int]]) -> None:
         """Starts a Prometheus for the servers at these ports."""
+        declared = self.folder / "expected.yaml"
+        expected = [{"record": "job:rookery_nodes:expected", "expr": f"vector({len(ports)})", "labels": {"job": job}}
+                    for job, ports in jobs.items()]
+        declared.write_text(yaml.safe_dump({"groups": [{"name": "expected", "rules": expected}]}))
         settings = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
-            "rule_files": [str(path) for path in RULES],
+            "rule_files": [str(path) for path in (*RULES, declared)],
             "scrape_configs": [{"job_name": job, "static_configs": [{"targets": [f"127.0.0.1:{port}" for port in ports]}]}
                                for job, ports in jobs.items()],
         }

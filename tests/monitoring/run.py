@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks the rules, dashboards and alert pages. It needs promtool, PyYAML and a built `rookery`, or one that ROOKERY names."""
+"""Checks the rules, dashboards and alert pages. It needs promtool, Helm, PyYAML and a built `rookery`, or one that ROOKERY names."""
 
 import shutil
 import sys

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import yaml
 from promql import Expression
-from sources import ALERT_PAGES, ROOT, RULES, alerts, catalogue
+from sources import ALERT_PAGES, RULES, alerts, catalogue
 
 CASES = yaml.safe_load(Path(__file__).with_name("alerts.yaml").read_text())
 HEADINGS = ["## Meaning", "## Impact", "## Diagnosis", "## Mitigation"]
@@ -61,8 +61,10 @@ class Alerts(unittest.TestCase):
             files = []
             for path in RULES:
                 tests = [case(alert, kind) for alert in alerts((path,)) for kind in ("fires", "silent")]
+                # Other files use what availability.yaml records.
+                rule_files = sorted({str(path.with_name("availability.yaml")), str(path)})
                 files.append(Path(folder, path.name))
-                files[-1].write_text(yaml.safe_dump({"rule_files": [str(path)], "evaluation_interval": "1m", "tests": tests}))
+                files[-1].write_text(yaml.safe_dump({"rule_files": rule_files, "evaluation_interval": "1m", "tests": tests}))
             done = subprocess.run(["promtool", "test", "rules", *files], capture_output=True, text=True, check=False)
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
 
@@ -71,13 +73,29 @@ class Alerts(unittest.TestCase):
             labels = set(re.findall(r"\$labels\.(\w+)", str(alert["annotations"])))
             self.assertLessEqual(labels, Expression(alert["expr"], catalogue()).labels, alert["alert"])
 
+    def test_their_texts_name_the_pod_or_else_the_instance(self):
+        (rule,) = [alert for alert in alerts() if alert["alert"] == "RookeryRaftStopped"]
+        targets = {"rookery-0": {"instance": "10.0.0.1:9091", "pod": "rookery-0"}, "b:9091": {"instance": "b:9091"}}
+        given = [{"series": "rookery_raft_fatal{" + ",".join(f'{label}="{value}"' for label, value in labels.items()) + "}", "values": "1"}
+                 for labels in targets.values()]
+        expected = [{"exp_labels": labels | rule["labels"],
+                     "exp_annotations": rule["annotations"] | {"description": f"{shown} cannot write the log that the nodes share."}}
+                    for shown, labels in targets.items()]
+        test = {"interval": "1m", "input_series": given,
+                "alert_rule_test": [{"eval_time": "0m", "alertname": rule["alert"], "exp_alerts": expected}]}
+        with tempfile.TemporaryDirectory() as folder:
+            path = Path(folder, "test.yaml")
+            path.write_text(yaml.safe_dump({"rule_files": [str(each) for each in RULES], "tests": [test]}))
+            done = subprocess.run(["promtool", "test", "rules", path], capture_output=True, text=True, check=False)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
     def test_they_have_all_that_people_need(self):
         for alert in alerts():
             with self.subTest(alert["alert"]):
                 self.assertTrue(alert["alert"].startswith("Rookery"))
                 self.assertIn(alert["labels"]["severity"], ("critical", "warning"))
                 self.assertEqual(set(alert["annotations"]), {"summary", "description", "runbook_url"})
-                self.assertEqual(ROOT / alert["annotations"]["runbook_url"], ALERT_PAGES / f"{alert['alert']}.md")
+                self.assertEqual(alert["annotations"]["runbook_url"], f"https://runbooks.example.com/rookery/{alert['alert']}.md")
 
 
 class Pages(unittest.TestCase):

@@ -66,6 +66,10 @@ class Live(unittest.TestCase):
             self.assertFalse(any(math.isnan(value) for value in values.values()), values)
         self.assertTrue(all(self.setup.ask(rule["record"]) for rule in rules() if "record" in rule))
 
+    def test_the_rules_count_the_serving_nodes(self):
+        values = {each["metric"]["job"]: each["value"][1] for each in self.setup.ask("job:rookery_nodes:serving")}
+        self.assertEqual(values, {"alone": "1", "cluster": "3"})
+
     def test_no_alert_fires(self):
         self.assertEqual(self.setup.ask('ALERTS{alertstate="firing"}'), [])
 

@@ -3,35 +3,38 @@
 groups:
   - name: rookery-cluster
     rules:
+      # A node that is joining, or was decommissioned, has no lease either. RookeryNodeStuck covers those.
       - alert: RookeryNodeCutOff
-        expr: rookery_cluster_lease_held == 0
+        expr: rookery_cluster_lease_held == 0 unless on (namespace, job, instance) rookery_lifecycle_state{state="serving"} == 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: A node serves nobody, as the majority does not answer it
-          description: '{{ $labels.instance }} does not reach a majority of the nodes that vote.'
-          runbook_url: docs/operations/alerts/RookeryNodeCutOff.md
+          description: '{{ or $labels.pod $labels.instance }} does not reach a majority of the nodes that vote.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryNodeCutOff.md
       - alert: RookeryRaftStopped
         expr: rookery_raft_fatal == 1
         labels:
           severity: critical
         annotations:
           summary: A node has to be started again
-          description: '{{ $labels.instance }} cannot write the log that the nodes share.'
-          runbook_url: docs/operations/alerts/RookeryRaftStopped.md
-      # With one or two nodes there is never one to spare.
+          description: '{{ or $labels.pod $labels.instance }} cannot write the log that the nodes share.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryRaftStopped.md
+      # With one or two members there is never one to spare. Learners count, because the leader demotes voters that are down.
+      # A node that has just begun to serve restarts the timer: scrapes can miss the seconds between two steps of a rolling restart.
       - alert: RookeryNoNodeToSpare
         expr: |
           max by (namespace, job) (rookery_raft_failure_tolerance) < 1
-          and max by (namespace, job) (rookery_raft_members{role="voter"}) >= 3
+          and job:rookery_nodes:members >= 3
+          unless on (namespace, job) (instance:rookery_serving:bool == 1 unless instance:rookery_serving:bool offset 2m == 1)
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The loss of one more node stops the cluster
-          description: 'Too few of the nodes of {{ $labels.job }} that vote are there.'
-          runbook_url: docs/operations/alerts/RookeryNoNodeToSpare.md
+          description: '{{ $labels.job }} has no serving voter beyond its quorum.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryNoNodeToSpare.md
       - alert: RookeryPeerDown
         expr: max by (namespace, job, peer) (rookery_cluster_peer_state{state="down"}) == 1
         for: 5m
@@ -40,7 +43,7 @@ groups:
         annotations:
           summary: A node is not reached by another one
           description: 'At least one node of {{ $labels.job }} does not reach {{ $labels.peer }}.'
-          runbook_url: docs/operations/alerts/RookeryPeerDown.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryPeerDown.md
       - alert: RookeryLeaderChanges
         expr: max by (namespace, job) (increase(rookery_raft_leader_changes_total[1h])) > 5
         labels:
@@ -48,27 +51,27 @@ groups:
         annotations:
           summary: The leader of the cluster changes often
           description: 'The leader of {{ $labels.job }} changed {{ $value | humanize }} times in an hour.'
-          runbook_url: docs/operations/alerts/RookeryLeaderChanges.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryLeaderChanges.md
       - alert: RookeryPeerMessagesLate
-        expr: max by (namespace, job, instance, peer) (rookery_cluster_forward_queue_oldest_seconds) > 5
+        expr: max by (namespace, job, instance, pod, peer) (rookery_cluster_forward_queue_oldest_seconds) > 5
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: Messages wait for another node
-          description: 'Messages from {{ $labels.instance }} to {{ $labels.peer }} wait for {{ $value | humanizeDuration }}.'
-          runbook_url: docs/operations/alerts/RookeryPeerMessagesLate.md
+          description: 'Messages from {{ or $labels.pod $labels.instance }} to {{ $labels.peer }} wait for {{ $value | humanizeDuration }}.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryPeerMessagesLate.md
       - alert: RookeryProbesLost
         expr: |
-          sum by (namespace, job, instance, peer) (rate(rookery_cluster_probes_total{result="lost"}[5m]))
-            / sum by (namespace, job, instance, peer) (rate(rookery_cluster_probes_total[5m])) > 0.1
+          sum by (namespace, job, instance, pod, peer) (rate(rookery_cluster_probes_total{result="lost"}[5m]))
+            / sum by (namespace, job, instance, pod, peer) (rate(rookery_cluster_probes_total[5m])) > 0.1
         for: 5m
         labels:
           severity: warning
         annotations:
           summary: Messages between two nodes do not arrive in time
-          description: '{{ $value | humanizePercentage }} of the probes from {{ $labels.instance }} to {{ $labels.peer }} are lost.'
-          runbook_url: docs/operations/alerts/RookeryProbesLost.md
+          description: '{{ $value | humanizePercentage }} of the probes from {{ or $labels.pod $labels.instance }} to {{ $labels.peer }} are lost.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryProbesLost.md
       - alert: RookeryClocksDiffer
         expr: max by (namespace, job, peer) (rookery_cluster_clock_offset_seconds) > 0.5
         for: 10m
@@ -77,7 +80,7 @@ groups:
         annotations:
           summary: The clocks of the nodes differ
           description: 'The clock of {{ $labels.peer }} is {{ $value | humanizeDuration }} away from that of another node.'
-          runbook_url: docs/operations/alerts/RookeryClocksDiffer.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryClocksDiffer.md
       - alert: RookeryVersionsDiffer
         expr: |
           count by (namespace, job) (
@@ -89,4 +92,4 @@ groups:
         annotations:
           summary: The nodes have different versions
           description: '{{ $value }} versions run at {{ $labels.job }} for more than a day.'
-          runbook_url: docs/operations/alerts/RookeryVersionsDiffer.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryVersionsDiffer.md

@@ -41,14 +41,14 @@ groups:
 
       # Messages that nobody came for within archive.max_owed_days are removed on purpose.
       - record: instance:rookery_messages_lost:increase15m
-        expr: sum by (namespace, job, instance) (increase(rookery_messages_lost_total{reason!="expired"}[15m]))
+        expr: sum by (namespace, job, instance, pod) (increase(rookery_messages_lost_total{reason!="expired"}[15m]))
       # Messages that came in and neither left, nor wait, nor were counted as lost.
       - record: instance:rookery_messages_unaccounted:sum
         expr: |
-          sum by (namespace, job, instance) (rookery_messages_accepted_total)
-            - sum by (namespace, job, instance) (rookery_messages_settled_total)
-            - sum by (namespace, job, instance) (rookery_messages_lost_total)
-            - sum by (namespace, job, instance) (rookery_messages_in_flight)
+          sum by (namespace, job, instance, pod) (rookery_messages_accepted_total)
+            - sum by (namespace, job, instance, pod) (rookery_messages_settled_total)
+            - sum by (namespace, job, instance, pod) (rookery_messages_lost_total)
+            - sum by (namespace, job, instance, pod) (rookery_messages_in_flight)
 
   # The factors say how many times faster than allowed the errors of 30 days are used up.
   # Fewer than 10 cases in an hour wake nobody.
@@ -68,7 +68,7 @@ groups:
         annotations:
           summary: Logins fail
           description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} fail by a fault of the server.'
-          runbook_url: docs/operations/alerts/RookeryLoginsFailing.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryLoginsFailing.md
       - alert: RookeryLoginsFailing
         expr: |
           (job:rookery_logins_failed:ratio3d > 0.001 and job:rookery_logins_failed:ratio6h > 0.001)
@@ -79,7 +79,7 @@ groups:
         annotations:
           summary: Some logins fail, for days
           description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} in three days failed by a fault of the server.'
-          runbook_url: docs/operations/alerts/RookeryLoginsFailing.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryLoginsFailing.md
       - alert: RookeryMessagesSlow
         expr: |
           (
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: Messages arrive late
           description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} take longer than 250 ms.'
-          runbook_url: docs/operations/alerts/RookeryMessagesSlow.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryMessagesSlow.md
       - alert: RookeryMessagesSlow
         expr: |
           (job:rookery_messages_slow:ratio3d > 0.01 and job:rookery_messages_slow:ratio6h > 0.01)
@@ -105,26 +105,26 @@ groups:
         annotations:
           summary: Some messages arrive late, for days
           description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} in three days took longer than 250 ms.'
-          runbook_url: docs/operations/alerts/RookeryMessagesSlow.md
+          runbook_url: https://runbooks.example.com/rookery/RookeryMessagesSlow.md
       - alert: RookeryMessagesLost
         expr: |
           instance:rookery_messages_lost:increase15m > 0
-          or sum by (namespace, job, instance) (increase(rookery_cluster_unreadable_letters_total[15m])) > 0
+          or sum by (namespace, job, instance, pod) (increase(rookery_cluster_unreadable_letters_total[15m])) > 0
         labels:
           severity: critical
         annotations:
           summary: Messages are lost
-          description: '{{ $labels.instance }} lost {{ $value | humanize }} messages in 15 minutes.'
-          runbook_url: docs/operations/alerts/RookeryMessagesLost.md
+          description: '{{ or $labels.pod $labels.instance }} lost {{ $value | humanize }} messages in 15 minutes.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryMessagesLost.md
       # The four counts are not taken at the same moment: the messages of a few seconds may be missing.
       - alert: RookeryMessagesUnaccounted
         expr: |
           abs(instance:rookery_messages_unaccounted:sum)
-            > 10 + 5 * sum by (namespace, job, instance) (rate(rookery_messages_accepted_total[5m]))
+            > 10 + 5 * sum by (namespace, job, instance, pod) (rate(rookery_messages_accepted_total[5m]))
         for: 10m
         labels:
           severity: warning
         annotations:
           summary: The counts of messages do not match
-          description: '{{ $labels.instance }} does not know what became of {{ $value | humanize }} messages.'
-          runbook_url: docs/operations/alerts/RookeryMessagesUnaccounted.md
+          description: '{{ or $labels.pod $labels.instance }} does not know what became of {{ $value | humanize }} messages.'
+          runbook_url: https://runbooks.example.com/rookery/RookeryMessagesUnaccounted.md

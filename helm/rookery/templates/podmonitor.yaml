@@ -15,5 +15,10 @@ spec:
   podMetricsEndpoints:
     - port: ops
       interval: {{ .interval }}
+      # The operator's default, made explicit because the release's rules select on it.
+      relabelings:
+        - action: replace
+          targetLabel: job
+          replacement: {{ printf "%s/%s" $.Release.Namespace (include "rookery.name" $) | quote }}
 {{- end }}
 {{- end }}
