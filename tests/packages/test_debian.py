@@ -23,6 +23,7 @@ LIFE = """
 cd /packages
 dpkg --no-triggers --install first.deb
 id rookery
+test "$(stat -c '%U:%G %a' /etc/rookery /etc/rookery/rookery.toml | xargs)" = 'root:rookery 750 root:rookery 640'
 runuser -u rookery -- rookery --config /etc/rookery/rookery.toml check-config
 systemd-analyze verify /lib/systemd/system/rookery.service
 echo '# kept' >>/etc/rookery/rookery.toml
@@ -33,6 +34,35 @@ test ! -e /usr/bin/rookery
 grep -x '# kept' /etc/rookery/rookery.toml
 dpkg --no-triggers --purge rookery
 test ! -e /etc/rookery
+test -z "$(dpkg-statoverride --list '/etc/rookery*')"
+"""
+# Upgrades from a package that installed the configuration world-readable, and had no overrides.
+PERMISSIONS = """
+cd /packages
+config=/etc/rookery/rookery.toml
+dpkg-deb --raw-extract second.deb old
+chmod 644 old$config
+printf '#!/bin/sh\\nsystemd-sysusers rookery.conf\\n' >old/DEBIAN/postinst
+dpkg-deb -Znone --build old old.deb
+install() { dpkg --no-triggers --force-unsafe-io --install "$1"; }
+start_over() { dpkg --no-triggers --purge rookery; install old.deb; }
+upgrade_leaves() { install second.deb; test "$(stat -c '%U:%G %a' $config)" = "$1"; }
+
+install old.deb
+echo '# secret' >>$config
+upgrade_leaves 'root:rookery 640'
+chown root:root $config
+chmod 644 $config
+upgrade_leaves 'root:root 644'
+
+start_over
+chown rookery $config
+chmod 600 $config
+upgrade_leaves 'rookery:root 600'
+
+start_over
+dpkg-statoverride --add root root 644 $config
+upgrade_leaves 'root:root 644'
 """
 
 
@@ -59,13 +89,20 @@ class Debian(unittest.TestCase):
     def test_what_it_installs_belongs_to_root(self):
         files = [line.split() for line in run("dpkg-deb", "--contents", self.packages[0]).splitlines()]
         self.assertEqual({owner for _, owner, *_ in files}, {"root/root"})
-        self.assertEqual({mode for mode, *_ in files}, {"drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--"})
+        self.assertEqual({mode for mode, *_ in files}, {"drwxr-xr-x", "-rwxr-xr-x", "-rw-r--r--", "-rw-r-----"})
+        self.assertEqual([it[5] for it in files if it[0] == "-rw-r-----"], ["./etc/rookery/rookery.toml"])
         self.assertEqual([it[5] for it in files if it[0] == "-rwxr-xr-x"], ["./usr/bin/rookery"])
 
     @unittest.skipUnless(MAY_MOUNT, WHY_NOT)
     def test_settings_outlive_upgrades_and_its_removal(self):
-        place = self.folder / "copy"
-        place.mkdir()
-        done = subprocess.run(["unshare", "--mount", "sh", "-ec", COPY, "sh", place, LIFE, *self.packages], stdin=subprocess.DEVNULL,
+        self.run_in_copy(LIFE)
+
+    @unittest.skipUnless(MAY_MOUNT, WHY_NOT)
+    def test_an_upgrade_hides_the_settings_unless_the_administrator_chose_otherwise(self):
+        self.run_in_copy(PERMISSIONS)
+
+    def run_in_copy(self, script):
+        place = tempfile.mkdtemp(dir=self.folder)
+        done = subprocess.run(["unshare", "--mount", "sh", "-ec", COPY, "sh", place, script, *self.packages], stdin=subprocess.DEVNULL,
                               stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
         self.assertEqual(done.returncode, 0, done.stdout)
