@@ -1,9 +1,9 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test check bench micro docs clean
+.PHONY: help run cluster test test-kubernetes check bench micro docs clean
 
 help: ## this list
-	@sed -n 's/^\([a-z]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 16
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
 run: ## start a development server on loopback
 	cargo run --release
@@ -25,6 +25,11 @@ test: ## install what the tests need, then run all of them, cheap ones first
 	target/venv/bin/python tests/federation/run.py
 	target/venv/bin/python tests/packages/run.py
 	fuzz/run same
+
+test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
+	.ci/setup kubernetes
+	python3 -B -m unittest discover --quiet --start-directory tests/kubernetes
+	python3 -B tests/kubernetes/run.py $(ARGS)
 
 check: ## everything that must hold besides the tests
 	.ci/setup check

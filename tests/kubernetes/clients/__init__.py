@@ -1,0 +1,1 @@
+"""XMPP clients that resume their streams and account for every message."""

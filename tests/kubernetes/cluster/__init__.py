@@ -1,0 +1,1 @@
+"""A Kubernetes cluster inside the sandbox."""

@@ -1,0 +1,147 @@
+"""One Helm release of the chart, in a namespace of its own."""
+
+import ssl
+import subprocess
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from clients.stream import PASSWORD, PORT, Endpoint
+from cluster import redis
+from cluster.api import Api, Object, apply
+from cluster.pki import Authority, KeyPair
+from commands import attempt, eventually, require, run
+from pod_watch import SELECTOR, PodWatch, is_available
+from settings import CHART, SUITE, Settings
+
+NAME = "rookery"
+STATEFULSET = f"statefulset/{NAME}"
+START_TIMEOUT = 60
+TIMEOUT_PER_POD = 80
+
+
+@dataclass(frozen=True)
+class Profile:
+    domain: str
+    replicas: int
+    chart_values: tuple[str, ...] = ()
+    site_values: tuple[str, ...] = ()
+
+
+DEFAULT = Profile("example.org", 1, site_values=("site.yaml",))
+DEV = Profile("localhost", 1, chart_values=("values-dev.yaml",))
+HA = Profile("example.org", 3, chart_values=("values-ha.yaml",), site_values=("site.yaml", "site-ha.yaml"))
+
+
+class Release:
+    def __init__(self, api: Api, settings: Settings, namespace: str, profile: Profile) -> None:
+        self.namespace = namespace
+        self.profile = profile
+        self.directory = settings.state / namespace
+        self.client_authority = Authority(self.directory / "clients")
+        self.node_authority = Authority(self.directory / "nodes")
+        self._api = api
+        self._settings = settings
+        run("kubectl", "create", "namespace", namespace)
+        self.watch = PodWatch(api, namespace, settings.logs)
+        self.set_secret("redis", {"password": redis.PASSWORD})
+        self.set_secret("test-accounts", {"accounts": self._account_list("check", 2)})
+        self.renew_client_certificate()
+        self.renew_node_certificate(self.node_authority, trusted=[self.node_authority])
+
+    def kubectl(self, *arguments: str, stdin: str = "", timeout: float = 60) -> str:
+        return run("kubectl", f"--namespace={self.namespace}", *arguments, stdin=stdin, timeout=timeout)
+
+    def helm(self, *arguments: str | Path) -> str:
+        return run("helm", f"--namespace={self.namespace}", *arguments, timeout=200)
+
+    def rookery(self, pod: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+        """Runs a command of the server in a pod."""
+        return attempt("kubectl", f"--namespace={self.namespace}", "exec", pod, "--", "rookery", *arguments)
+
+    def install(self, *values: str, chart: Path = CHART) -> None:
+        files = [chart / name for name in self.profile.chart_values]
+        files += [SUITE / "values" / name for name in ("image.yaml", *self.profile.site_values)]
+        if chart == CHART:
+            values = (*self._settings.helm_values, *values)
+        self.helm("install", NAME, chart, *(f"--values={file}" for file in files), *_set_options(values))
+
+    def upgrade(self, *values: str) -> None:
+        options = _set_options((*self._settings.helm_values, *values))
+        self.helm("upgrade", NAME, CHART, "--reset-then-reuse-values", *options)
+
+    def scale(self, replicas: int) -> None:
+        self.kubectl("scale", STATEFULSET, f"--replicas={replicas}")
+
+    def remove(self) -> None:
+        """Kills the pods without a drain, and deletes the release with its data."""
+        self.helm("uninstall", NAME, "--ignore-not-found", "--no-hooks", "--cascade=orphan")
+        self.kubectl("delete", "pods", "--all", "--grace-period=1")
+        run("kubectl", "delete", "namespace", self.namespace, "--wait=false")
+        redis.erase()
+
+    def pods(self) -> dict[str, Object]:
+        pods = self._api.items(f"/api/v1/namespaces/{self.namespace}/pods?{SELECTOR}")
+        return {pod["metadata"]["name"]: pod for pod in pods}
+
+    def wait_for_pods(self, replicas: int, timeout: float = START_TIMEOUT) -> None:
+        """Waits until exactly `replicas` pods exist, all ready and of the StatefulSet's newest revision."""
+        eventually(lambda: self._require_pods(replicas), timeout)
+
+    def wait_for_rollout(self) -> None:
+        self.wait_for_pods(self.profile.replicas, self.profile.replicas * TIMEOUT_PER_POD)
+
+    def create_accounts(self) -> None:
+        accounts = self._account_list("check", 2) + self._account_list("user", self._settings.clients)
+        self.kubectl("exec", "--stdin", f"{NAME}-0", "--", "rookery", "user", "import", "-", stdin=accounts)
+
+    @cached_property
+    def endpoint(self) -> Endpoint:
+        """The Service through which clients connect."""
+        service = self._api.get(f"/api/v1/namespaces/{self.namespace}/services/{NAME}-xmpp")
+        trusted = self.client_authority.certificate.read_text()
+        if self.profile is DEV:
+            # This profile has a self-signed certificate.
+            trusted = ssl.get_server_certificate((self.pods()[f"{NAME}-0"]["status"]["podIP"], PORT), timeout=10)
+        return Endpoint(service["spec"]["clusterIP"], self.profile.domain, ssl.create_default_context(cadata=trusted))
+
+    def set_secret(self, name: str, data: dict[str, str]) -> None:
+        metadata = {"name": name, "namespace": self.namespace}
+        apply({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data})
+
+    def renew_client_certificate(self) -> KeyPair:
+        domain = self.profile.domain
+        pair = self.client_authority.issue("tls", f"/CN={domain}", f"DNS:{domain},DNS:*.{domain}")
+        self._set_tls_secret("client-tls", pair, [self.client_authority])
+        return pair
+
+    def renew_node_certificate(self, issuer: Authority, trusted: list[Authority]) -> KeyPair:
+        pair = issuer.issue("tls", "/CN=rookery-cluster", "DNS:rookery-cluster")
+        self._set_tls_secret("node-tls", pair, trusted)
+        return pair
+
+    def _set_tls_secret(self, name: str, pair: KeyPair, trusted: list[Authority]) -> None:
+        bundle = "".join(authority.certificate.read_text() for authority in trusted)
+        self.set_secret(
+            name, {"tls.crt": pair.certificate.read_text(), "tls.key": pair.key.read_text(), "ca.crt": bundle}
+        )
+
+    def _account_list(self, prefix: str, count: int) -> str:
+        return "".join(f"{prefix}{index}@{self.profile.domain} {PASSWORD}\n" for index in range(count))
+
+    def _require_pods(self, replicas: int) -> None:
+        statefulset = self._api.get(f"/apis/apps/v1/namespaces/{self.namespace}/statefulsets/{NAME}")
+        status = statefulset["status"]
+        require(status.get("observedGeneration") == statefulset["metadata"]["generation"], "the change is not applied")
+        pods = self.pods()
+        unavailable = [name for name, pod in pods.items() if not is_available(pod)]
+        require(not unavailable, f"not ready: {', '.join(unavailable)}")
+        require(len(pods) == replicas, f"{len(pods)} pods exist instead of {replicas}")
+        for name, pod in pods.items():
+            revision = pod["metadata"]["labels"]["controller-revision-hash"]
+            require(revision == status["updateRevision"], f"{name} is not updated")
+        self.watch.require_current(replicas)
+
+
+def _set_options(values: tuple[str, ...]) -> list[str]:
+    return [f"--set={value}" for value in values]

@@ -1,0 +1,1 @@
+image: {repository: localhost/rookery, tag: test, pullPolicy: Never}
