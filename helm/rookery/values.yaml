@@ -82,6 +82,8 @@ service:
     # -- As for `service.xmpp`.
     loadBalancerSourceRanges: []
     # -- As for `service.xmpp`.
+    proxyProtocolFrom: []
+    # -- As for `service.xmpp`.
     annotations: {}
 
 ingress:
@@ -126,7 +128,8 @@ redis:
   caKey: ""
 
 uploads:
-  # -- A Secret with `key` and `secret` for the bucket that is set in `config.uploads.bucket`.
+  # -- A Secret with `key` and `secret` for the bucket that is set in `config.uploads.bucket`. Without one, the server uses the
+  # pod's workload identity.
   bucketSecret: ""
   # -- A claim with access mode `ReadWriteMany` in which all pods keep the files, in place of a bucket.
   existingClaim: ""
@@ -172,6 +175,11 @@ podDisruptionBudget:
   # -- Whether pods are evicted one after the other.
   enabled: true
 
+updateGuard:
+  # -- Whether an update of a cluster waits while a pod is not ready. This creates ValidatingAdmissionPolicies, which are
+  # cluster-scoped: turn it off if you may not create those.
+  enabled: true
+
 spread:
   # -- Whether two pods may be on one node: `preferred` avoids it, `required` forbids it.
   nodes: preferred
@@ -179,8 +187,8 @@ spread:
   zones: ScheduleAnyway
 
 autoscaling:
-  # -- Whether pods are added by the number of connections. None are removed, since a pod has to leave the cluster first. Turn it on
-  # when you install: in a running release Kubernetes first goes down to one pod.
+  # -- Whether pods are added by the number of connections. None are removed, since a removed pod is listed as down until it is
+  # decommissioned. Turn it on when you install: in a running release Kubernetes first goes down to one pod.
   enabled: false
   # -- `hpa` needs an adapter that serves the metric `rookery_connections` of pods; `keda` asks Prometheus.
   kind: hpa
@@ -188,8 +196,9 @@ autoscaling:
   minReplicas: 3
   # -- The most pods.
   maxReplicas: 9
-  # -- How many connections each pod is to have.
-  connectionsPerPod: 50000
+  # -- The target number of connections per pod. 0 derives it from the memory limit, with room for the clients of a pod that fails:
+  # 12000 for 1 GiB, and at most 50000.
+  connectionsPerPod: 0
   # -- The address of Prometheus, for `keda`.
   prometheusUrl: ""
 
@@ -245,8 +254,13 @@ tests:
 podAnnotations: {}
 # -- Labels of the pods.
 podLabels: {}
-# -- The service account of the pods. The server does not need one.
+# -- The service account of the pods and the backup jobs. The server needs one only as its identity for a bucket.
 serviceAccountName: ""
+serviceAccount:
+  # -- Whether the chart creates the service account. Its name is `serviceAccountName`, or else that of the StatefulSet.
+  create: false
+  # -- Its annotations, such as `eks.amazonaws.com/role-arn`.
+  annotations: {}
 # -- The priority class of the pods.
 priorityClassName: ""
 # -- Labels of the nodes that pods may be on.

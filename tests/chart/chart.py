@@ -73,6 +73,22 @@ def _is_test(it):
     return it["metadata"].get("annotations", {}).get("helm.sh/hook") == "test"
 
 
+def notes(profile, *arguments):
+    """What Helm prints after it has installed a profile."""
+    files = [f"--values={path}" for path in VALUES[profile]]
+    done = helm("install", "chat", CHART, "--dry-run=client", *files, *arguments)
+    if done.returncode != 0:
+        raise AssertionError(done.stderr)
+    return done.stdout.split("\nNOTES:\n")[1]
+
+
+def network_policy(objects):
+    """The NetworkPolicy of the server's pods, which has the name of the StatefulSet."""
+    name = pods(objects)[0]["metadata"]["name"]
+    (policy,) = [it for it in of_kind(objects, "NetworkPolicy") if it["metadata"]["name"] == name]
+    return policy
+
+
 def of_kind(objects, *kinds):
     """The objects of these kinds."""
     return [it for it in objects if it["kind"] in kinds]

@@ -37,6 +37,23 @@ class Config(unittest.TestCase):
         numbers = [settings["limits"]["connections"], settings["host"][1]["archive_max_messages"]]
         self.assertEqual(repr(numbers), "[1000000, 5000000]")
 
+    def test_pods_advertise_their_name_or_their_ip_address(self):
+        for arguments, wanted in [
+            ([], "$(POD_NAME).chat-rookery-nodes:7280"),
+            (["--set=advertise=podIP"], "$(POD_IP):7280"),
+            (["--set=advertise=podIP", "--set=listenAddress=[::]"], "[$(POD_IP)]:7280"),
+        ]:
+            with self.subTest(arguments=arguments):
+                environment = pods(render("cluster", *arguments))[1]["containers"][0]["env"]
+                at = environment.index({"name": "ROOKERY_CLUSTER_ADVERTISE", "value": wanted})
+                # Kubernetes expands only variables that are defined earlier.
+                self.assertIn(f"$({environment[at - 1]['name']})", wanted)
+
+    def test_federation_accepts_the_proxy_protocol_only_where_it_is_asked_for(self):
+        self.assertNotIn("proxy_protocol", tomllib.loads(configuration(render("everything")))["federation"])
+        objects = render("everything", '--set-json=service.federation.proxyProtocolFrom=["192.0.2.0/24"]')
+        self.assertEqual(tomllib.loads(configuration(objects))["federation"]["proxy_protocol"], {"trusted": ["192.0.2.0/24"]})
+
     def test_only_a_change_that_needs_a_restart_restarts_the_pods(self):
         before = render("everything")
         for change, restarts in {

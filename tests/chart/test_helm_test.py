@@ -39,16 +39,17 @@ class HelmTest(unittest.TestCase):
         self.assertIn("chat-rookery-xmpp:5223", login)
         self.assertIn("--direct-tls", login)
 
-    def test_pods_are_restricted_and_go_when_they_have_succeeded(self):
+    def test_pods_are_restricted_and_stay_for_their_logs(self):
         for name in VALUES:
             for it in render_tests(name, ACCOUNTS):
                 with self.subTest(profile=name, object=it["metadata"]["name"]):
                     for version in KUBERNETES:
                         kubernetes_validate.validate(it, version, strict=True)
                     policy = it["metadata"]["annotations"]["helm.sh/hook-delete-policy"]
-                    self.assertEqual(policy, "before-hook-creation,hook-succeeded")
-                    if it["kind"] == "Pod":
-                        self.restricted(it["spec"])
+                    self.assertEqual(policy, "before-hook-creation")
+                    # `helm test --logs` fails for a hook that is not a pod.
+                    self.assertEqual(it["kind"], "Pod")
+                    self.restricted(it["spec"])
 
     def restricted(self, spec):
         self.assertFalse(spec["automountServiceAccountToken"])
@@ -63,10 +64,11 @@ class HelmTest(unittest.TestCase):
         self.assertEqual(volumes, [it["name"] for it in container["volumeMounts"]])
 
     def test_nobody_takes_them_for_servers_and_the_network_lets_them_through(self):
-        servers, tests = render("everything"), render_tests("everything", "--set-json=networkPolicy.opsFrom=[]")
+        servers, tests = render("everything", "--set-json=networkPolicy.opsFrom=[]"), render_tests("everything")
         workload, _ = pods(servers)
         labels = workload["spec"]["template"]["metadata"]["labels"]
-        to_servers, of_pods = sorted(of_kind(tests, "NetworkPolicy"), key=lambda it: it["metadata"]["name"], reverse=True)
+        policies = {it["metadata"]["name"]: it for it in of_kind(servers, "NetworkPolicy")}
+        to_servers, of_pods = policies["chat-rookery-from-tests"], policies["chat-rookery-tests"]
         (rule,) = to_servers["spec"]["ingress"]
         selector = rule["from"][0]["podSelector"]["matchLabels"]
         self.assertEqual(rule["ports"], [{"port": 9091}])

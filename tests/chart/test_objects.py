@@ -4,8 +4,9 @@ import json
 import unittest
 
 import kubernetes_validate
+import yaml
 
-from chart import CHART, DASHBOARD, RULE, SOURCE, VALUES, all_pods, helm, of_kind, pods, render, template
+from chart import CHART, DASHBOARD, RULE, SOURCE, VALUES, all_pods, helm, network_policy, of_kind, pods, render, template
 
 KUBERNETES = ["1.30", "1.33", "1.37"]
 # Kinds that operators bring along, which the schemas of Kubernetes do not know.
@@ -46,7 +47,8 @@ class Objects(unittest.TestCase):
                 objects = render(name, release=release)
                 names = [(it["kind"], it["metadata"]["name"]) for it in objects]
                 self.assertEqual(len(names), len(set(names)))
-                self.assertLessEqual(max(len(name) for _, name in names), 63)
+                # The names of admission policies include the namespace, and may have 253 characters.
+                self.assertLessEqual(max(len(name) for kind, name in names if "AdmissionPolicy" not in kind), 63)
                 # Kubernetes adds a hash of ten characters and a dash for a label.
                 workload, _ = pods(objects)
                 self.assertLessEqual(len(workload["metadata"]["name"]), 52)
@@ -61,7 +63,7 @@ class Objects(unittest.TestCase):
                     it["spec"]["selector"]["matchLabels"]
                     for it in of_kind(objects, "StatefulSet", "PodDisruptionBudget", "PodMonitor")
                 ]
-                selectors += [it["spec"]["podSelector"]["matchLabels"] for it in of_kind(objects, "NetworkPolicy")]
+                selectors += [network_policy(objects)["spec"]["podSelector"]["matchLabels"]]
                 selectors += [it["labelSelector"]["matchLabels"] for it in spec["topologySpreadConstraints"]]
                 for selector in selectors:
                     self.assertTrue(selector and selector.items() <= labels, selector)
@@ -101,7 +103,7 @@ class Objects(unittest.TestCase):
     def test_only_clients_come_from_everywhere(self):
         for name, objects in self.profiles.items():
             with self.subTest(profile=name):
-                (policy,) = of_kind(objects, "NetworkPolicy")
+                policy = network_policy(objects)
                 for rule in policy["spec"]["ingress"]:
                     self.assertTrue(rule["ports"])
                     if not rule.get("from"):
@@ -110,14 +112,14 @@ class Objects(unittest.TestCase):
 
     def test_nobody_is_no_everybody(self):
         arguments = ["--set-json=networkPolicy.opsFrom=[]", "--set-json=networkPolicy.componentFrom=[]"]
-        (policy,) = of_kind(render("everything", *arguments), "NetworkPolicy")
+        policy = network_policy(render("everything", *arguments))
         ports = [port["port"] for rule in policy["spec"]["ingress"] for port in rule["ports"]]
         self.assertEqual(ports, [5222, 5223, 443, 5269, 7280])
 
     def test_pods_reach_the_collector_of_traces(self):
         for endpoint, port in {"http://tempo:4318": 4318, "https://192.0.2.7": 443}.items():
             arguments = ["--set=config.tracing.enabled=true", f"--set=config.tracing.endpoint={endpoint}"]
-            (policy,) = of_kind(render("everything", *arguments), "NetworkPolicy")
+            policy = network_policy(render("everything", *arguments))
             self.assertEqual({"ports": [{"port": port}]}, policy["spec"]["egress"][-1])
 
     def test_pods_are_evicted_one_after_the_other(self):
@@ -174,6 +176,55 @@ class Objects(unittest.TestCase):
         for route in routes:
             (backend,) = route["spec"]["rules"][0]["backendRefs"]
             self.assertIn((backend["name"], backend["port"]), services)
+
+    def test_routes_have_the_newest_version_that_is_served(self):
+        for served, wanted in [
+            ([], ["v1", "v1", "v1"]),
+            (["v1/TCPRoute", "v1alpha2/TCPRoute", "v1/TLSRoute", "v1alpha2/TLSRoute"], ["v1", "v1", "v1"]),
+            (["v1alpha2/TCPRoute", "v1/TLSRoute"], ["v1alpha2", "v1", "v1"]),
+            (["v1alpha2/TCPRoute", "v1alpha2/TLSRoute", "v1alpha3/TLSRoute"], ["v1alpha2", "v1alpha3", "v1alpha3"]),
+            (["v1/Gateway", "v1alpha2/TCPRoute", "v1alpha2/TLSRoute"], ["v1alpha2", "v1alpha2", "v1alpha2"]),
+        ]:
+            with self.subTest(served=served):
+                objects = render("everything", *[f"--api-versions=gateway.networking.k8s.io/{it}" for it in served])
+                routes = of_kind(objects, "TCPRoute") + of_kind(objects, "TLSRoute")
+                self.assertEqual([it["apiVersion"].split("/")[1] for it in routes], wanted)
+
+    def test_a_wildcard_name_renders(self):
+        wildcard = '--set-json=tls.dnsNames=["*.example.org"]'
+        (ingress,) = of_kind(render("bucket", wildcard), "Ingress")
+        self.assertEqual([it["host"] for it in ingress["spec"]["rules"]], ["example.org", "*.example.org"])
+        for route in of_kind(render("everything", wildcard), "TLSRoute"):
+            self.assertIn("*.example.org", route["spec"]["hostnames"])
+
+    def test_names_that_look_like_numbers_stay_text(self):
+        values = ["fullnameOverride", "serviceAccountName", "priorityClassName", "persistence.storageClass", "persistence.size"]
+        values += ["tls.existingSecret", "clusterTls.existingSecret", "redis.existingSecret", "uploads.bucketSecret"]
+        values += ["uploads.existingClaim", "ingress.className", "service.xmpp.loadBalancerClass", "config.host[0].name"]
+        values += ["tests.accountsSecret", "tests.caKey", "config.cluster.tls.name"]
+        arguments = ["--namespace=4711", "--set=serviceAccount.create=true", "--set=backup.enabled=true"]
+        arguments += ["--set=backup.destination.emptyDir.medium=Memory", *[f"--set-string={it}=4711" for it in values]]
+        # Without the Secrets, the chart renders Certificates.
+        for more in [[], ["--set-string=tls.existingSecret=,clusterTls.existingSecret=,tls.issuerRef.name=issuer"]]:
+            done = template("bucket", *arguments, *more, release="4711")
+            self.assertEqual(done.returncode, 0, done.stderr)
+            for it in filter(None, yaml.safe_load_all(done.stdout)):
+                self.assertNotRegex(json.dumps(it), r"[ \[]4711[,}\]]")
+
+    def test_the_autoscaling_target_fits_the_memory(self):
+        for profile, arguments, wanted in [
+            ("bucket", [], "12000"),
+            ("bucket", ["--set=resources.limits.memory=512Mi"], "5200"),
+            ("bucket", ["--set=resources.limits.memory=1.5G"], "17300"),
+            ("bucket", ["--set=resources.limits=null"], "50000"),
+            ("bucket", ["--set=autoscaling.connectionsPerPod=1000000"], "1000000"),
+            ("cluster", ["--set=autoscaling.enabled=true"], "50000"),
+        ]:
+            with self.subTest(profile=profile, arguments=arguments):
+                (scaler,) = of_kind(render(profile, *arguments), "HorizontalPodAutoscaler")
+                self.assertEqual(scaler["spec"]["metrics"][0]["pods"]["target"]["averageValue"], wanted)
+        (scaler,) = of_kind(render("everything"), "ScaledObject")
+        self.assertEqual(scaler["spec"]["triggers"][0]["metadata"]["threshold"], "12000")
 
     def test_rules_and_dashboards_pass_unchanged(self):
         text = template("everything").stdout

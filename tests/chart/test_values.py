@@ -8,7 +8,7 @@ import unittest
 import jsonschema
 import yaml
 
-from chart import ROOT, SOURCE, VALUES, helm, template
+from chart import ROOT, SOURCE, VALUES, helm, notes, template
 
 sys.path.insert(0, str(ROOT / "helm"))
 import readme
@@ -87,12 +87,31 @@ class Values(unittest.TestCase):
         self.assertEqual(chart["appVersion"], cargo["workspace"]["package"]["version"])
 
     def test_what_is_risky_is_said(self):
-        for profile, warnings in {"cluster": 0, "development": 2}.items():
+        for profile, warnings in {"cluster": 1, "everything": 0, "development": 2}.items():
             with self.subTest(profile=profile):
                 files = [f"--values={path}" for path in VALUES[profile]]
                 done = helm("install", "chat", SOURCE, "--dry-run=client", *files)
                 self.assertIn("rookery user add NAME@", done.stdout, done.stderr)
                 self.assertEqual(done.stdout.count("WARNING"), warnings)
+
+    def test_notes_warn_of_an_unguarded_update_and_of_too_many_connections(self):
+        for argument, warning in {
+            "updateGuard.enabled=false": "even while another one is down",
+            "autoscaling.connectionsPerPod=50000": "at about 21032 connections",
+        }.items():
+            with self.subTest(argument):
+                self.assertNotIn(warning, notes("bucket"))
+                self.assertIn(warning, notes("bucket", f"--set={argument}"))
+
+    def test_values_that_older_releases_lack_have_their_defaults(self):
+        # `helm upgrade --reuse-values` renders with the values.yaml of the installed chart.
+        added = ["advertise", "updateGuard", "serviceAccount", "service.federation.proxyProtocolFrom"]
+        added += ["metrics.prometheusRule.runbookBaseUrl"]
+        absent = [f"--set={it}=null" for it in added]
+        for profile in VALUES:
+            with self.subTest(profile=profile):
+                self.assertEqual(template(profile, *absent).stdout, template(profile).stdout)
+                self.assertEqual(notes(profile, *absent), notes(profile))
 
     def test_contradictions_are_refused(self):
         for profile, argument, message in [
@@ -110,6 +129,8 @@ class Values(unittest.TestCase):
             ("cluster", "terminationGracePeriodSeconds=264", "set at least 265"),
             ("alone", "config.shutdown.timeout_seconds=60", "set at least 75"),
             ("alone", "config.archive.max_age=5", "max_age"),
+            ("alone", 'serviceAccount.annotations={"role": "chat"}', "set serviceAccount.create"),
+            ("cluster", 'advertise="ip"', "advertise"),
             ("alone", "replicaCont=1", "replicaCont"),
             ("alone", 'service.xmpp.typ="ClusterIP"', "typ"),
             ("alone", 'service.xmpp.type="ExternalName"', "service/xmpp/type"),

@@ -22,6 +22,9 @@
 {{- if and .Values.gateway.https .Values.service.http.tlsProxiesFrom -}}
 {{- fail "gateway.https: it passes TLS on, and the pods speak none behind service.http.tlsProxiesFrom; set one of both" -}}
 {{- end -}}
+{{- if and (.Values.serviceAccount).annotations (not (.Values.serviceAccount).create) -}}
+{{- fail "serviceAccount.annotations: the chart annotates only a service account that it creates; set serviceAccount.create" -}}
+{{- end -}}
 {{- if .Values.backup.enabled -}}
 {{- if not .Values.backup.destination -}}
 {{- fail "backup.destination: say which volume the backups are written to, such as {persistentVolumeClaim: {claimName: backups}}" -}}

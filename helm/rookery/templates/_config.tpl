@@ -5,6 +5,42 @@ true
 {{- end -}}
 {{- end -}}
 
+{{/* Whether a bucket for uploads is configured: "true" or empty. */}}
+{{- define "rookery.hasBucket" -}}
+{{- $variables := include "rookery.extraEnvNames" . | fromJsonArray -}}
+{{- if or (dig "uploads" "bucket" "name" "" .Values.config) (has "ROOKERY_UPLOADS_BUCKET_NAME" $variables) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Whether the server fetches the credentials for its bucket with the pod's workload identity: "true" or empty. */}}
+{{- define "rookery.usesWorkloadIdentity" -}}
+{{- $variables := include "rookery.extraEnvNames" . | fromJsonArray -}}
+{{- $inEnvironment := or .Values.uploads.bucketSecret (has "ROOKERY_UPLOADS_BUCKET_KEY" $variables) (has "AWS_ACCESS_KEY_ID" $variables) -}}
+{{- if and (include "rookery.hasBucket" .) (not $inEnvironment) (not (dig "uploads" "bucket" "key" "" .Values.config)) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* Whether a cluster would offer uploads but has nowhere to store them: "true" or empty. */}}
+{{- define "rookery.lacksUploadStorage" -}}
+{{- $variables := include "rookery.extraEnvNames" . | fromJsonArray -}}
+{{- $wanted := and (include "rookery.isCluster" .) .Values.listeners.https (dig "uploads" "enabled" true .Values.config) -}}
+{{- $directory := or .Values.uploads.existingClaim (dig "uploads" "directory" "" .Values.config) (has "ROOKERY_UPLOADS_DIRECTORY" $variables) -}}
+{{- if and $wanted (not $directory) (not (include "rookery.hasBucket" .)) -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* The names of the variables in `extraEnv`, as a JSON array. */}}
+{{- define "rookery.extraEnvNames" -}}
+{{- $names := list -}}
+{{- range .Values.extraEnv -}}
+{{- $names = append $names .name -}}
+{{- end -}}
+{{- toJson $names -}}
+{{- end -}}
+
 {{/* What the chart sets in the server's configuration. */}}
 {{- define "rookery.settings" -}}
 {{- $address := .Values.listenAddress -}}
@@ -21,7 +57,7 @@ listener:
     address: [{{ printf "%s:5280" $address | quote }}]
     tls_address: []
     trusted_proxies: {{ toJson .Values.service.http.tlsProxiesFrom }}
-    url: https://{{ include "rookery.dnsNames" . | fromYamlArray | first }}
+    url: {{ include "rookery.dnsNames" . | fromYamlArray | first | printf "https://%s" | quote }}
     {{- else }}
     address: []
     tls_address: {{ ternary (list (printf "%s:443" $address)) list .Values.listeners.https | toJson }}
@@ -36,6 +72,9 @@ listener:
 {{- if .Values.listeners.federation }}
 federation:
   address: [{{ printf "%s:5269" $address | quote }}]
+  {{- with .Values.service.federation.proxyProtocolFrom }}
+  proxy_protocol: {trusted: {{ toJson . }}}
+  {{- end }}
 {{- end }}
 {{- if include "rookery.tlsSecret" . }}
 tls:
@@ -58,13 +97,13 @@ store:
   redis:
     {{- with .Values.redis }}
     {{- if .passwordKey }}
-    password_file: /etc/rookery/redis/{{ .passwordKey }}
+    password_file: {{ printf "/etc/rookery/redis/%s" .passwordKey | quote }}
     {{- end }}
     {{- if .sentinelPasswordKey }}
-    sentinel_password_file: /etc/rookery/redis/{{ .sentinelPasswordKey }}
+    sentinel_password_file: {{ printf "/etc/rookery/redis/%s" .sentinelPasswordKey | quote }}
     {{- end }}
     {{- if .caKey }}
-    tls: {ca: /etc/rookery/redis/{{ .caKey }}}
+    tls: {ca: {{ printf "/etc/rookery/redis/%s" .caKey | quote }}}
     {{- end }}
     {{- end }}
 {{- end }}

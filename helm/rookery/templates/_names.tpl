@@ -7,7 +7,7 @@
 {{/* The labels that select the pods. */}}
 {{- define "rookery.selector" -}}
 app.kubernetes.io/name: rookery
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{/* The labels of all objects. */}}
@@ -19,6 +19,15 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- with .Values.commonLabels }}
 {{ toYaml . }}
 {{- end }}
+{{- end -}}
+
+{{/* The service account of the pods and the backup jobs; empty for the namespace's default. */}}
+{{- define "rookery.serviceAccount" -}}
+{{- if .Values.serviceAccountName -}}
+{{ .Values.serviceAccountName }}
+{{- else if (.Values.serviceAccount).create -}}
+{{ include "rookery.name" . }}
+{{- end -}}
 {{- end -}}
 
 {{/* The Secret with the certificate that clients see; empty if there is none. */}}
@@ -42,9 +51,20 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* The names that clients look for: those of the hosts, and others in the certificate. */}}
 {{- define "rookery.dnsNames" -}}
 {{- range .Values.config.host }}
-- {{ .name }}
+- {{ .name | quote }}
 {{- end }}
 {{- with .Values.tls.dnsNames }}
 {{ toYaml . }}
 {{- end }}
+{{- end -}}
+
+{{/* The newest version of the Gateway API in which the cluster serves a route of this "kind"; v1 if that is unknown. */}}
+{{- define "rookery.routeVersion" -}}
+{{- $served := list -}}
+{{- range list "v1" "v1alpha3" "v1alpha2" -}}
+{{- if $.root.Capabilities.APIVersions.Has (printf "gateway.networking.k8s.io/%s/%s" . $.kind) -}}
+{{- $served = append $served . -}}
+{{- end -}}
+{{- end -}}
+gateway.networking.k8s.io/{{ first $served | default "v1" }}
 {{- end -}}

@@ -58,9 +58,9 @@ true
 {{- end }}
 {{- with .Values.uploads.bucketSecret }}
 - name: ROOKERY_UPLOADS_BUCKET_KEY
-  valueFrom: {secretKeyRef: {name: {{ . }}, key: key}}
+  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: key}}
 - name: ROOKERY_UPLOADS_BUCKET_SECRET
-  valueFrom: {secretKeyRef: {name: {{ . }}, key: secret}}
+  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: secret}}
 {{- end }}
 {{- with .Values.extraEnv }}
 {{ toYaml . }}
@@ -88,20 +88,20 @@ true
 {{- end -}}
 
 {{- define "rookery.volumes" -}}
-- {name: config, configMap: {name: {{ include "rookery.name" . }}}}
+- {name: config, configMap: {name: {{ include "rookery.name" . | quote }}}}
 {{- with include "rookery.tlsSecret" . }}
-- {name: tls, secret: {secretName: {{ . }}}}
+- {name: tls, secret: {secretName: {{ . | quote }}}}
 {{- end }}
 {{- if include "rookery.isCluster" . }}
 {{- with include "rookery.clusterTlsSecret" . }}
-- {name: cluster-tls, secret: {secretName: {{ . }}}}
+- {name: cluster-tls, secret: {secretName: {{ . | quote }}}}
 {{- end }}
 {{- end }}
 {{- with .Values.redis.existingSecret }}
-- {name: redis, secret: {secretName: {{ . }}}}
+- {name: redis, secret: {secretName: {{ . | quote }}}}
 {{- end }}
 {{- with .Values.uploads.existingClaim }}
-- {name: uploads, persistentVolumeClaim: {claimName: {{ . }}}}
+- {name: uploads, persistentVolumeClaim: {claimName: {{ . | quote }}}}
 {{- end }}
 {{- with .Values.extraVolumes }}
 {{ toYaml . }}
@@ -116,4 +116,28 @@ true
 {{- $apart = dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}
 {{- end -}}
 {{- set (deepCopy .Values.affinity) "podAntiAffinity" (.Values.affinity.podAntiAffinity | default $apart) | toYaml -}}
+{{- end -}}
+
+{{/*
+The number of connections at which a pod refuses clients; empty if its memory limit is unset or in an unusual unit. The figures are
+those of docs/operations/sizing.md: 100 MiB, and 40 KiB per connection, in nine tenths of the limit.
+*/}}
+{{- define "rookery.connectionCapacity" -}}
+{{- $limit := dig "limits" "memory" "" (.Values.resources | default dict) | toString -}}
+{{- $number := regexFind "^[0-9.]+" $limit -}}
+{{- with get (dict "Mi" 1048576 "Gi" 1073741824 "M" 1000000 "G" 1000000000) (trimPrefix $number $limit) -}}
+{{ divf (subf (mulf $number . 0.9) 104857600) 40960 | int | max 1 }}
+{{- end -}}
+{{- end -}}
+
+{{/*
+The autoscaler's target of connections per pod. The default is 4/7 of the capacity: a pod gets half as many again when one of three
+fails, and the autoscaler tolerates 10% above its target. Above 50000, a pod needs minutes to hand its sessions over.
+*/}}
+{{- define "rookery.connectionTarget" -}}
+{{- $target := 50000 -}}
+{{- with include "rookery.connectionCapacity" . -}}
+{{- $target = div (mul . 4) 700 | mul 100 | max 100 | min $target -}}
+{{- end -}}
+{{ int .Values.autoscaling.connectionsPerPod | default $target }}
 {{- end -}}

@@ -1,4 +1,4 @@
-{{/* Pods are only added. A pod that goes has to be taken out of the cluster first, which is for an operator to do. */}}
+{{/* Pods are only added. A removed pod is listed as down, and alerts, until an operator decommissions it. */}}
 {{- with .Values.autoscaling }}
 {{- if .enabled }}
 {{- $name := include "rookery.name" $ }}
@@ -6,10 +6,10 @@
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name }}}
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name | quote }}}
   minReplicaCount: {{ .minReplicas }}
   maxReplicaCount: {{ .maxReplicas }}
   advanced:
@@ -20,15 +20,15 @@ spec:
       metadata:
         serverAddress: {{ required "autoscaling.prometheusUrl: say where Prometheus is" .prometheusUrl | quote }}
         query: sum(rookery_connections{namespace="{{ $.Release.Namespace }}",pod=~"{{ $name }}-[0-9]+"})
-        threshold: {{ int .connectionsPerPod | quote }}
+        threshold: {{ include "rookery.connectionTarget" $ | quote }}
 {{- else }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name }}}
+  scaleTargetRef: {apiVersion: apps/v1, kind: StatefulSet, name: {{ $name | quote }}}
   minReplicas: {{ .minReplicas }}
   maxReplicas: {{ .maxReplicas }}
   behavior: {scaleDown: {selectPolicy: Disabled}}
@@ -36,7 +36,7 @@ spec:
     - type: Pods
       pods:
         metric: {name: rookery_connections}
-        target: {type: AverageValue, averageValue: {{ int .connectionsPerPod | quote }}}
+        target: {type: AverageValue, averageValue: {{ include "rookery.connectionTarget" $ | quote }}}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -19,11 +19,14 @@ spec:
       template:
         metadata:
           # Not those by which the Services find the server.
-          labels: {app.kubernetes.io/name: rookery-backup, app.kubernetes.io/instance: {{ $.Release.Name }}}
+          labels: {app.kubernetes.io/name: rookery-backup, app.kubernetes.io/instance: {{ $.Release.Name | quote }}}
         spec:
           restartPolicy: Never
           enableServiceLinks: false
           automountServiceAccountToken: false
+          {{- with include "rookery.serviceAccount" $ }}
+          serviceAccountName: {{ . | quote }}
+          {{- end }}
           {{- with $.Values.image.pullSecrets }}
           imagePullSecrets: {{- toYaml . | nindent 12 }}
           {{- end }}
@@ -46,7 +49,7 @@ spec:
           {{- end }}
           containers:
             - name: rookery
-              image: {{ include "rookery.image" $ }}
+              image: {{ include "rookery.image" $ | quote }}
               imagePullPolicy: {{ $.Values.image.pullPolicy }}
               args: [backup, create, /backup/{{ $file }}]
               securityContext:

@@ -39,7 +39,7 @@ metadata:
   labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   secretName: {{ $name }}-nodes
-  dnsNames: [{{ dig "cluster" "tls" "name" "rookery-cluster" .Values.config }}]
+  dnsNames: [{{ dig "cluster" "tls" "name" "rookery-cluster" .Values.config | quote }}]
   usages: [server auth, client auth]
   issuerRef: {name: {{ $name }}-authority}
 {{- end }}

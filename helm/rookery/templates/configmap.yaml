@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "rookery.name" . }}
+  name: {{ include "rookery.name" . | quote }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
 data:
   rookery.toml: |

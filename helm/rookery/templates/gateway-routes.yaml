@@ -1,7 +1,7 @@
 {{- $name := include "rookery.name" . }}
 {{- with .Values.gateway.c2s }}
 # STARTTLS begins without TLS, so that a gateway cannot tell hosts apart.
-apiVersion: gateway.networking.k8s.io/v1alpha2
+apiVersion: {{ include "rookery.routeVersion" (dict "root" $ "kind" "TCPRoute") }}
 kind: TCPRoute
 metadata:
   name: {{ $name }}-c2s
@@ -13,7 +13,7 @@ spec:
 {{- end }}
 {{- with .Values.gateway.c2sTls }}
 ---
-apiVersion: gateway.networking.k8s.io/v1
+apiVersion: {{ include "rookery.routeVersion" (dict "root" $ "kind" "TLSRoute") }}
 kind: TLSRoute
 metadata:
   name: {{ $name }}-c2s-tls
@@ -26,7 +26,7 @@ spec:
 {{- end }}
 {{- with .Values.gateway.https }}
 ---
-apiVersion: gateway.networking.k8s.io/v1
+apiVersion: {{ include "rookery.routeVersion" (dict "root" $ "kind" "TLSRoute") }}
 kind: TLSRoute
 metadata:
   name: {{ $name }}-https

@@ -4,21 +4,21 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
   {{- with .annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  ingressClassName: {{ .className }}
+  ingressClassName: {{ .className | quote }}
   tls:
     - hosts: {{- include "rookery.dnsNames" $ | nindent 8 }}
       {{- with include "rookery.tlsSecret" $ }}
-      secretName: {{ . }}
+      secretName: {{ . | quote }}
       {{- end }}
   rules:
     {{- range include "rookery.dnsNames" $ | fromYamlArray }}
-    - host: {{ . }}
+    - host: {{ . | quote }}
       http:
         paths:
           - path: /

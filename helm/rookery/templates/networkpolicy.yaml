@@ -5,7 +5,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "rookery.name" $ }}
+  name: {{ include "rookery.name" $ | quote }}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
 spec:
   podSelector: {{- $pods.podSelector | toYaml | nindent 4 }}
@@ -34,6 +34,12 @@ spec:
     {{- end }}
     {{- range .egressPorts }}
     - ports: [{port: {{ . }}}]
+    {{- end }}
+    {{- if include "rookery.usesWorkloadIdentity" $ }}
+    # Credentials for the bucket come from AWS STS (IRSA), or from the node's EKS Pod Identity Agent.
+    - ports: [{port: 443}]
+    - ports: [{port: 80}]
+      to: [{ipBlock: {cidr: 169.254.170.23/32}}, {ipBlock: {cidr: "fd00:ec2::23/128"}}]
     {{- end }}
     {{- with $.Values.config.tracing }}
     {{- if .enabled }}

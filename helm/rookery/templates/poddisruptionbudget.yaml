@@ -2,7 +2,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "rookery.name" . }}
+  name: {{ include "rookery.name" . | quote }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1

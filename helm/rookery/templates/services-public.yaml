@@ -30,7 +30,7 @@ spec:
   {{- end }}
   {{- if eq .type "LoadBalancer" }}
   {{- with .loadBalancerClass }}
-  loadBalancerClass: {{ . }}
+  loadBalancerClass: {{ . | quote }}
   {{- end }}
   {{- with .loadBalancerSourceRanges }}
   loadBalancerSourceRanges: {{- toYaml . | nindent 4 }}

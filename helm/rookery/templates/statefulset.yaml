@@ -3,7 +3,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  name: {{ $name | quote }}
   labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-nodes
@@ -11,7 +11,8 @@ spec:
   replicas: {{ .Values.replicaCount }}
   {{- end }}
   ordinals: {start: {{ .Values.ordinalStart }}}
-  # After a full stop the pods need each other before any of them is ready. Updates go one pod after the other all the same.
+  # After a full stop the pods need each other before any of them is ready. With Parallel, an update does not wait for a pod with
+  # a lower number that is down; update-guard.yaml makes it wait.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -25,7 +26,7 @@ spec:
         {{- end }}
       annotations:
         # The running server reads all other settings again.
-        checksum/restart-config: {{ include "rookery.restartSettings" . | sha256sum }}
+        checksum/restart-config: {{ include "rookery.restartSettings" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -33,11 +34,11 @@ spec:
       # Otherwise a Service whose name begins with "rookery" makes variables that the server takes for settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      {{- with .Values.serviceAccountName }}
-      serviceAccountName: {{ . }}
+      {{- with include "rookery.serviceAccount" . }}
+      serviceAccountName: {{ . | quote }}
       {{- end }}
       {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
+      priorityClassName: {{ . | quote }}
       {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
@@ -70,7 +71,7 @@ spec:
       {{- end }}
       containers:
         - name: rookery
-          image: {{ include "rookery.image" . }}
+          image: {{ include "rookery.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           securityContext:
             allowPrivilegeEscalation: false
@@ -117,8 +118,8 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .storageClass }}
-        storageClassName: {{ . }}
+        storageClassName: {{ . | quote }}
         {{- end }}
-        resources: {requests: {storage: {{ .size }}}}
+        resources: {requests: {storage: {{ .size | quote }}}}
   {{- end }}
   {{- end }}

@@ -1,10 +1,10 @@
 {{/* The labels that select the pods of `helm test`. No Service may take them for servers. */}}
 {{- define "rookery.testSelector" -}}
 app.kubernetes.io/name: rookery-test
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
-{{/* The labels and annotations of what is there during `helm test` only. What failed stays, so that its log can be read. */}}
+{{/* The labels and annotations of the pods of `helm test`. They stay until the next test: Helm 3 would delete them before it reads their logs. */}}
 {{- define "rookery.testMetadata" -}}
 labels:
   {{- include "rookery.testSelector" .root | nindent 2 }}
@@ -14,5 +14,5 @@ labels:
 annotations:
   helm.sh/hook: test
   helm.sh/hook-weight: {{ .weight | quote }}
-  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  helm.sh/hook-delete-policy: before-hook-creation
 {{- end -}}

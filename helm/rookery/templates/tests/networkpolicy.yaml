@@ -1,3 +1,4 @@
+{{/* These are not hooks: `helm test --logs` takes every hook for a pod, and fails when it finds no log. */}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $servers := dict "podSelector" (dict "matchLabels" (include "rookery.selector" . | fromYaml)) }}
 {{- $tests := dict "podSelector" (dict "matchLabels" (include "rookery.testSelector" . | fromYaml)) }}
@@ -5,8 +6,8 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "rookery.name" . }}-test-servers
-  {{- include "rookery.testMetadata" (dict "root" . "weight" -1) | nindent 2 }}
+  name: {{ include "rookery.name" . }}-from-tests
+  labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   podSelector: {{- $servers.podSelector | toYaml | nindent 4 }}
   policyTypes: [Ingress]
@@ -18,8 +19,8 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "rookery.name" . }}-test-pods
-  {{- include "rookery.testMetadata" (dict "root" . "weight" -1) | nindent 2 }}
+  name: {{ include "rookery.name" . }}-tests
+  labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   podSelector: {{- $tests.podSelector | toYaml | nindent 4 }}
   policyTypes: [Ingress, Egress]

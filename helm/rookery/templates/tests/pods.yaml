@@ -45,7 +45,7 @@ spec:
   {{- end }}
   containers:
     - name: check
-      image: {{ include "rookery.image" $ }}
+      image: {{ include "rookery.image" $ | quote }}
       imagePullPolicy: {{ $.Values.image.pullPolicy }}
       args: {{- prepend $arguments "check" | toYaml | nindent 8 }}
       securityContext:
@@ -66,13 +66,13 @@ spec:
   volumes:
     - {name: temporary, emptyDir: {}}
     {{- if ne (first $arguments) "metrics" }}
-    - {name: accounts, secret: {secretName: {{ $.Values.tests.accountsSecret }}}}
+    - {name: accounts, secret: {secretName: {{ $.Values.tests.accountsSecret | quote }}}}
     {{- if $authorities }}
     # Not the key of the certificate, which is in the same Secret.
     - name: tls
       secret:
-        secretName: {{ include "rookery.tlsSecret" $ }}
-        items: [{key: {{ $.Values.tests.caKey }}, path: {{ $.Values.tests.caKey }}}]
+        secretName: {{ include "rookery.tlsSecret" $ | quote }}
+        items: [{key: {{ $.Values.tests.caKey | quote }}, path: {{ $.Values.tests.caKey | quote }}}]
     {{- end }}
     {{- end }}
 {{- end }}

@@ -1,0 +1,12 @@
+{{- if (.Values.serviceAccount).create }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "rookery.serviceAccount" . | quote }}
+  labels: {{- include "rookery.labels" . | nindent 4 }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+# The server does not use the Kubernetes API. A workload identity comes with a token of its own.
+automountServiceAccountToken: false
+{{- end }}
