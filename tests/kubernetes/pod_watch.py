@@ -9,7 +9,7 @@ from datetime import datetime
 from pathlib import Path
 
 from cluster.api import STREAM_TIMEOUT, Api, Object, ready_condition
-from commands import Failure, Fatal
+from commands import Failure, Fatal, require
 
 SELECTOR = "labelSelector=app.kubernetes.io/name%3Drookery"
 
@@ -69,8 +69,11 @@ class PodWatch:
             raise Failure(f"the watch shows {len(self._available)} available pods instead of {available}")
 
     def _watch(self) -> None:
-        for line in self._api.lines(f"{self._path}?watch=true&timeoutSeconds={STREAM_TIMEOUT}&{SELECTOR}"):
+        # Without a resourceVersion, the watch times out while the API server's cache of pods is behind etcd.
+        query = f"watch=true&resourceVersion=0&timeoutSeconds={STREAM_TIMEOUT}&{SELECTOR}"
+        for line in self._api.lines(f"{self._path}?{query}"):
             event = json.loads(line)
+            require(event["type"] != "ERROR", f"the watch of the pods failed: {event['object']}")
             with self._lock:
                 self._record_container(event["object"])
                 self._record_availability(event["object"], deleted=event["type"] == "DELETED")

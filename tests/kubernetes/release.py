@@ -66,8 +66,11 @@ class Release:
             values = (*self._settings.helm_values, *values)
         self.helm("install", NAME, chart, *(f"--values={file}" for file in files), *_set_options(values))
 
-    def upgrade(self, *values: str) -> None:
+    def upgrade(self, *values: str, after_scale: bool = False) -> None:
+        """`after_scale` adds the flag that the chart's README names for an upgrade after `kubectl scale`."""
         options = _set_options((*self._settings.helm_values, *values))
+        if after_scale:
+            options.append("--force-conflicts")
         self.helm("upgrade", NAME, CHART, "--reset-then-reuse-values", *options)
 
     def scale(self, replicas: int) -> None:
@@ -101,9 +104,11 @@ class Release:
         service = self._api.get(f"/api/v1/namespaces/{self.namespace}/services/{NAME}-xmpp")
         trusted = self.client_authority.certificate.read_text()
         if self.profile is DEV:
-            # This profile has a self-signed certificate.
+            # The server makes its own certificate in this profile, so the clients pin it.
             trusted = ssl.get_server_certificate((self.pods()[f"{NAME}-0"]["status"]["podIP"], PORT), timeout=10)
-        return Endpoint(service["spec"]["clusterIP"], self.profile.domain, ssl.create_default_context(cadata=trusted))
+        tls = ssl.create_default_context(cadata=trusted)
+        tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        return Endpoint(service["spec"]["clusterIP"], self.profile.domain, tls)
 
     def set_secret(self, name: str, data: dict[str, str]) -> None:
         metadata = {"name": name, "namespace": self.namespace}

@@ -24,7 +24,7 @@ def ha(context: Context) -> None:
         _stop(release)
         redis.erase()
         _run_job(context, release, "restore")
-        release.upgrade(f"config.cluster.replaces={cluster_id}", "replicaCount=3")
+        release.upgrade(f"config.cluster.replaces={cluster_id}", "replicaCount=3", after_scale=True)
         release.wait_for_pods(3)
     _verify(context, release, acknowledged)
 
@@ -35,6 +35,8 @@ def default(context: Context) -> None:
     acknowledged = _back_up(context, release)
     with context.step("delete the volume and restore", Expect(pods=1, available=0)):
         _stop(release)
+        # The completed pod of a backup keeps the claim in use.
+        release.kubectl("delete", "jobs", "--all")
         release.kubectl("delete", "persistentvolumeclaim", f"data-{NAME}-0")
         # Only the StatefulSet creates the new claim, which the job needs.
         release.scale(1)

@@ -11,7 +11,6 @@ def one_to_three(context: Context) -> None:
     """Scales a new release from 1 pod to 3."""
     release = context.install(HA, replicas=1)
     _scale(context, release, 1, 3)
-    context.reusable = True
 
 
 def up_and_down(context: Context) -> None:
@@ -33,7 +32,7 @@ def upgrade_after_scale(context: Context) -> None:
     release = context.install(HA, replicas=1)
     _scale(context, release, 1, 2)
     with context.step("helm upgrade to 3 pods", Expect()):
-        release.upgrade("replicaCount=3")
+        release.upgrade("replicaCount=3", after_scale=True)
         release.wait_for_pods(3)
     context.reusable = True
 
