@@ -66,19 +66,16 @@ class Systemd(unittest.TestCase):
 
     def test_a_wrong_configuration_is_not_restarted(self):
         self.configure("no_such_key = 1", "RestartSec=10ms")
-        self.assert_fails_for_good()
-
-    def test_a_read_only_upload_directory_is_not_restarted(self):
-        self.machine.run("install --directory --owner=rookery /srv/files")
-        self.configure('[uploads]\ndirectory = "/srv/files"', "RestartSec=10ms")
-        self.assert_fails_for_good()
-        self.configure('[uploads]\ndirectory = "/srv/files"', "ReadWritePaths=/srv/files")
-        self.machine.run("systemctl start rookery")
-        self.assertTrue(self.write_as_the_server("/srv/files"))
-
-    def assert_fails_for_good(self):
         self.assertNotEqual(self.machine.attempt("systemctl start rookery").returncode, 0)
         self.assertEqual([self.show(name) for name in ("SubState", "ExecMainStatus")], ["failed", "2"])
+
+    def test_another_upload_directory_needs_a_drop_in_and_the_log_says_so(self):
+        self.machine.run("install --directory --owner=rookery /srv/files")
+        self.configure('[uploads]\ndirectory = "/srv/files"')
+        self.machine.run("systemctl start rookery; grep '/srv/files is not writable.*ReadWritePaths' /run/services.log")
+        self.configure('[uploads]\ndirectory = "/srv/files"', "ReadWritePaths=/srv/files")
+        self.machine.run("systemctl restart rookery")
+        self.assertTrue(self.write_as_the_server("/srv/files"))
 
     def test_the_upload_directory_of_the_manual_is_writable(self):
         self.machine.run("install --directory --owner=rookery --group=rookery --mode=700 /mnt/files")
@@ -92,17 +89,18 @@ class Systemd(unittest.TestCase):
         self.machine.wait_for('[ "$(systemctl show --value --property=NRestarts rookery)" -gt 10 ]')
 
     def test_a_start_outlasts_its_timeout_and_says_why(self):
-        self.configure(REDIS_IS_DOWN, "TimeoutStartSec=6")
+        # The server first extends the timeout after a wait of 5 seconds.
+        self.configure(REDIS_IS_DOWN, "TimeoutStartSec=12")
         self.machine.run("systemctl start --no-block rookery")
-        time.sleep(7)
+        time.sleep(13)
         self.assertEqual([self.show(name) for name in ("SubState", "NRestarts")], ["start", "0"])
         self.assertIn("waiting for", self.show("StatusText"))
 
     def test_a_stop_outlasts_its_timeout(self):
-        self.configure("[shutdown]\ngrace_seconds = 7", "TimeoutStopSec=6")
+        self.configure("[shutdown]\ngrace_seconds = 3", "TimeoutStopSec=2")
         # The grace period applies only if /readyz was requested.
         self.machine.run("systemctl start rookery; rookery check ready")
         started = time.monotonic()
         self.machine.run("systemctl stop rookery")
-        self.assertGreater(time.monotonic() - started, 7)
+        self.assertGreater(time.monotonic() - started, 3)
         self.assertEqual(self.show("Result"), "success")
