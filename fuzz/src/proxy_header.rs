@@ -3,12 +3,7 @@
 //!
 //! The first byte says how the rest is cut.
 
-/// The parser is nobody's business but that of `crates/c2s`, and everything else there would have to be built with
-/// it: TLS above all.
-#[path = "../../crates/c2s/src/proxy_protocol.rs"]
-mod proxy_protocol;
-
-use proxy_protocol::{HeaderError, HeaderReader, Source};
+use rookery_lifecycle::proxy::{HeaderError, HeaderReader, Source};
 
 /// No header is longer.
 const MOST_BYTES: usize = 4096;

@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use rookery_lifecycle::{AddressRange, Rate};
+use rookery_lifecycle::Rate;
+use rookery_lifecycle::proxy::ProxyProtocol;
 use rookery_stream::StartTls;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -29,32 +30,6 @@ pub struct DirectTlsListener {
     pub address: Vec<SocketAddr>,
     /// The proxies in front.
     pub proxy_protocol: ProxyProtocol,
-}
-
-/// `proxy_protocol`: load balancers that pass connections on, and say with the PROXY protocol (version 1
-/// or 2) from whom they are. Limits, logs and bans then concern the client and not the load balancer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[schemars(extend("x-reload" = true))]
-pub struct ProxyProtocol {
-    /// The addresses of the proxies, such as `10.0.0.0/8` or `2001:db8::7`: whoever connects from there
-    /// is believed. From anywhere else a header is what it looks like, garbage.
-    #[schemars(with = "Vec<String>")]
-    pub trusted: Vec<AddressRange>,
-    /// `required`: connections from there must begin with a header. `optional`: they may, which is for
-    /// the time while a proxy is being set up.
-    pub header: ProxyHeader,
-}
-
-/// Whether a trusted proxy must say whom it speaks for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ProxyHeader {
-    /// It must.
-    #[default]
-    Required,
-    /// It may; without a header the connection is its own.
-    Optional,
 }
 
 /// `[limits]`: how much there may be, on this node, from one address, on one connection. An address is an

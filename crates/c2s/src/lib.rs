@@ -17,8 +17,6 @@ mod login_limit;
 mod metrics;
 mod outgoing;
 mod pace;
-mod proxied;
-mod proxy_protocol;
 mod security;
 mod service;
 mod socket;
@@ -43,9 +41,10 @@ use handshakes::HandshakeScheduler;
 use login_limit::LoginLimit;
 use service::ClientService;
 
-pub use config::{DirectTlsListener, Limits, ProxyHeader, ProxyProtocol, StartTlsListener};
+pub use config::{DirectTlsListener, Limits, StartTlsListener};
 pub use metrics::{CloseReason, Listener, Metrics, Rejection};
 pub use rookery_lifecycle::ListenError;
+pub use rookery_lifecycle::proxy::{ProxyHeader, ProxyProtocol};
 pub use web_clients::{WebClients, WebPlace};
 
 /// The application protocol of client streams over TLS (XEP-0368 §3).

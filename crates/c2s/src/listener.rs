@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use rookery_lifecycle::proxy::{self, Proxied, ProxyProtocol};
 use rookery_lifecycle::{
     Accepting, DrainSignal, ListenError, ScopeClosed, Settings, TaskScope, accepted,
 };
@@ -19,20 +20,17 @@ use rookery_telemetry::Label as _;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::admission::ConnectionPermit;
-use crate::config::ProxyProtocol;
 use crate::connection::{self, Accepted};
 use crate::context::ConnectionContext;
 use crate::login_limit::LoginTurn;
 use crate::metrics::{Listener, Rejection};
-use crate::proxied::{self, Heard};
 use crate::{socket, transport};
 
 const ACCEPTING: Accepting = Accepting {
     backlog: 4096,
     keepalive: Duration::from_secs(120),
 };
-/// How many connections of proxies may be waited for to say whom they are from.
-const UNHEARD: usize = 4096;
+
 /// One address that clients come in by.
 struct Door {
     kind: Listener,
@@ -108,8 +106,8 @@ impl Door {
                 Some((socket, peer)) if !self.proxies.get().trusts(peer) => {
                     self.admit(socket, peer, turn);
                 }
-                Some((socket, proxy)) if unheard.len() < UNHEARD => {
-                    let hearing = proxied::hear(socket, proxy, self.proxies.get().header);
+                Some((socket, proxy)) if unheard.len() < proxy::MAX_PENDING => {
+                    let hearing = proxy::accept(socket, proxy, self.proxies.get().header);
                     unheard.push(hearing.map(|heard| (heard, turn)));
                 }
                 Some(_) => self.reject(Rejection::ProxyHeader),
@@ -120,7 +118,7 @@ impl Door {
     }
 
     /// A proxy has said whom it speaks for, or has not.
-    fn heard(&self, Heard { proxy, outcome }: Heard, turn: LoginTurn) {
+    fn heard(&self, Proxied { proxy, outcome }: Proxied, turn: LoginTurn) {
         match outcome {
             Ok((socket, client)) => self.admit(socket, client, turn),
             Err(error) => {

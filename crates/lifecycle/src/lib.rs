@@ -11,6 +11,7 @@ mod drain;
 mod lease;
 mod listening;
 mod network;
+pub mod proxy;
 mod scope;
 mod settings;
 mod token_bucket;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use rookery_lifecycle::AddressRange;
+use rookery_lifecycle::proxy::ProxyProtocol;
 use rookery_stanza::Jid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ pub struct Federation {
     /// Addresses to listen on for other servers that begin with TLS (XEP-0368), such as `0.0.0.0:5270` and `[::]:5270`. They find
     /// them by the records `_xmpps-server._tcp` of the DNS.
     pub tls_address: Vec<SocketAddr>,
+    /// The proxies in front of `address` and `tls_address`.
+    pub proxy_protocol: ProxyProtocol,
     /// Whether a server whose certificate does not prove its domain may prove itself by dialback (XEP-0220), which is as good as the
     /// DNS is. TLS is required all the same.
     #[schemars(extend("x-reload" = true))]
@@ -175,6 +178,7 @@ impl Default for Federation {
         Self {
             address: Vec::new(),
             tls_address: Vec::new(),
+            proxy_protocol: ProxyProtocol::default(),
             dialback: true,
             require_certificate: Vec::new(),
             authorities: None,

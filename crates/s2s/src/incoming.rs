@@ -1,10 +1,14 @@
 //! Connections of other servers: who is let in, and TLS.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rookery_lifecycle::proxy::{self, Proxied};
 use rookery_lifecycle::{ScopeClosed, accepted};
 use rookery_stanza::StreamCondition;
 use tokio::io::AsyncWriteExt;
@@ -22,31 +26,51 @@ use crate::world::World;
 /// Accepts connections until the node drains.
 pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<World>) {
     let mut drain = world.drain.clone();
+    let mut pending = FuturesUnordered::new();
+    let refuse = |reason| world.metrics.attempts.of(Direction::In, reason).increment();
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
+            Some(Proxied { proxy, outcome }) = pending.next() => {
+                match outcome {
+                    Ok((socket, peer)) => admit(&world, socket, peer, is_direct),
+                    Err(error) => {
+                        tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused");
+                        refuse(Attempt::ProxyHeader);
+                    }
+                }
+                continue;
+            }
             () = drain.draining() => return,
         };
         let Some((socket, peer)) = accepted(outcome, "s2s").await else {
             continue;
         };
-        let Some(place) = world.admission.admit(peer) else {
-            continue;
-        };
-        let for_connection = Arc::clone(&world);
-        let serving = async move {
-            let outcome = serve(&for_connection, socket, is_direct, place).await;
-            let attempts = &for_connection.metrics.attempts;
-            attempts.of(Direction::In, outcome).increment();
-        };
-        match world.scope.spawn("s2s-in", serving) {
-            Ok(()) => {}
-            Err(ScopeClosed::Ended) => return,
-            Err(ScopeClosed::Full) => {
-                let attempts = &world.metrics.attempts;
-                attempts.of(Direction::In, Attempt::Limit).increment();
-            }
+        let proxies = &world.settings.get().proxy_protocol;
+        if !proxies.trusts(peer) {
+            admit(&world, socket, peer, is_direct);
+        } else if pending.len() < proxy::MAX_PENDING {
+            pending.push(proxy::accept(socket, peer, proxies.header));
+        } else {
+            refuse(Attempt::Limit);
         }
+    }
+}
+
+/// Starts to serve a connection from `peer`, unless a limit refuses it.
+fn admit(world: &Arc<World>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
+    let Some(place) = world.admission.admit(peer) else {
+        return;
+    };
+    let for_connection = Arc::clone(world);
+    let serving = async move {
+        let outcome = serve(&for_connection, socket, is_direct, place).await;
+        let attempts = &for_connection.metrics.attempts;
+        attempts.of(Direction::In, outcome).increment();
+    };
+    if let Err(ScopeClosed::Full) = world.scope.spawn("s2s-in", serving) {
+        let attempts = &world.metrics.attempts;
+        attempts.of(Direction::In, Attempt::Limit).increment();
     }
 }
 

@@ -32,6 +32,8 @@ label! {
         Timeout = "timeout",
         /// There are as many connections as there may be.
         Limit = "limit",
+        /// A trusted proxy sent no valid PROXY header.
+        ProxyHeader = "proxy_header",
     }
 }
 

@@ -20,7 +20,7 @@ const CRC32C: u8 = 0x03;
 
 /// Whose connection it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
     /// That of a client with this address.
     Client(SocketAddr),
     /// The proxy's own, such as for a look whether the server is well, or that of somebody unknown.
@@ -29,22 +29,22 @@ pub(crate) enum Source {
 
 /// Reads one header, however it is cut into pieces.
 #[derive(Debug, Default)]
-pub(crate) struct HeaderReader {
+pub struct HeaderReader {
     seen: Vec<u8>,
 }
 
 /// What became of a piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub struct Taken {
     /// How many of its bytes belong to the header.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// Whose connection it is, once the header is complete.
-    pub(crate) source: Option<Source>,
+    pub source: Option<Source>,
 }
 
 /// Why something is not a header. The connection is to be aborted (§2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum HeaderError {
+pub enum HeaderError {
     /// It begins like neither version.
     #[error("there is no PROXY header")]
     Missing,
@@ -64,7 +64,7 @@ pub(crate) enum HeaderError {
 impl HeaderReader {
     /// Whether a connection that begins with this byte can have a header. XMPP begins with `<`, and TLS
     /// with 22.
-    pub(crate) fn can_begin_with(byte: u8) -> bool {
+    pub fn can_begin_with(byte: u8) -> bool {
         [V1, V2].iter().any(|start| start.first() == Some(&byte))
     }
 
@@ -72,7 +72,7 @@ impl HeaderReader {
     ///
     /// # Errors
     /// As soon as what came cannot become a header.
-    pub(crate) fn read(&mut self, piece: &[u8]) -> Result<Taken, HeaderError> {
+    pub fn read(&mut self, piece: &[u8]) -> Result<Taken, HeaderError> {
         for (before, byte) in piece.iter().enumerate() {
             self.seen.push(*byte);
             let source = self.complete()?;

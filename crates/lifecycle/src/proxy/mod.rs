@@ -1,32 +1,66 @@
-//! Connections through proxies: who they are from is read before anything else is done with them.
+//! The PROXY protocol: reads the client's address from a trusted load balancer before the connection is admitted.
+
+mod header;
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use crate::config::{ProxyHeader, ProxyProtocol};
-use crate::proxy_protocol::{HeaderError, HeaderReader, Source};
+use crate::AddressRange;
+pub use header::{HeaderError, HeaderReader, Source, Taken};
 
 /// How long a proxy may take: it sends the header at once, and at least 3 seconds cover that TCP has to send
 /// it again (`proxy-protocol.txt` §2).
-const PATIENCE: Duration = Duration::from_secs(5);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much is looked at in one go.
-const LOOK: usize = 512;
+const PEEK_BYTES: usize = 512;
+
+/// The most connections of one listening socket whose headers are awaited at a time.
+pub const MAX_PENDING: usize = 4096;
+
+/// `proxy_protocol`: load balancers that pass connections on, and say with the PROXY protocol (version 1
+/// or 2) from whom they are. Limits, logs and bans then concern the client and not the load balancer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
+pub struct ProxyProtocol {
+    /// The addresses of the proxies, such as `10.0.0.0/8` or `2001:db8::7`: whoever connects from there
+    /// is believed. From anywhere else a header is what it looks like, garbage.
+    #[schemars(with = "Vec<String>")]
+    pub trusted: Vec<AddressRange>,
+    /// `required`: connections from there must begin with a header. `optional`: they may, which is for
+    /// the time while a proxy is being set up.
+    pub header: ProxyHeader,
+}
+
+/// Whether a trusted proxy must say whom it speaks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ProxyHeader {
+    /// It must.
+    #[default]
+    Required,
+    /// It may; without a header the connection is its own.
+    Optional,
+}
 
 /// A connection whose header was read, or why it was not.
-pub(crate) struct Heard {
+#[derive(Debug)]
+pub struct Proxied {
     /// Whom the socket is connected with.
-    pub(crate) proxy: SocketAddr,
+    pub proxy: SocketAddr,
     /// The socket, with nothing of the header in it any more, and the address of the client.
-    pub(crate) outcome: Result<(TcpStream, SocketAddr), ProxyError>,
+    pub outcome: Result<(TcpStream, SocketAddr), ProxyError>,
 }
 
 /// Why a proxy's connection was not accepted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ProxyError {
+pub enum ProxyError {
     /// What it says is no header.
     #[error(transparent)]
     Header(#[from] HeaderError),
@@ -42,27 +76,27 @@ pub(crate) enum ProxyError {
 
 impl ProxyProtocol {
     /// Whether a connection from this address may say that it is somebody else's.
-    pub(crate) fn trusts(&self, peer: SocketAddr) -> bool {
+    pub fn trusts(&self, peer: SocketAddr) -> bool {
         self.trusted.iter().any(|range| range.contains(peer.ip()))
     }
 }
 
-/// Finds out whom a trusted proxy speaks for.
-pub(crate) async fn hear(mut socket: TcpStream, proxy: SocketAddr, header: ProxyHeader) -> Heard {
-    let read = tokio::time::timeout(PATIENCE, read(&mut socket, header)).await;
+/// Reads the header of a connection from a trusted proxy.
+pub async fn accept(mut socket: TcpStream, proxy: SocketAddr, header: ProxyHeader) -> Proxied {
+    let read = tokio::time::timeout(HEADER_TIMEOUT, read(&mut socket, header)).await;
     let outcome = match read {
         Ok(Ok(Source::Client(client))) => Ok((socket, client)),
         Ok(Ok(Source::Proxy)) => Ok((socket, proxy)),
         Ok(Err(error)) => Err(error),
         Err(_elapsed) => Err(ProxyError::Late),
     };
-    Heard { proxy, outcome }
+    Proxied { proxy, outcome }
 }
 
 /// Reads the header and not a byte more: what follows is the client's.
 async fn read(socket: &mut TcpStream, header: ProxyHeader) -> Result<Source, ProxyError> {
     let mut reader = HeaderReader::default();
-    let mut buffer = [0; LOOK];
+    let mut buffer = [0; PEEK_BYTES];
     let mut is_first = true;
     loop {
         let seen = socket.peek(&mut buffer).await?;
