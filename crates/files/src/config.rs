@@ -44,7 +44,8 @@ pub struct Bucket {
     pub endpoint: Option<String>,
     /// The region.
     pub region: String,
-    /// The access key.
+    /// The access key. Without `key` and `secret`, the workload identity in the `AWS_*` environment variables is used: a web
+    /// identity (IRSA), EKS Pod Identity, an ECS task role, or an access key with an optional session token.
     pub key: String,
     /// The secret of the access key.
     pub secret: String,
@@ -101,8 +102,11 @@ impl Config {
                  there, or use uploads.bucket",
             );
         }
-        if has_bucket && (self.bucket.key.is_empty() || self.bucket.secret.is_empty()) {
-            return wrong("bucket.key", "is missing, or bucket.secret is: set both");
+        if has_bucket && self.bucket.key.is_empty() != self.bucket.secret.is_empty() {
+            return wrong(
+                "bucket.key",
+                "is missing, or bucket.secret is: set both, or neither to use a workload identity",
+            );
         }
         let endpoint = self.bucket.endpoint.as_deref();
         if endpoint.is_some_and(|it| !it.starts_with("https://") && !it.starts_with("http://")) {
@@ -132,9 +136,11 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_needs_a_key_and_excludes_a_directory() {
+    fn a_bucket_has_a_whole_key_or_none_and_excludes_a_directory() {
         let mut config = Config::default();
         config.bucket.name = "chat".to_owned();
+        assert_eq!(config.validate(false), Ok(()));
+        config.bucket.key = "k".to_owned();
         assert_eq!(config.validate(false).unwrap_err().key, "bucket.key");
         (config.bucket.key, config.bucket.secret) = ("k".to_owned(), "s".to_owned());
         assert_eq!(config.validate(true), Ok(()));

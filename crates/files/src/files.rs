@@ -296,7 +296,7 @@ pub fn sweep(files: Files, scope: &TaskScope) -> Result<(), ScopeClosed> {
                     files.metrics.expired.add(removed);
                     tracing::info!(removed, "files were removed whose time was over");
                 }
-                Err(error) => tracing::warn!(%error, "old files cannot be removed"),
+                Err(error) => tracing::warn!(%error, "cannot list or remove expired uploads; check the directory or bucket and its credentials"),
             }
         }
     })

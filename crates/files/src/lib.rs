@@ -6,9 +6,10 @@
 //! * [`Files`] is what the others use: [`slot`](Files::slot) for whoever asks, [`receive`](Files::receive) and [`find`](Files::find)
 //!   for who carries the bytes;
 //! * `address`: addresses, and the signature that allows to put a file there;
-//! * `shelf`: a directory or a bucket.
+//! * `shelf`: a directory or a bucket; `bucket`: the S3 client and its credentials.
 
 mod address;
+mod bucket;
 mod config;
 mod files;
 mod metrics;
@@ -22,4 +23,12 @@ pub use shelf::{Found, OpenError, Part, PutError};
 /// Has the registry know the metrics of files where none are taken.
 pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::register(registry);
+}
+
+/// Checks that a client for the bucket can be made with this process's environment. It connects to nothing.
+///
+/// # Errors
+/// When there are no credentials, or the settings are invalid.
+pub fn check_bucket(bucket: &Bucket) -> Result<(), OpenError> {
+    bucket::client(bucket).map(drop)
 }

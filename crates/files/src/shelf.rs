@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt};
-use object_store::aws::AmazonS3Builder;
 use object_store::buffered::BufWriter;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -60,6 +59,13 @@ pub enum OpenError {
     /// What stands in the configuration is no bucket.
     #[error("uploads.bucket: {0}")]
     Bucket(object_store::Error),
+    /// The bucket has no access key, and the process has no identity.
+    #[error(
+        "uploads.bucket.key is not set, and the environment has no workload identity: set key and secret, or provide \
+         AWS_WEB_IDENTITY_TOKEN_FILE and AWS_ROLE_ARN, or AWS_CONTAINER_CREDENTIALS_FULL_URI and \
+         AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+    )]
+    NoCredentials,
 }
 
 /// Why a file was not taken.
@@ -141,18 +147,7 @@ impl Shelf {
     }
 
     pub(crate) fn in_bucket(bucket: &Bucket) -> Result<Self, OpenError> {
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(&bucket.name)
-            .with_access_key_id(&bucket.key)
-            .with_secret_access_key(&bucket.secret);
-        if !bucket.region.is_empty() {
-            builder = builder.with_region(&bucket.region);
-        }
-        if let Some(endpoint) = &bucket.endpoint {
-            let is_http = endpoint.starts_with("http://");
-            builder = builder.with_endpoint(endpoint).with_allow_http(is_http);
-        }
-        let store = builder.build().map_err(OpenError::Bucket)?;
+        let store = crate::bucket::client(bucket)?;
         let prefix = Path::from(bucket.prefix.as_str());
         Ok(Self {
             store: Arc::new(PrefixStore::new(store, prefix)),

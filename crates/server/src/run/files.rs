@@ -6,6 +6,7 @@ use rookery_extension::Uploads;
 use rookery_files::{Files, Parts};
 use rookery_lifecycle::Clock;
 use rookery_telemetry::Registry;
+use rustix::fs::{Access, access};
 
 use super::directory::DataDirectory;
 use super::error::StartError;
@@ -39,6 +40,41 @@ pub fn open(
         registry,
     };
     Ok(Some(Files::open(uploads, parts)?))
+}
+
+/// Logs why uploads will not work although they are enabled, and returns the number of warnings. None of this stops chat.
+pub fn check(config: &Config) -> usize {
+    let Some(problem) = problem(config) else {
+        return 0;
+    };
+    tracing::warn!("users cannot upload files: {problem}");
+    1
+}
+
+fn problem(config: &Config) -> Option<String> {
+    let uploads = &config.uploads;
+    if !uploads.enabled {
+        return None;
+    }
+    if !are_taken(config) {
+        let text = "a cluster needs a place that all nodes share; set uploads.bucket, or uploads.directory with uploads.shared, or \
+                    set uploads.enabled = false";
+        return Some(text.to_owned());
+    }
+    if !uploads.bucket.name.is_empty() {
+        return rookery_files::check_bucket(&uploads.bucket)
+            .err()
+            .map(|error| error.to_string());
+    }
+    let directory = uploads
+        .directory
+        .as_ref()
+        .filter(|directory| directory.exists())?;
+    let error = access(directory, Access::WRITE_OK).err()?;
+    Some(format!(
+        "uploads.directory {} is not writable ({error}); check its owner, its mount options, and ReadWritePaths under systemd",
+        directory.display()
+    ))
 }
 
 /// What the users of a host can send. Nothing where others could not get it.
@@ -115,5 +151,15 @@ mod tests {
             config.uploads.bucket.name = "chat".to_owned();
         });
         assert!(with_bucket.is_some());
+    }
+
+    #[test]
+    fn a_cluster_without_a_place_for_uploads_is_warned_unless_they_are_off() {
+        let mut config = Config::default();
+        assert_eq!(problem(&config), None);
+        config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
+        assert!(problem(&config).unwrap().contains("set uploads.bucket"));
+        config.uploads.enabled = false;
+        assert_eq!(problem(&config), None);
     }
 }

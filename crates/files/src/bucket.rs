@@ -1,0 +1,64 @@
+//! The client for an S3 bucket, and where its credentials come from.
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+
+use crate::config::Bucket;
+use crate::shelf::OpenError;
+
+/// The sets of `AWS_*` variables that each make an identity: an access key, a web identity (IRSA), an ECS task role, and EKS Pod
+/// Identity. Without one, the library would ask the instance metadata service, which no operator has chosen.
+const IDENTITIES: [&[Key]; 4] = [
+    &[Key::AccessKeyId, Key::SecretAccessKey],
+    &[Key::WebIdentityTokenFile, Key::RoleArn],
+    &[Key::ContainerCredentialsRelativeUri],
+    &[
+        Key::ContainerCredentialsFullUri,
+        Key::ContainerAuthorizationTokenFile,
+    ],
+];
+
+/// A client with the configured access key, or else with the identity that the environment gives the process.
+pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
+    let builder = if bucket.key.is_empty() {
+        with_identity(AmazonS3Builder::from_env())?
+    } else {
+        let builder = AmazonS3Builder::new().with_access_key_id(&bucket.key);
+        builder.with_secret_access_key(&bucket.secret)
+    };
+    let mut builder = builder.with_bucket_name(&bucket.name);
+    if !bucket.region.is_empty() {
+        builder = builder.with_region(&bucket.region);
+    }
+    if let Some(endpoint) = &bucket.endpoint {
+        // This key takes precedence over every endpoint in the environment.
+        builder = builder.with_config(Key::S3Endpoint, endpoint);
+        builder = builder.with_allow_http(endpoint.starts_with("http://"));
+    }
+    builder.build().map_err(OpenError::Bucket)
+}
+
+fn with_identity(builder: AmazonS3Builder) -> Result<AmazonS3Builder, OpenError> {
+    let is_set = |key: &Key| builder.get_config_value(key).is_some();
+    if IDENTITIES.iter().any(|keys| keys.iter().all(is_set)) {
+        return Ok(builder);
+    }
+    Err(OpenError::NoCredentials)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn accepts(keys: &[Key]) -> bool {
+        let set = |builder: AmazonS3Builder, key: &Key| builder.with_config(*key, "value");
+        with_identity(keys.iter().fold(AmazonS3Builder::new(), set)).is_ok()
+    }
+
+    #[test]
+    fn only_a_complete_identity_is_accepted() {
+        for keys in IDENTITIES {
+            assert!(accepts(keys), "{keys:?}");
+            assert!(!accepts(&keys[1..]), "{keys:?} without the first");
+        }
+    }
+}
