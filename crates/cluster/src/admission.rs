@@ -3,26 +3,22 @@
 //! Who founds a cluster is decided by the store that all nodes have together: there, whoever comes first puts the cluster's
 //! id, and everybody else joins that one. So any number of nodes may start at once, with the same settings.
 
-use std::collections::BTreeMap;
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_routing::{Answer, Command, MemberId, RunId};
+use rookery_routing::{Answer, Command, MemberId};
 use rookery_storage::ClaimStore;
 use tokio::time::timeout;
 
 use crate::config::Bootstrap;
-use crate::directory::{Directory, Heard};
+use crate::directory::Directory;
 use crate::error::ClusterError;
 use crate::identity::{Identity, Secret};
-use crate::member::{Member, ProposeError};
+use crate::member::ProposeError;
 use crate::node::{Settings, VERSIONS};
 use crate::peers::Peers;
-use crate::raft::Address;
 use crate::reform;
-use crate::transport::Dialer;
-use crate::waiting::Waiting;
+use crate::retry::Retry;
 
 /// The claim in the store that says which cluster its nodes belong to.
 pub(crate) const CLAIM: &str = "cluster";
@@ -120,7 +116,10 @@ pub(crate) async fn identify(
 
 /// A node that nobody knows yet: it belongs to the cluster of the others, if they have one.
 async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, ClusterError> {
-    let mut waiting = Waiting::new("for a node that belongs to a cluster");
+    let mut retry = Retry::new(
+        &settings.wait,
+        "a peer that belongs to a cluster (cluster.bootstrap is \"never\")",
+    );
     loop {
         let heard = reform::living(&*settings.claims, others.ask(0).await).await;
         if let Some(cluster) = heard.cluster()? {
@@ -129,7 +128,7 @@ async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, Clus
         if settings.bootstrap == Bootstrap::Auto {
             return found(settings);
         }
-        waiting.pause(|| heard.silent()).await;
+        retry.pause(heard.silent()).await;
     }
 }
 
@@ -174,7 +173,7 @@ async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), Clu
 async fn claim(settings: &Settings, identity: &Identity) -> Result<String, ClusterError> {
     let (claims, own) = (&settings.claims, &identity.cluster);
     let may_claim = settings.replaces.is_some() || (identity.founder && identity.member == 0);
-    let mut waiting = Waiting::new("for the store, which says which cluster its nodes belong to");
+    let mut retry = Retry::new(&settings.wait, "the store to name its cluster");
     loop {
         let claimed = async {
             if let Some(lost) = &settings.replaces {
@@ -192,7 +191,7 @@ async fn claim(settings: &Settings, identity: &Identity) -> Result<String, Clust
                 let cluster = own.clone();
                 return Err(ClusterError::EmptyStore { cluster });
             }
-            Err(error) => waiting.pause(|| error.to_string()).await,
+            Err(error) => retry.pause(error.to_string()).await,
         }
     }
 }
@@ -210,9 +209,11 @@ async fn admit(
     };
     let command = Bytes::from(command.encode());
     let caller = identity.caller(&settings.address);
-    let dialer = Dialer::new(settings.tls.clone());
-    let peers = Peers::new(caller, dialer, &settings.registry);
-    let mut waiting = Waiting::new("to be admitted to the cluster that the store names");
+    let peers = Peers::new(caller, others.resolver().clone(), &settings.registry);
+    let mut retry = Retry::new(
+        &settings.wait,
+        "admission to the cluster that the store names",
+    );
     loop {
         reform::check(&*settings.claims, &identity.cluster).await?;
         let heard = reform::living(&*settings.claims, others.ask(0).await).await;
@@ -237,103 +238,15 @@ async fn admit(
             }
         }
         let cluster = &identity.cluster;
-        waiting
-            .pause(|| {
-                format!(
-                    "no node of cluster {cluster} answers that has a leader ({why}); if that cluster is lost for good, set \
-                     cluster.replaces = {cluster:?}"
-                )
-            })
-            .await;
+        let reason = format!(
+            "no node of cluster {cluster} answers that has a leader ({why}); if that cluster is lost for good, set \
+             cluster.replaces = {cluster:?}"
+        );
+        retry.pause(reason).await;
     }
 }
 
-/// Becomes a member of the group, and registers this run. It takes as long as it takes until there is a majority.
-pub(crate) async fn enter(
-    member: &Member,
-    settings: &Settings,
-    others: &Directory,
-) -> Result<RunId, ClusterError> {
-    let (id, address) = (member.identity.member, settings.address.as_str());
-    if member.identity.founder {
-        let initialized = member.raft.is_initialized().await;
-        if !initialized.map_err(|error| ClusterError::Stopped(error.to_string()))? {
-            let group = BTreeMap::from([(id, Address(address.to_owned()))]);
-            let founded = member.raft.initialize(group).await;
-            founded.map_err(|error| ClusterError::Stopped(error.to_string()))?;
-        }
-        let found = Command::Found {
-            admission: member.identity.admission,
-            address: address.into(),
-            versions: VERSIONS,
-        };
-        if let Answer::Refused(refusal) = call(member, settings, others, &found).await? {
-            return Err(ClusterError::Refused(refusal));
-        }
-    }
-    let register = Command::Register {
-        member: MemberId(id),
-        nonce: random()?,
-        address: address.into(),
-        versions: VERSIONS,
-    };
-    match call(member, settings, others, &register).await? {
-        Answer::Registered(run_id) => Ok(run_id),
-        Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
-        other => Err(ClusterError::Stopped(format!("registered with {other:?}"))),
-    }
-}
-
-/// Puts a command into the log, wherever that is led, and answers when it has changed the table of this node. All nodes may
-/// have been away, and may have come back to other addresses: those of the configuration lead to them.
-async fn call(
-    member: &Member,
-    settings: &Settings,
-    others: &Directory,
-    command: &Command,
-) -> Result<Answer, ClusterError> {
-    let command = Bytes::from(command.encode());
-    let cluster = &member.identity.cluster;
-    let mut waiting = Waiting::new("for a majority of the nodes");
-    loop {
-        if member.has_stopped() {
-            let why = "it cannot be written: look at the disk".to_owned();
-            return Err(ClusterError::Stopped(why));
-        }
-        let mut done = member.try_once(&command).await?;
-        let mut heard = Heard::default();
-        if done.is_none() && waiting.is_long() {
-            reform::check(&*settings.claims, cluster).await?;
-            heard = others.ask(0).await;
-            for one in heard.answers().iter().filter(|one| one.cluster == *cluster) {
-                member.peers.learn(one.member, &one.address);
-            }
-            if let Some((leader, address)) = heard.leader(cluster) {
-                done = member.try_at(leader, address, &command).await?;
-            }
-        }
-        if let Some((index, answer)) = done {
-            follow(member, index).await?;
-            return Ok(answer);
-        }
-        waiting.pause(|| heard.silent()).await;
-    }
-}
-
-/// Waits until the table of this node has the entry. The leader has to reach this node for that.
-async fn follow(member: &Member, index: u64) -> Result<(), ClusterError> {
-    let mut waiting = Waiting::new("for the leader, which has to reach this node");
-    let mut applied = pin!(member.applied(index));
-    loop {
-        let own = || format!("cluster.advertise is {}", member.peers.own_address());
-        tokio::select! {
-            applied = &mut applied => return Ok(applied?),
-            () = waiting.pause(own) => {}
-        }
-    }
-}
-
-fn random() -> Result<u64, ClusterError> {
+pub(crate) fn random() -> Result<u64, ClusterError> {
     getrandom::u64().map_err(no_random)
 }
 

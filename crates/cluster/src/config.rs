@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 pub struct Config {
     /// Where this node listens to the others. If it is left out, the server is alone.
     pub listen: Option<SocketAddr>,
-    /// Where the others reach this node, as `host:port`; what `listen` says if it is left out.
+    /// Where the others reach this node, as `host:port`; what `listen` says if it is left out. A name need not resolve yet: the node
+    /// also announces its IP addresses in the store.
     pub advertise: Option<String>,
     /// Where some of the nodes are reached, as `host:port`; this one may be among them. A name may stand for several, such as
     /// that of a headless service of Kubernetes. A node that belongs to no cluster yet asks them for theirs.

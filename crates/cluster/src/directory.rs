@@ -1,4 +1,4 @@
-//! What those say who are at the addresses of the configuration.
+//! Asks the nodes in `cluster.peers`, and those that the store announces, for their status.
 //!
 //! A name may stand for many addresses, such as that of a headless service of Kubernetes: all of them are asked, and looked
 //! up anew each time. That nobody answers never means that nobody is there.
@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Write;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,18 +16,21 @@ use rookery_wire::raft::directory_client::DirectoryClient;
 use rookery_wire::raft::{StatusRequest, StatusResponse};
 use tonic::Status;
 
+use crate::addresses::{LOOKUP_TIMEOUT, Resolver};
 use crate::error::ClusterError;
-use crate::transport::Dialer;
 
 /// How long somebody may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
+
+/// How long DNS is waited for when the store has named other nodes already.
+const SHORT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Where others may be.
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     names: Vec<String>,
     own: String,
-    dialer: Dialer,
+    resolver: Resolver,
 }
 
 /// What came of asking everybody.
@@ -49,59 +53,95 @@ enum Silence {
 
 impl Directory {
     /// Asks at these names, each `host:port`, for a node that is itself at `own`.
-    pub(crate) fn new(names: &[String], own: &str, dialer: Dialer) -> Self {
+    pub(crate) fn new(names: &[String], own: &str, resolver: Resolver) -> Self {
         let others = names.iter().filter(|name| *name != own);
         Self {
             names: others.cloned().collect(),
             own: own.to_owned(),
-            dialer,
+            resolver,
         }
+    }
+
+    /// The resolver that finds the nodes.
+    pub(crate) fn resolver(&self) -> &Resolver {
+        &self.resolver
     }
 
     /// Asks everybody, and whether this member was removed; 0 for none.
     pub(crate) async fn ask(&self, about: u64) -> Heard {
-        let mut heard = Heard::default();
-        let mut addresses = BTreeSet::new();
-        for (name, found) in join_all(self.names.iter().map(|name| look_up(name))).await {
+        let mut announced = self.resolver.announcements.all().await;
+        let own = announced.remove(&self.own).unwrap_or_default();
+        let limit = if announced.is_empty() {
+            LOOKUP_TIMEOUT
+        } else {
+            SHORT_LOOKUP_TIMEOUT
+        };
+        let lookups = self
+            .names
+            .iter()
+            .map(|name| self.resolver.dns.look_up(name, limit));
+        let mut unresolved = Vec::new();
+        let mut configured = BTreeSet::new();
+        for (name, found) in self.names.iter().zip(join_all(lookups).await) {
             match found {
-                Ok(found) => addresses.extend(found),
-                Err(reason) => heard.silent.push((name, Silence::Absent(reason))),
+                Ok(found) => configured.extend(found),
+                Err(reason) => unresolved.push((name.clone(), Silence::Absent(reason))),
             }
         }
-        addresses.remove(&self.own);
-        let asked = addresses.iter().map(|at| self.status(at, about));
-        for (address, answer) in addresses.iter().zip(join_all(asked).await) {
+        configured.retain(|socket| !own.contains(socket) && socket.to_string() != self.own);
+        let mut further: BTreeSet<SocketAddr> = announced.into_values().flatten().collect();
+        further.retain(|socket| !configured.contains(socket) && !own.contains(socket));
+        let (mut heard, further) = tokio::join!(
+            self.ask_at(&configured, about),
+            self.ask_at(&further, about)
+        );
+        heard.silent.extend(unresolved);
+        heard.add_announced(further);
+        heard
+    }
+
+    async fn ask_at(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> Heard {
+        let mut heard = Heard::default();
+        let asked = sockets.iter().map(|socket| self.status(*socket, about));
+        for (socket, answer) in sockets.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(status) => heard.answers.push(status),
-                Err(silence) => heard.silent.push((address.clone(), silence)),
+                Err(silence) => heard.silent.push((socket.to_string(), silence)),
             }
         }
         heard
     }
 
     /// Asks whoever is at one address.
-    async fn status(&self, address: &str, about: u64) -> Result<StatusResponse, Silence> {
-        let mut client = DirectoryClient::new(self.dialer.channel(address));
+    async fn status(&self, socket: SocketAddr, about: u64) -> Result<StatusResponse, Silence> {
+        let dialer = &self.resolver.dialer;
+        let mut client = DirectoryClient::new(dialer.channel_to(socket));
         // A node that is itself looking for the others listens, and answers nothing yet.
         let answer = tokio::time::timeout(ANSWER, client.status(StatusRequest { about })).await;
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(Silence::of(&status, self.dialer.is_plain())),
+            Ok(Err(status)) => Err(Silence::of(&status, dialer.is_plain())),
             Err(_) => Err(Silence::Absent("does not answer yet".to_owned())),
         }
     }
 }
 
-/// The addresses that a name stands for now.
-async fn look_up(name: &str) -> (String, Result<Vec<String>, String>) {
-    let found = tokio::net::lookup_host(name).await;
-    let found = found.map(|found| found.map(|address| address.to_string()).collect());
-    (name.to_owned(), found.map_err(|error| error.to_string()))
-}
-
 // === impl Heard ===
 
 impl Heard {
+    /// Adds the nodes that only the store names. They do not override `cluster.peers`: if those belong to another cluster, that
+    /// is a configuration error and has to show. An announcement may be stale, so a stranger at its address is no error.
+    fn add_announced(&mut self, announced: Self) {
+        let configured = self.clusters();
+        let fits =
+            |one: &StatusResponse| configured.is_empty() || configured.contains(&one.cluster);
+        self.answers
+            .extend(announced.answers.into_iter().filter(fits));
+        for (address, Silence::Absent(reason) | Silence::Stranger(reason)) in announced.silent {
+            self.silent.push((address, Silence::Absent(reason)));
+        }
+    }
+
     /// Those who answered.
     pub(crate) fn answers(&self) -> &[StatusResponse] {
         &self.answers
@@ -241,6 +281,11 @@ mod tests {
         }
     }
 
+    /// The directory of a node that is at `localhost:2`, with an empty store.
+    fn directory(names: &[String]) -> Directory {
+        Directory::new(names, "localhost:2", Resolver::for_tests())
+    }
+
     fn heard(answers: Vec<StatusResponse>) -> Heard {
         Heard {
             answers,
@@ -271,6 +316,27 @@ mod tests {
     }
 
     #[test]
+    fn announced_nodes_fill_in_for_the_peers_and_never_contradict_them() {
+        let cluster = |configured: Vec<StatusResponse>| {
+            let mut all = heard(configured);
+            all.add_announced(heard(vec![status("verona", 2, 2)]));
+            (
+                all.cluster().unwrap().unwrap().to_owned(),
+                all.answers.len(),
+            )
+        };
+        assert_eq!(cluster(vec![]), ("verona".to_owned(), 1));
+        assert_eq!(
+            cluster(vec![status("verona", 1, 2)]),
+            ("verona".to_owned(), 2)
+        );
+        assert_eq!(
+            cluster(vec![status("padua", 1, 1)]),
+            ("padua".to_owned(), 1)
+        );
+    }
+
+    #[test]
     fn a_node_of_another_version_is_named() {
         let old = StatusResponse {
             version: 0,
@@ -287,7 +353,7 @@ mod tests {
     async fn whoever_hangs_up_on_a_node_without_certificate_may_want_one() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let names = [listener.local_addr().unwrap().to_string()];
-        let directory = Directory::new(&names, "localhost:2", Dialer::default());
+        let directory = directory(&names);
         let hanging_up = async {
             loop {
                 drop(listener.accept().await);
@@ -307,9 +373,7 @@ mod tests {
             "localhost:1".to_owned(),
             "no-such-name.invalid:1".to_owned(),
         ];
-        let heard = Directory::new(&names, "localhost:2", Dialer::default())
-            .ask(0)
-            .await;
+        let heard = directory(&names).ask(0).await;
         assert!(matches!(heard.cluster(), Ok(None)));
         let words = heard.silent();
         assert!(words.contains("no-such-name.invalid:1: "), "{words}");

@@ -75,6 +75,11 @@ pub enum ClusterError {
         "cluster {0} is over, and another one has its place: start this node again, and it joins that one as a new member"
     )]
     Over(String),
+    /// A quorum has registered the node, and it still cannot serve.
+    #[error(
+        "timed out {0}; check cluster.advertise, and that all nodes reach each other in both directions on the port of cluster.listen"
+    )]
+    JoinTimeout(String),
     /// The cluster refuses it.
     #[error("the cluster refuses this node: {0}")]
     Refused(Refusal),

@@ -7,12 +7,13 @@
 //! * `raft`: the log that all nodes agree on; `autopilot`: who votes; `succession`: who leads when the leader is asked to go;
 //!   `reform`: what takes the place of a cluster that is lost;
 //! * `lease`: which nodes may act, and which are gone;
-//! * `admission`: how a node finds its cluster; `identity`: who it is there; `directory`: what the others say; `transport`: how
-//!   nodes know each other;
+//! * `admission`: how a node finds its cluster; `identity`: who it is there; `registration`: how it starts a run; `directory`: what
+//!   the others say; `addresses`: where they are; `transport`: how nodes know each other;
 //! * `oversight`: what operators see and do.
 //!
 //! This crate does not know sessions, homes or rooms: they read the table, propose changes, and write peer messages.
 
+mod addresses;
 mod admission;
 mod autopilot;
 mod calls;
@@ -32,11 +33,13 @@ mod peers;
 mod proposals;
 mod raft;
 mod reform;
+mod registration;
+mod retry;
 mod succession;
 mod transport;
 mod unresponsive;
 mod view;
-mod waiting;
+mod votes;
 mod watching;
 
 pub use admission::cluster_of;

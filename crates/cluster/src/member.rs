@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use openraft::ServerState;
 use openraft::error::{ClientWriteError, RaftError};
+use parking_lot::Mutex;
 use rookery_delivery::NodeId;
 use rookery_lifecycle::Clock;
 use rookery_routing::entry::EntryError;
@@ -60,6 +61,14 @@ pub(crate) struct Member {
     pub(crate) leases: Leases,
     pub(crate) rebalancing: Arc<Rebalancing>,
     pub(crate) tracer: Tracer,
+    pub(crate) readiness: Mutex<Readiness>,
+}
+
+/// What keeps this node from serving, as its server reports it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Readiness {
+    pub(crate) closed_gates: Vec<String>,
+    pub(crate) is_stopping: bool,
 }
 
 /// Why a command did not get into the log, or is not known to have.
@@ -221,6 +230,7 @@ impl Member {
         let leads = self.is_led() && !members.is_empty();
         let leader = self.leader().filter(|_| leads);
         let (leader, leader_address) = leader.unwrap_or_default();
+        let readiness = self.readiness.lock().clone();
         Some(wire::StatusResponse {
             cluster: self.identity.cluster.clone(),
             member: self.identity.member,
@@ -233,6 +243,8 @@ impl Member {
             unix_millis: self.clock.unix_millis(),
             version: rookery_wire::VERSION,
             leaving: self.rebalancing.left(),
+            closed_gates: readiness.closed_gates,
+            stopping: readiness.is_stopping,
         })
     }
 

@@ -116,7 +116,7 @@ label! {
         Up = "up",
         /// It answers, and is about to leave.
         Draining = "draining",
-        /// It does not answer.
+        /// It does not answer, or was declared dead.
         Down = "down",
     }
 }
@@ -231,7 +231,7 @@ impl Metrics {
                 .clone(),
             tolerance: gauge(
                 "raft_failure_tolerance",
-                "How many more voters may be lost, as the leader sees it? -1: there is no majority now.",
+                "Serving voters beyond a majority, as the leader sees it; 0 on other nodes. -1: the serving voters are no majority.",
             ),
             members: registry.gauges("raft_members", "How many nodes vote, and how many listen?"),
             changes: registry.family(

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::storage::RaftLogStorage;
-use rookery_lifecycle::{Clock, Lease, TaskScope};
+use parking_lot::Mutex;
+use rookery_lifecycle::{Clock, Lease, TaskScope, WaitStatus};
 use rookery_routing::{Answer, Command, MemberId, RunId, Table, VersionRange};
 use rookery_storage::ClaimStore;
 use rookery_telemetry::{Registry, Tracer};
@@ -14,13 +15,15 @@ use rookery_tls::NodeTls;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::admission::{enter, forget_former, identify};
+use crate::addresses::Resolver;
+use crate::addresses::announcements::Own;
+use crate::admission::{forget_former, identify};
 use crate::config::Bootstrap;
 use crate::directory::Directory;
 use crate::error::ClusterError;
 use crate::forwarding::{Forwarder, ForwardingService, QueueLimits};
 use crate::identity::{Identity, Secret};
-use crate::lease::{self, Leases};
+use crate::lease::Leases;
 use crate::member::{Member, ProposeError, TURNS};
 use crate::metrics::Metrics;
 use crate::peer_api::PeerApi;
@@ -30,6 +33,7 @@ use crate::raft::log::Log;
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::network::Network;
 use crate::raft::{self, Raft};
+use crate::registration::Registration;
 use crate::succession::Pause;
 use crate::transport::Dialer;
 use crate::unresponsive::Unresponsive;
@@ -66,6 +70,71 @@ pub struct Settings {
     pub max_voters: usize,
     /// How often the leader says that it is there.
     pub heartbeat: Duration,
+    /// How long a node that a quorum has registered may be unable to serve before its start fails.
+    pub join_timeout: Duration,
+    /// Shows what the start is waiting for.
+    pub wait: WaitStatus,
+}
+
+/// Announces this node's address, and returns the directory of the others.
+fn find_others(
+    settings: &Settings,
+    listener: &TcpListener,
+    scope: &TaskScope,
+) -> Result<Directory, ClusterError> {
+    let listen = listener.local_addr();
+    let own = Own {
+        address: settings.address.clone(),
+        listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
+    };
+    let dialer = Dialer::new(settings.tls.clone());
+    let resolver = Resolver::start(Arc::clone(&settings.claims), own, dialer, scope);
+    let resolver = resolver.map_err(|_| ClusterError::ended())?;
+    Ok(Directory::new(&settings.peers, &settings.address, resolver))
+}
+
+/// What a member has on disk.
+struct Opened {
+    identity: Identity,
+    log: Log,
+    machine: Machine,
+}
+
+/// Opens the node's directory. A node without an identity founds a cluster or is admitted to one.
+async fn open(
+    settings: &Settings,
+    others: &Directory,
+    table: &Arc<Table>,
+    applied: mpsc::Sender<Applied>,
+) -> Result<Opened, ClusterError> {
+    let directory = &settings.directory;
+    let disk = |error: &dyn std::fmt::Display| ClusterError::Disk(error.to_string());
+    std::fs::create_dir_all(directory)
+        .map_err(|error| ClusterError::Disk(format!("{}: {error}", directory.display())))?;
+    let metrics = Metrics::of(&settings.registry);
+    settings
+        .wait
+        .begin("the store and the peers to confirm this node's cluster");
+    let known = forget_former(settings, others).await?;
+    settings.wait.begin("the Raft log to be read from disk");
+    let mut log = Log::open(directory, &metrics).map_err(|error| disk(&error))?;
+    Identity::check(known.as_ref(), directory, log.is_empty())?;
+    let machine = Machine::open(Arc::clone(table), directory, applied, &metrics);
+    let machine = machine.and_then(|machine| machine.before(&log, directory));
+    let machine = machine.map_err(|error| disk(&error))?;
+    let identity = identify(settings, others, known).await?;
+    if log.is_empty() {
+        // From now on the identity has a log, whenever this node is stopped.
+        let none = raft::Vote::default();
+        log.save_vote(&none).await.map_err(|error| disk(&error))?;
+        identity.write(directory)?;
+    }
+    settings.wait.begin("the Raft log to be replayed");
+    Ok(Opened {
+        identity,
+        log,
+        machine,
+    })
 }
 
 /// Starts what looks after the group and its metrics for as long as the node lives.
@@ -93,13 +162,14 @@ pub struct Node {
     directory: PathBuf,
     claims: Arc<dyn ClaimStore>,
     lease: Lease,
+    pub(crate) max_voters: usize,
 }
 
 // === impl Node ===
 
 impl Node {
     /// Takes part: founds a cluster or joins one if it belongs to none, and registers the new run. Returns when the
-    /// run is in the table of this node.
+    /// run holds a lease.
     ///
     /// What the log means for this node comes in `applied`; while that is full, nothing is applied.
     ///
@@ -112,28 +182,15 @@ impl Node {
         applied: mpsc::Sender<Applied>,
         scope: &TaskScope,
     ) -> Result<Self, ClusterError> {
-        let directory = &settings.directory;
-        let disk = |error: &dyn std::fmt::Display| ClusterError::Disk(error.to_string());
-        std::fs::create_dir_all(directory)
-            .map_err(|error| ClusterError::Disk(format!("{}: {error}", directory.display())))?;
         let metrics = Metrics::of(&settings.registry);
-        let dialer = Dialer::new(settings.tls.clone());
-        let others = Directory::new(&settings.peers, &settings.address, dialer.clone());
-        let known = forget_former(&settings, &others).await?;
-        let mut log = Log::open(directory, &metrics).map_err(|error| disk(&error))?;
-        Identity::check(known.as_ref(), directory, log.is_empty())?;
-        let machine = Machine::open(Arc::clone(&table), directory, applied, &metrics);
-        let machine = machine.and_then(|machine| machine.before(&log, directory));
-        let machine = machine.map_err(|error| disk(&error))?;
-        let identity = identify(&settings, &others, known).await?;
-        if log.is_empty() {
-            // From now on the identity has a log, whenever this node is stopped.
-            let none = raft::Vote::default();
-            log.save_vote(&none).await.map_err(|error| disk(&error))?;
-            identity.write(directory)?;
-        }
+        let others = find_others(&settings, &listener, scope)?;
+        let Opened {
+            identity,
+            log,
+            machine,
+        } = open(&settings, &others, &table, applied).await?;
         let caller = identity.caller(&settings.address);
-        let peers = Peers::new(caller, dialer, &settings.registry);
+        let peers = Peers::new(caller, others.resolver().clone(), &settings.registry);
         let unresponsive = Arc::<Unresponsive>::default();
         let network = Network::new(&peers, &unresponsive, settings.heartbeat, &metrics);
         let config = Arc::new(raft::config(settings.heartbeat));
@@ -153,10 +210,15 @@ impl Node {
             leases: Leases::default(),
             rebalancing: Arc::clone(&ways.1.rebalancing),
             tracer: Tracer::of(&settings.registry),
+            readiness: Mutex::default(),
         });
         listener::serve(&member, listener, &settings, ways.clone(), scope)?;
-        let run_id = enter(&member, &settings, &others).await?;
-        let lease = lease::start(&member, run_id, scope).await?;
+        let registration = Registration {
+            member: &member,
+            settings: &settings,
+            others: &others,
+        };
+        let (run_id, lease) = registration.start(scope).await?;
         look_after(&member, metrics, &settings, scope)?;
         Ok(Self {
             member,
@@ -166,6 +228,7 @@ impl Node {
             directory: settings.directory,
             claims: settings.claims,
             lease,
+            max_voters: settings.max_voters,
         })
     }
 
@@ -212,12 +275,15 @@ impl Node {
         self.member.propose(command).await
     }
 
-    /// The node takes what is new.
+    /// Marks the node as serving. If that makes it a voter, waits briefly for the promotion, so that a ready node counts towards
+    /// the quorum.
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
     pub async fn serve(&self) -> Result<Answer, ProposeError> {
-        self.propose(&Command::Serve(self.id())).await
+        let answer = self.propose(&Command::Serve(self.id())).await?;
+        self.await_promotion().await;
+        Ok(answer)
     }
 
     /// What this run changes in the table, in order and many at once.

@@ -18,15 +18,12 @@ const ANSWER: Duration = Duration::from_secs(1);
 /// How long a leader may take to hand over.
 const HANDOVER: Duration = Duration::from_secs(6);
 
-/// How long it may take until another member has the only vote.
-const VOTE: Duration = Duration::from_secs(6);
-
 /// How often a node looks whether the others have given it up, and how many times it has to see that.
 const LOOK: Duration = Duration::from_secs(1);
 const GIVEN_UP: u32 = 3;
 
 /// How far a node is, by its own word.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The last entry of its log.
     pub last: u64,
@@ -34,6 +31,10 @@ pub struct Progress {
     pub applied: u64,
     /// How many sessions it is about to give to other nodes, since it has more than they have.
     pub leaving: u64,
+    /// The readiness gates that keep it from serving.
+    pub closed_gates: Vec<String>,
+    /// Whether it was told to stop.
+    pub stopping: bool,
 }
 
 // === impl Node ===
@@ -60,10 +61,20 @@ impl Node {
         let mut looks = 0;
         while looks < GIVEN_UP {
             tokio::time::sleep(LOOK).await;
-            let members = self.table().members();
-            let is_over = members.is_over(self.run_id()) && members.get(self.id()).is_some();
+            let is_member = self.table().members().get(self.id()).is_some();
+            let is_over = is_member && self.member.is_declared_dead(self.run_id());
             looks = if is_over { looks + 1 } else { 0 };
         }
+    }
+
+    /// Records the readiness gates that keep this node from serving. The other nodes see them in its status.
+    pub fn report_closed_gates(&self, gates: Vec<String>) {
+        self.member.readiness.lock().closed_gates = gates;
+    }
+
+    /// Records that this node was told to stop, so that no votes are moved to it during its grace period.
+    pub fn report_stopping(&self) {
+        self.member.readiness.lock().is_stopping = true;
     }
 
     /// The number of the last election that this node knows of.
@@ -89,59 +100,20 @@ impl Node {
                     last,
                     applied,
                     leaving,
+                    closed_gates,
+                    stopping,
                     ..
                 } = status;
                 let progress = Progress {
                     last,
                     applied,
                     leaving,
+                    closed_gates,
+                    stopping,
                 };
                 (id, progress)
             })
             .collect()
-    }
-
-    /// Has another voter lead if this node does: it is about to end, or to be drained.
-    pub async fn lead_no_more(&self) {
-        let now = self.member.raft.metrics().borrow().clone();
-        let group = now.membership_config.membership();
-        if group.voter_ids().eq([self.id().0]) {
-            return self.vote_no_more().await;
-        }
-        let votes = |id: &u64| *id != self.id().0 && group.voter_ids().any(|voter| voter == *id);
-        // Only who leads knows how far the others are.
-        let others = now.replication.iter().flatten();
-        let able = others.filter(|(id, _)| votes(id));
-        let members = self.table().members();
-        let serves = |id: &u64| members.serving().any(|serving| serving.0 == *id);
-        let best = able.max_by_key(|(id, has)| (serves(id), has.map(|id| id.index)));
-        let Some((successor, _)) = best else {
-            return;
-        };
-        if let Err(error) = self.member.have_lead(*successor).await {
-            tracing::info!(%error, "the others elect a leader after this one");
-        }
-    }
-
-    /// The only voter drains: another member that serves gets its vote, and leads then.
-    async fn vote_no_more(&self) {
-        let members = self.table().members();
-        if !members.serving().any(|id| id != self.id()) {
-            return;
-        }
-        let own = self.id().0;
-        let mut metrics = self.member.raft.metrics();
-        let given = metrics.wait_for(|now| {
-            let group = &now.membership_config;
-            // The group counts here as soon as it is in this log. The other one can lead only if it has it as well.
-            let is_agreed = group.log_id().as_ref() <= now.last_applied.as_ref();
-            is_agreed && group.voter_ids().all(|voter| voter != own)
-        });
-        if !matches!(tokio::time::timeout(VOTE, given).await, Ok(Ok(_))) {
-            tracing::warn!(
-                "this node has the only vote, and no other one could take it: nobody can log in while it is away"
-            );
-        }
     }
 
     /// Has a voter lead in place of the one that does.

@@ -28,11 +28,11 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::addresses::Resolver;
 use crate::calls::{Calls, Rpc};
 use crate::identity::Secret;
 use crate::metrics::Metrics;
 use crate::peer_api::{Answers, PeerApi};
-use crate::transport::Dialer;
 
 /// A message between nodes is no longer: 64 entries of a batch of 256 binds each have a few MiB.
 pub(crate) const LONGEST_MESSAGE: usize = 64 << 20;
@@ -52,7 +52,7 @@ pub(crate) type Client = RaftClient<InterceptedService<Channel, Calling>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     caller: Caller,
-    dialer: Dialer,
+    pub(crate) resolver: Resolver,
     pub(crate) calls: Calls,
     /// With the address that each leads to.
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
@@ -74,10 +74,10 @@ impl Stream for Messages {
 // === impl Peers ===
 
 impl Peers {
-    pub(crate) fn new(caller: Caller, dialer: Dialer, registry: &Registry) -> Self {
+    pub(crate) fn new(caller: Caller, resolver: Resolver, registry: &Registry) -> Self {
         Self {
             caller,
-            dialer,
+            resolver,
             calls: Metrics::of(registry).peers.calls,
             channels: Arc::default(),
             moved: Arc::default(),
@@ -94,11 +94,6 @@ impl Peers {
     /// Where the others reach this node.
     pub(crate) fn own_address(&self) -> &str {
         &self.caller.address
-    }
-
-    /// The run that calls.
-    pub(crate) fn run_id(&self) -> u32 {
-        self.caller.run_id
     }
 
     /// A client for what sessions ask the node at this address.
@@ -143,7 +138,7 @@ impl Peers {
     /// The same on a channel of its own: heartbeats do not wait behind what takes long to send.
     pub(crate) fn apart(&self, member: u64, known: &str) -> Client {
         let address = self.address(member, known);
-        self.client(member, self.dialer.channel(&address))
+        self.client(member, self.dial(&address))
     }
 
     fn client(&self, member: u64, channel: Channel) -> Client {
@@ -173,13 +168,23 @@ impl Peers {
         <[u8; 32]>::try_from(&*secret).ok().map(Secret)
     }
 
+    /// A new channel to the node of this cluster that advertises `address`.
+    fn dial(&self, address: &str) -> Channel {
+        let resolver = self.resolver.clone();
+        let (cluster, wanted) = (self.caller.cluster.clone(), address.to_owned());
+        self.resolver.dialer.channel(address, move || {
+            let (resolver, cluster, wanted) = (resolver.clone(), cluster.clone(), wanted.clone());
+            Box::pin(async move { resolver.locate(&cluster, &wanted).await })
+        })
+    }
+
     fn channel(&self, member: u64, known: &str) -> Channel {
         let address = self.address(member, known);
         let mut channels = self.channels.lock();
         match channels.get(&member) {
             Some((to, channel)) if *to == address => channel.clone(),
             _ => {
-                let channel = self.dialer.channel(&address);
+                let channel = self.dial(&address);
                 channels.insert(member, (address, channel.clone()));
                 channel
             }
@@ -204,8 +209,11 @@ impl Peers {
 
     /// Forgets who is not among these members.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        self.channels.lock().retain(|member, _| is_member(*member));
         self.moved.lock().retain(|member, _| is_member(*member));
+        let mut channels = self.channels.lock();
+        channels.retain(|member, _| is_member(*member));
+        self.resolver
+            .retain(|address| channels.values().any(|(to, _)| to == address));
     }
 }
 
@@ -216,7 +224,7 @@ impl PeerApi for Peers {
         address: &str,
         messages: BoxStream<'static, Batch>,
     ) -> BoxFuture<'static, Result<Answers, Status>> {
-        let channel = self.dialer.channel(address);
+        let channel = self.dial(address);
         let mut client = ForwardingClient::with_interceptor(channel, self.caller.clone());
         async move {
             let answers = client.forward(Messages(messages)).await?;

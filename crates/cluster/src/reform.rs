@@ -20,7 +20,7 @@ use crate::directory::{Directory, Heard};
 use crate::error::ClusterError;
 use crate::identity::{Identity, IdentityError, failed};
 use crate::node::Settings;
-use crate::waiting::Waiting;
+use crate::retry::Retry;
 
 /// What an operator has said of the cluster of this node: its name is in there.
 const GIVEN_UP: &str = "given-up";
@@ -123,7 +123,7 @@ pub(crate) async fn part(
     if !founds && check(&*settings.claims, &cluster).await.is_ok() {
         return Ok(Some(identity));
     }
-    end(&*settings.claims, &cluster).await;
+    end(settings, &cluster).await;
     identity.put_away(directory)?;
     let directory = directory.display();
     if founds {
@@ -135,8 +135,12 @@ pub(crate) async fn part(
 }
 
 /// Notes that a cluster is over, and that another one may have the store.
-async fn end(claims: &dyn ClaimStore, cluster: &str) {
-    let mut waiting = Waiting::new("for the store, to note that the cluster is over");
+async fn end(settings: &Settings, cluster: &str) {
+    let claims = &settings.claims;
+    let mut retry = Retry::new(
+        &settings.wait,
+        "the store to record that the cluster is over",
+    );
     loop {
         let noted = async {
             claims.claim(&over(cluster), "over").await?;
@@ -144,7 +148,7 @@ async fn end(claims: &dyn ClaimStore, cluster: &str) {
         };
         match noted.await {
             Ok(()) => return,
-            Err(error) => waiting.pause(|| error.to_string()).await,
+            Err(error) => retry.pause(error.to_string()).await,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryFutureExt, stream};
 use hyper_util::rt::TokioIo;
 use rookery_lifecycle::accepted;
 use rookery_tls::{NodeStream, NodeTls};
@@ -13,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// How long connecting takes at most, with the handshake.
+/// How long connecting takes at most, with the lookup and the handshake.
 const CONNECT: Duration = Duration::from_secs(2);
 
 /// Whoever has said nothing for so long is asked whether it is there, and has as long to answer.
@@ -44,29 +44,43 @@ impl Dialer {
         self.tls.is_none()
     }
 
-    /// A channel that notices within seconds that the other end is gone. It connects when it is first used.
-    pub(crate) fn channel(&self, address: &str) -> Channel {
+    /// A channel to a socket address.
+    pub(crate) fn channel_to(&self, socket: SocketAddr) -> Channel {
+        self.channel(&socket.to_string(), move || ready(Ok(socket)))
+    }
+
+    /// A channel that notices within seconds that the other end is gone. It connects when it is first used, and calls `locate`
+    /// before each connection.
+    pub(crate) fn channel<F>(
+        &self,
+        address: &str,
+        locate: impl Fn() -> F + Send + 'static,
+    ) -> Channel
+    where
+        F: Future<Output = io::Result<SocketAddr>> + Send + 'static,
+    {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint
             .unwrap_or_else(|_| Endpoint::from_static("http://[::]:0"))
             .connect_timeout(CONNECT)
-            .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true);
         let Some(tls) = self.tls.clone() else {
-            return endpoint.connect_lazy();
+            let connector = move |_: Uri| connect(locate()).map_ok(TokioIo::new);
+            return endpoint.connect_with_connector_lazy(tower::service_fn(connector));
         };
-        let address = address.to_owned();
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-            let (tls, address) = (tls.clone(), address.clone());
-            async move {
-                let socket = TcpStream::connect(address).await?;
-                socket.set_nodelay(true)?;
-                Ok::<_, io::Error>(TokioIo::new(tls.connect(socket).await?))
-            }
+            let (tls, socket) = (tls.clone(), connect(locate()));
+            async move { Ok::<_, io::Error>(TokioIo::new(tls.connect(socket.await?).await?)) }
         }))
     }
+}
+
+async fn connect(located: impl Future<Output = io::Result<SocketAddr>>) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect(located.await?).await?;
+    socket.set_nodelay(true)?;
+    Ok(socket)
 }
 
 /// The nodes that connect. Whoever is none is refused, and named in the log.

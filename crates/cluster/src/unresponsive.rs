@@ -1,6 +1,6 @@
-//! Members that do not answer, and since when.
+//! When the leader and its followers last heard each other.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -9,8 +9,6 @@ use tokio::time::Instant;
 /// What this node hears of them.
 #[derive(Debug)]
 pub(crate) struct Unresponsive {
-    /// Those that do not answer when they are asked.
-    members: Mutex<BTreeMap<u64, Instant>>,
     /// When those that follow this node have answered it last, while it leads.
     followers: Mutex<BTreeMap<u64, Instant>>,
     /// When the leader said something last.
@@ -20,23 +18,6 @@ pub(crate) struct Unresponsive {
 // === impl Unresponsive ===
 
 impl Unresponsive {
-    /// Of these members, those that are `up` have answered now.
-    pub(crate) fn note(&self, members: impl Iterator<Item = u64>, up: &[u64]) {
-        let mut since = self.members.lock();
-        let now = Instant::now();
-        let silent = members.filter(|id| !up.contains(id));
-        *since = silent
-            .map(|id| (id, since.get(&id).copied().unwrap_or(now)))
-            .collect();
-    }
-
-    /// Those that have not answered for so long.
-    pub(crate) fn lasting(&self, time: Duration) -> BTreeSet<u64> {
-        let since = self.members.lock();
-        let long = since.iter().filter(|(_, since)| since.elapsed() >= time);
-        long.map(|(id, _)| *id).collect()
-    }
-
     /// This node leads, or wants to, and has something to say to a member from now on.
     pub(crate) fn follower_is_asked(&self, member: u64) {
         let mut followers = self.followers.lock();
@@ -75,7 +56,6 @@ impl Unresponsive {
 impl Default for Unresponsive {
     fn default() -> Self {
         Self {
-            members: Mutex::default(),
             followers: Mutex::default(),
             leader: Mutex::new(Instant::now()),
         }
@@ -85,19 +65,6 @@ impl Default for Unresponsive {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_silence_lasts_until_the_member_answers_or_is_none_any_more() {
-        let unresponsive = Unresponsive::default();
-        let minute = Duration::from_secs(60);
-        unresponsive.note([1, 2, 3].into_iter(), &[1]);
-        tokio::time::advance(minute).await;
-        unresponsive.note([1, 2, 3].into_iter(), &[3]);
-        assert_eq!(unresponsive.lasting(Duration::ZERO), [1, 2].into());
-        assert_eq!(unresponsive.lasting(minute), [2].into());
-        unresponsive.note([1, 3].into_iter(), &[1]);
-        assert_eq!(unresponsive.lasting(Duration::ZERO), [3].into());
-    }
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_is_silent_since_it_answered_or_was_asked_first() {

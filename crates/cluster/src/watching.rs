@@ -1,6 +1,6 @@
 //! Looks at the log and at the other nodes, for the metrics, for as long as the node lives.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use openraft::ServerState;
 use rookery_routing::{MemberId, Members, Standing};
 use rookery_telemetry::{Gauge, Label};
+use rookery_wire::raft::StatusResponse;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::member::Member;
@@ -23,12 +24,15 @@ const LOG: Duration = Duration::from_secs(1);
 /// The others are asked how they are each time that the log was looked at so often, and when they are others.
 const PEERS: u32 = 5;
 
+/// The other members that answer, and whether each is ready.
+type Answering = BTreeMap<u64, bool>;
+
 /// Looks until the log has stopped.
 pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBuf) {
     let mut ticks = tokio::time::interval(LOG);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut leader, mut led_by) = (None, None);
-    let (mut up, mut asked) = (vec![member.identity.member], Vec::new());
+    let (mut up, mut asked) = (Answering::new(), Vec::new());
     let mut known = BTreeSet::new();
     for look in 0_u32.. {
         ticks.tick().await;
@@ -40,19 +44,19 @@ pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBu
         }
         tell_of_leader(&member, &mut led_by);
         let members = member.table.members();
-        let runs: Vec<_> = members.iter().map(|(id, it)| (id, it.run)).collect();
+        let runs: Vec<_> = members
+            .iter()
+            .map(|(id, it)| (id, it.run, it.standing))
+            .collect();
         if look.is_multiple_of(PEERS) || runs != asked {
             asked = runs;
             let before = std::mem::replace(&mut up, peers(&member, &metrics).await);
             tell(&members, &before, &up);
-            member
-                .unresponsive
-                .note(members.iter().map(|(id, _)| id.0), &up);
             table(&member, &metrics);
             disk(&directory, &metrics).await;
         }
         log(&now, has_stopped, &metrics);
-        group(&now, &up, &metrics);
+        group(&now, &serving(&member, &up), &metrics);
         followers(&now, &member.unresponsive, &metrics);
         forget(&member.table.members(), &now, &mut known, &metrics);
         metrics
@@ -94,15 +98,37 @@ fn log(now: &RaftMetrics, has_stopped: bool, metrics: &Metrics) {
     metrics.quorum_age.set(Duration::from_millis(confirmed));
 }
 
-/// Who belongs to the group, and how far they are as the leader knows. `up` are the members that answer.
-fn group(now: &RaftMetrics, up: &[u64], metrics: &Metrics) {
+fn is_ready(status: &StatusResponse) -> bool {
+    status.closed_gates.is_empty() && !status.stopping
+}
+
+/// The members that serve clients: the table says so, they answer, and they are ready.
+fn serving(member: &Member, others: &Answering) -> Vec<u64> {
+    let serves = |id: &u64| {
+        if *id == member.identity.member {
+            member.status(0).as_ref().is_some_and(is_ready)
+        } else {
+            others.get(id) == Some(&true)
+        }
+    };
+    member
+        .table
+        .members()
+        .serving()
+        .map(|id| id.0)
+        .filter(serves)
+        .collect()
+}
+
+/// Who belongs to the group, and how far they are as the leader knows.
+fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
     let group = now.membership_config.membership();
     let voters: Vec<u64> = group.voter_ids().collect();
     let learners = group.learner_ids().count();
     for (part, count) in [(Part::Voter, voters.len()), (Part::Learner, learners)] {
         set(metrics.members.of(part), count as u64);
     }
-    let healthy = voters.iter().filter(|id| up.contains(id)).count();
+    let healthy = voters.iter().filter(|id| serving.contains(id)).count();
     let tolerance = i64::try_from(healthy).unwrap_or(i64::MAX)
         - i64::try_from(voters.len() / 2 + 1).unwrap_or_default();
     let leads = now.state == ServerState::Leader;
@@ -128,8 +154,8 @@ fn followers(now: &RaftMetrics, unresponsive: &Unresponsive, metrics: &Metrics) 
     }
 }
 
-/// Asks the others how they are: who answers, this node included.
-async fn peers(member: &Member, metrics: &Metrics) -> Vec<u64> {
+/// Asks the others how they are.
+async fn peers(member: &Member, metrics: &Metrics) -> Answering {
     let members = member.table.members();
     let own = MemberId(member.identity.member);
     let others = members.iter().filter(|(id, _)| *id != own);
@@ -139,7 +165,7 @@ async fn peers(member: &Member, metrics: &Metrics) -> Vec<u64> {
         let status = member.peers.status(id.0, &other.address).await;
         let is_up = status.as_ref().is_some_and(|status| status.member == id.0);
         let state = match other.standing {
-            _ if !is_up => Peer::Down,
+            _ if !is_up || other.run.is_none() => Peer::Down,
             Standing::Draining => Peer::Draining,
             Standing::Joining | Standing::Serving => Peer::Up,
         };
@@ -149,19 +175,17 @@ async fn peers(member: &Member, metrics: &Metrics) -> Vec<u64> {
                 .of(*value)
                 .set(i64::from(value.index() == state.index()));
         }
-        if let Some(status) = status.filter(|_| is_up) {
-            let took = begin.elapsed();
-            let round_trip = metrics.peers.round_trip.of(&other.address);
-            round_trip.get(()).set(took);
-            // It looked at its clock about half way.
-            let then = Duration::from_millis(member.clock.unix_millis()).saturating_sub(took / 2);
-            let offset = then.abs_diff(Duration::from_millis(status.unix_millis));
-            metrics.peers.clock.of(&other.address).get(()).set(offset);
-        }
-        is_up.then_some(id.0)
+        let status = status.filter(|_| is_up)?;
+        let took = begin.elapsed();
+        let round_trip = metrics.peers.round_trip.of(&other.address);
+        round_trip.get(()).set(took);
+        // It looked at its clock about half way.
+        let then = Duration::from_millis(member.clock.unix_millis()).saturating_sub(took / 2);
+        let offset = then.abs_diff(Duration::from_millis(status.unix_millis));
+        metrics.peers.clock.of(&other.address).get(()).set(offset);
+        Some((id.0, is_ready(&status)))
     });
-    let up = join_all(asked).await.into_iter().flatten();
-    up.chain([own.0]).collect()
+    join_all(asked).await.into_iter().flatten().collect()
 }
 
 /// Says who leads, when that is another one, or nobody.
@@ -179,10 +203,10 @@ fn tell_of_leader(member: &Member, told: &mut Option<u64>) {
 }
 
 /// Says who does not answer any more, and who does again.
-fn tell(members: &Members, before: &[u64], up: &[u64]) {
+fn tell(members: &Members, before: &Answering, up: &Answering) {
     for (id, node) in members.iter() {
         let address = &*node.address;
-        match (before.contains(&id.0), up.contains(&id.0)) {
+        match (before.contains_key(&id.0), up.contains_key(&id.0)) {
             (true, false) => tracing::warn!(%id, address, "a node does not answer"),
             (false, true) => tracing::info!(%id, address, "a node answers"),
             _ => {}

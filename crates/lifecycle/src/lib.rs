@@ -15,6 +15,7 @@ pub mod proxy;
 mod scope;
 mod settings;
 mod token_bucket;
+mod wait_status;
 mod watch;
 
 pub use address_limiter::AddressLimiter;
@@ -27,4 +28,5 @@ pub use network::Network;
 pub use scope::{ScopeClosed, TaskScope};
 pub use settings::Settings;
 pub use token_bucket::{Rate, TokenBucket};
+pub use wait_status::{Wait, WaitStatus};
 pub use watch::watch_files;

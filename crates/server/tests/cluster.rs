@@ -5,6 +5,7 @@ use std::path::Path;
 
 use futures_util::future::try_join_all;
 use rookery_testkit::{Authority, Cluster, Options, Redis, Server};
+use tokio::time::{Duration, Instant, sleep};
 
 /// What a node has written down about who it is.
 fn identity(server: &Server) -> toml::Table {
@@ -60,9 +61,11 @@ async fn all_nodes_may_be_away_at_once_and_come_back_as_who_they_were() {
     assert_eq!(after, before);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_waits_for_the_others_has_started_and_is_not_ready() {
     let mut cluster = Cluster::start(3, Options::default()).await.unwrap();
+    let voters = "rookery_raft_members{role=\"voter\"}";
+    cluster.nodes[0].until_metric(voters, 3.0).await.unwrap();
     for node in &mut cluster.nodes {
         node.kill().unwrap();
     }
@@ -78,9 +81,26 @@ async fn a_node_that_waits_for_the_others_has_started_and_is_not_ready() {
         tokio::task::yield_now().await;
     }
     assert_eq!(first.get("/livez").await.unwrap().0, 200);
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !first.log().contains("still waiting for a quorum") {
+        assert!(Instant::now() < deadline, "{}", first.log());
+        sleep(Duration::from_millis(100)).await;
+    }
     let (status, gates) = first.get("/readyz?verbose").await.unwrap();
     assert_eq!(status, 503);
-    assert!(gates.contains("state joining"), "{gates}");
+    for line in [
+        "state joining",
+        "gate certificate open",
+        "gate store open",
+        "gate cluster shut",
+    ] {
+        assert!(gates.contains(line), "{gates}");
+    }
+    let refusal = first.command(&["cluster", "status"]).unwrap().stderr;
+    for text in [gates, String::from_utf8(refusal).unwrap()] {
+        assert!(text.contains("waiting for a quorum"), "{text}");
+        assert_eq!(text.matches("voter 127.0.0.1:").count(), 2, "{text}");
+    }
     try_join_all(others.iter_mut().map(Server::restart))
         .await
         .unwrap();

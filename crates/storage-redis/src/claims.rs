@@ -1,4 +1,7 @@
-//! The port of claims: one key for each.
+//! Claims and announcements: one key for each, and a set with the names of the announcements.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use redis::{Value, cmd};
@@ -9,6 +12,9 @@ use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::reply;
 use crate::store::RedisStore;
+
+/// The set of announced names. The value of each is in `announced:NAME`, which expires.
+const ANNOUNCED: &str = "announced";
 
 #[async_trait]
 impl ClaimStore for RedisStore {
@@ -53,6 +59,67 @@ impl ClaimStore for RedisStore {
             removed.map(drop)
         };
         self.wire.measured(Operation::Claim, release).await
+    }
+
+    async fn announce(
+        &self,
+        name: &str,
+        value: &str,
+        lifetime: Duration,
+    ) -> Result<(), StoreError> {
+        let announce = async {
+            let keys = self.claims();
+            let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+            let mut put = cmd("SET");
+            put.arg(keys.of_kind(ANNOUNCED, name))
+                .arg(value)
+                .arg("PX")
+                .arg(millis);
+            let mut list = cmd("SADD");
+            list.arg(keys.key(ANNOUNCED)).arg(name);
+            let written = self
+                .wire
+                .write(&keys, vec![put, list], Crowded::Refuse)
+                .await;
+            written.map(drop)
+        };
+        self.wire.measured(Operation::Claim, announce).await
+    }
+
+    async fn announcements(&self) -> Result<BTreeMap<String, String>, StoreError> {
+        let read = async {
+            let keys = self.claims();
+            let mut list = cmd("SMEMBERS");
+            list.arg(keys.key(ANNOUNCED));
+            let names = reply::list(reply::one(self.wire.read(&keys, vec![list]).await?)?)?;
+            let names: Vec<String> = names
+                .into_iter()
+                .map(reply::text)
+                .collect::<Result<_, _>>()?;
+            if names.is_empty() {
+                return Ok(BTreeMap::new());
+            }
+            let get = |name: &String| cmd("GET").arg(keys.of_kind(ANNOUNCED, name)).clone();
+            let values = self
+                .wire
+                .read(&keys, names.iter().map(get).collect())
+                .await?;
+            let (mut all, mut removals) = (BTreeMap::new(), Vec::new());
+            for (name, value) in names.into_iter().zip(values) {
+                if value == Value::Nil {
+                    let both = [keys.key(ANNOUNCED), keys.of_kind(ANNOUNCED, &name)];
+                    removals.push(self.wire.scripts.unlist.call(&both).arg(name).clone());
+                } else {
+                    all.insert(name, reply::text(value)?);
+                }
+            }
+            if !removals.is_empty() {
+                // If this fails, the next reader tries again.
+                drop(self.wire.write(&keys, removals, Crowded::Refuse).await);
+            }
+            Ok(all)
+        };
+        self.wire.measured(Operation::Claim, read).await
     }
 }
 

@@ -50,7 +50,7 @@ label! {
         ReadLog = "read_log",
         /// Replace a row of a message log, take old rows out of it, or remove it.
         ChangeLog = "change_log",
-        /// Claim a name for all who share the store, or release it.
+        /// Read or write a claim or an announcement of the cluster.
         Claim = "claim",
     }
 }

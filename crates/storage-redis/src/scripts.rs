@@ -34,6 +34,7 @@ pub(crate) struct Scripts {
     pub(crate) update_roster: Script,
     pub(crate) update_data: Script,
     pub(crate) release_claim: Script,
+    pub(crate) unlist: Script,
 }
 
 // === impl Script ===
@@ -85,11 +86,12 @@ impl Scripts {
             update_roster: Script::new(include_str!("scripts/update_roster.lua")),
             update_data: Script::new(include_str!("scripts/update_data.lua")),
             release_claim: Script::new(include_str!("scripts/release_claim.lua")),
+            unlist: Script::new(include_str!("scripts/unlist.lua")),
         }
     }
 
     /// All of them.
-    pub(crate) fn all(&self) -> [&Script; 17] {
+    pub(crate) fn all(&self) -> [&Script; 18] {
         [
             &self.mark,
             &self.append,
@@ -108,6 +110,7 @@ impl Scripts {
             &self.update_roster,
             &self.update_data,
             &self.release_claim,
+            &self.unlist,
         ]
     }
 }

@@ -31,6 +31,8 @@ struct State {
     silences: u32,
     /// As many bytes of each connection pass in a second, each way. Without it: as many as come.
     rate: Option<u32>,
+    /// Whether new connections are held without an answer.
+    is_blocked: bool,
 }
 
 // === impl Wire ===
@@ -60,6 +62,12 @@ impl Wire {
         self.state.send_modify(|state| state.silences += 1);
     }
 
+    /// Holds new connections without an answer, or lets them through again.
+    pub fn block(&self, is_blocked: bool) {
+        self.state
+            .send_modify(|state| state.is_blocked = is_blocked);
+    }
+
     /// So many bytes pass in a second from now on, on each connection and each way.
     pub fn slow_down(&self, rate: u32) {
         self.state.send_modify(|state| state.rate = Some(rate));
@@ -76,7 +84,9 @@ async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver
 
 /// Passes on what comes from either end, until one of them ends or the wire is cut.
 async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<State>) {
-    let begin = *state.borrow();
+    let Ok(begin) = state.wait_for(|now| !now.is_blocked).await.map(|now| *now) else {
+        return;
+    };
     let Ok(far) = TcpStream::connect(&*address).await else {
         return;
     };

@@ -12,7 +12,7 @@ use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_admin::http::{LONGEST_BODY, Operation, PATH};
 use rookery_admin::{Actor, Operations, Request, Response, Tokens, openapi};
-use rookery_lifecycle::{ScopeClosed, Settings, TaskScope};
+use rookery_lifecycle::{ScopeClosed, Settings, TaskScope, WaitStatus};
 use rookery_telemetry::{CounterFamily, Registry, label};
 use serde_json::{Map, Value};
 use tokio::sync::oneshot;
@@ -40,6 +40,7 @@ pub struct Administration {
     /// What is asked for runs here, and goes on when whoever asked has gone.
     scope: TaskScope,
     denied: CounterFamily<Denial>,
+    wait: WaitStatus,
 }
 
 /// The user at the other end of a connection to the socket, and the one whose server it is.
@@ -63,7 +64,13 @@ impl Administration {
             tokens: Settings::new(tokens),
             scope,
             denied,
+            wait: WaitStatus::default(),
         }
+    }
+
+    /// Until it is opened, its refusals say what the start is waiting for.
+    pub fn showing(self, wait: WaitStatus) -> Self {
+        Self { wait, ..self }
     }
 
     /// From now on these have access, and nobody else.
@@ -117,7 +124,14 @@ impl Administration {
             reason: reason.to_owned(),
         };
         let Some(operations) = self.operations.get().cloned() else {
-            return failed("the server is starting; try again when it is ready");
+            let wait = self
+                .wait
+                .current()
+                .map(|wait| format!(", {wait}"))
+                .unwrap_or_default();
+            return failed(&format!(
+                "the server is starting{wait}; try again when it is ready"
+            ));
         };
         let (done, outcome) = oneshot::channel();
         let task = async move {

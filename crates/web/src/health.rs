@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_lifecycle::WaitStatus;
 use rookery_telemetry::{GaugeFamily, Label, Registry, SecondsFamily, label};
 use tokio::time::Instant;
 
@@ -76,6 +77,7 @@ struct Inner {
     startup: SecondsFamily<Phase>,
     heartbeats: Heartbeats,
     failure: OnceLock<&'static str>,
+    wait: WaitStatus,
     /// When somebody last asked whether the node is ready.
     asked: Mutex<Option<Instant>>,
 }
@@ -94,6 +96,7 @@ impl Health {
             startup,
             heartbeats,
             failure: OnceLock::new(),
+            wait: WaitStatus::default(),
             asked: Mutex::new(None),
         };
         inner.state.set_only(State::Starting);
@@ -165,6 +168,19 @@ impl Health {
     /// Why the process has to be started again, if it has.
     pub fn failure(&self) -> Option<&'static str> {
         self.inner.failure.get().copied()
+    }
+
+    /// What the node is waiting for while it starts, drains or stops.
+    pub fn wait(&self) -> &WaitStatus {
+        &self.inner.wait
+    }
+
+    /// The names of the closed gates that show a fault, which a drain is not.
+    pub fn closed_gates(&self) -> Vec<String> {
+        let closed = self
+            .gates()
+            .filter(|(gate, open)| !open && *gate != Gate::NotDraining);
+        closed.map(|(gate, _)| gate.value().to_owned()).collect()
     }
 
     /// The beat of the threads.

@@ -64,6 +64,7 @@ pub(crate) fn ready(health: &Health, verbose: bool) -> Answer {
             (false, true) => {}
         }
     }
+    lines.extend(health.wait().current().map(|wait| wait.to_string()));
     if let Some(failure) = health.failure() {
         lines.push(format!("failed: {failure}"));
     }

@@ -61,6 +61,7 @@ impl Nodes for Told {
             } else {
                 State::Serving
             },
+            shut: Vec::new(),
             votes: true,
             applied: Some(9),
             sessions: 3 - id,

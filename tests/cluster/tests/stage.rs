@@ -1,7 +1,8 @@
 //! The nodes that the tests play on.
 
-use rookery_testkit::{Client, Cluster, Options};
+use rookery_testkit::{Client, Cluster, Options, Server};
 use rookery_xml::Element;
+use tokio::time::{Duration, Instant, sleep};
 
 /// Nodes with the accounts `user0` to `user9`.
 pub(crate) async fn nodes(count: usize) -> Cluster {
@@ -43,4 +44,23 @@ pub(crate) fn body(message: &Element) -> String {
     let body = message.child("body", "jabber:client");
     body.map(|body| body.text().into_owned())
         .unwrap_or_default()
+}
+
+/// Waits until the node reports no problem and exactly `count` members, which all serve and vote.
+pub(crate) async fn until_healthy(node: &Server, count: usize) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let lines = [
+        "all is well".to_owned(),
+        format!("{count} of {count} serve"),
+        format!("{count} of {count} answer;"),
+    ];
+    loop {
+        let status = node.command(&["cluster", "status"]).unwrap().stdout;
+        let status = String::from_utf8(status).unwrap();
+        if lines.iter().all(|line| status.contains(line)) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{status}\n{}", node.log());
+        sleep(Duration::from_millis(100)).await;
+    }
 }

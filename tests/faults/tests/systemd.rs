@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use rookery_testkit::{Options, Server};
+use rookery_testkit::{Options, Server, free_address};
 use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
 /// What is said next.
 async fn heard(socket: &UnixDatagram) -> String {
-    let mut message = [0; 256];
+    let mut message = [0; 4096];
     let received = timeout(Duration::from_secs(30), socket.recv(&mut message)).await;
     let length = received.expect("nothing is said").unwrap();
     String::from_utf8_lossy(&message[..length])
@@ -38,4 +38,36 @@ async fn systemd_hears_that_the_server_is_ready_lives_and_ends() {
     // The server would wait for a socket that is full and that nobody reads.
     drop(socket);
     assert!(server.exited().await.unwrap().success());
+}
+
+#[tokio::test]
+async fn a_start_that_waits_for_the_store_says_so_and_asks_for_more_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    let [redis, listen] = [(); 2].map(|()| free_address().unwrap());
+    let options = Options {
+        extra: format!(
+            "[store]\nkind = \"redis\"\n[store.redis]\nurls = [\"redis://{redis}\"]\n[cluster]\nlisten = \"{listen}\"\n"
+        ),
+        environment: vec![("NOTIFY_SOCKET".to_owned(), path.display().to_string())],
+        ..Options::default()
+    };
+    let reports = async {
+        for _ in 0..2 {
+            let report = heard(&socket).await;
+            assert!(
+                report.starts_with("STATUS=waiting for the store"),
+                "{report}"
+            );
+            assert!(
+                report.ends_with("\nEXTEND_TIMEOUT_USEC=30000000"),
+                "{report}"
+            );
+        }
+    };
+    tokio::select! {
+        started = Server::start(options) => panic!("the start has ended: {started:?}"),
+        () = reports => {}
+    }
 }

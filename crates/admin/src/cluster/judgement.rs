@@ -18,9 +18,22 @@ impl Cluster {
         count(&self.nodes, None)
     }
 
-    /// How many voters may be lost until the cluster stands still; `None` when it does.
+    /// Whether a majority of the voters answers, so that the cluster can decide.
+    pub fn has_quorum(&self) -> bool {
+        spare(self.voters()).is_some()
+    }
+
+    /// How many voters serve clients.
+    pub fn serving_voters(&self) -> usize {
+        self.nodes
+            .iter()
+            .filter(|node| node.votes && node.serves())
+            .count()
+    }
+
+    /// How many serving voters there are beyond a majority; `None` when they are no majority.
     pub fn spare(&self) -> Option<usize> {
-        spare(self.voters())
+        spare((self.voters().0, self.serving_voters()))
     }
 
     /// What somebody has to do something about, in words for whoever was woken by it.
@@ -33,21 +46,7 @@ impl Cluster {
                 self.seen_by
             ));
         }
-        let (voters, answering) = self.voters();
-        match self.spare() {
-            None => problems.push(format!(
-                "only {answering} of {voters} voters answer, {} are needed: nobody can log in until more are back",
-                majority(voters)
-            )),
-            Some(0) => problems.push(format!(
-                "{answering} of {voters} voters answer: the loss of one more stops the cluster; {}",
-                if answering < voters { "bring the others back" } else { "add nodes until 3 vote" }
-            )),
-            Some(_) if self.leader.is_none() => {
-                problems.push("nobody leads: an election should end within seconds".to_owned());
-            }
-            Some(_) => {}
-        }
+        problems.extend(self.quorum_problem());
         if !self.shut.is_empty() {
             problems.push(format!(
                 "node {}, which says this, is not ready ({}): look at its log, and at /readyz?verbose of all nodes",
@@ -60,6 +59,33 @@ impl Cluster {
             problems.push("no node serves: look at /readyz?verbose of each".to_owned());
         }
         problems
+    }
+
+    fn quorum_problem(&self) -> Option<String> {
+        let ((voters, answering), serving) = (self.voters(), self.serving_voters());
+        let needed = majority(voters);
+        if !self.has_quorum() {
+            return Some(format!(
+                "only {answering} of {voters} voters answer, {needed} are needed: nobody can log in until more are back"
+            ));
+        }
+        match self.spare() {
+            None => Some(format!(
+                "only {serving} of {voters} voters serve: the quorum depends on nodes that do not serve"
+            )),
+            Some(0) => Some(format!(
+                "{serving} of {voters} voters serve: the loss of one more stops the cluster; {}",
+                if self.nodes.len() >= 3 {
+                    "bring the others back"
+                } else {
+                    "add nodes until 3 vote"
+                }
+            )),
+            Some(_) if self.leader.is_none() => {
+                Some("nobody leads: an election should end within seconds".to_owned())
+            }
+            Some(_) => None,
+        }
     }
 
     fn trouble(&self, node: &Node) -> Option<String> {
@@ -75,6 +101,14 @@ impl Cluster {
                 "{node} does not answer node {}: look at its process and at the network between them; if it stays silent, the \
                  others take over from it within 20 seconds",
                 self.seen_by
+            )),
+            (State::Joining, _) => Some(format!(
+                "{node} is joining and does not serve yet: its log and its /readyz say what it is waiting for"
+            )),
+            // The node that answers has a line of its own.
+            (State::NotReady, _) if id != self.seen_by => Some(format!(
+                "{node} is not ready ({}): look at its log",
+                node.shut.join(", ")
             )),
             (_, Some(missing)) if missing > BEHIND => Some(format!(
                 "{node} is {missing} entries behind: look at its disk and its processor"
@@ -108,7 +142,7 @@ impl Cluster {
     pub fn may_rebalance(&self) -> Result<Vec<u64>, String> {
         self.can_decide()?;
         let serving = self.nodes.iter();
-        let serving = serving.filter(|node| node.state == State::Serving && node.answers());
+        let serving = serving.filter(|node| node.serves());
         let serving: Vec<u64> = serving.map(|node| node.id).collect();
         match serving.as_slice() {
             [] | [_] => Err("no other node serves: there is nobody to give sessions to".to_owned()),
@@ -124,7 +158,7 @@ impl Cluster {
         let node = self.known(id)?;
         self.can_decide()?;
         match node.state {
-            State::Serving | State::Draining | State::Silent => Ok(()),
+            State::Serving | State::NotReady | State::Draining | State::Silent => Ok(()),
             State::Joining => Err(format!("{node} is starting: it serves when it is ready")),
             State::Down => Err(format!("{node} is down: start it, and it serves")),
         }
@@ -213,7 +247,7 @@ impl Cluster {
     /// Whether anything can be changed at all.
     fn can_decide(&self) -> Result<(), String> {
         let (voters, answering) = self.voters();
-        if self.spare().is_some() {
+        if self.has_quorum() {
             return Ok(());
         }
         let needed = majority(voters);
@@ -233,10 +267,9 @@ impl Cluster {
 
     /// Whether any node but this one serves.
     fn serving(&self, except: Option<u64>) -> bool {
-        let others = self.nodes.iter().filter(|node| Some(node.id) != except);
-        others
-            .filter(|node| node.state == State::Serving)
-            .any(Node::answers)
+        self.nodes
+            .iter()
+            .any(|node| Some(node.id) != except && node.serves())
     }
 }
 
@@ -271,6 +304,7 @@ mod tests {
             } else {
                 State::Serving
             },
+            shut: Vec::new(),
             votes: true,
             applied: (!silent.contains(&id)).then_some(500),
             sessions: 7,
@@ -308,6 +342,47 @@ mod tests {
         let problems = cluster(3, &[2, 3]).problems();
         assert!(
             problems[0].starts_with("only 1 of 3 voters answer, 2 are needed"),
+            "{problems:?}"
+        );
+    }
+
+    #[test]
+    fn a_voter_that_answers_and_does_not_serve_is_no_spare() {
+        for state in [
+            State::Joining,
+            State::NotReady,
+            State::Draining,
+            State::Down,
+        ] {
+            let mut cluster = cluster(3, &[]);
+            cluster.nodes[2].state = state;
+            assert_eq!(cluster.spare(), Some(0), "{state}");
+            let problems = cluster.problems();
+            assert!(
+                problems[0].starts_with("2 of 3 voters serve"),
+                "{problems:?}"
+            );
+            cluster.nodes[1].state = state;
+            assert_eq!(cluster.spare(), None, "{state}");
+            assert!(cluster.has_quorum(), "they still vote");
+        }
+    }
+
+    #[test]
+    fn a_learner_that_does_not_serve_is_named_with_the_reason() {
+        let mut cluster = cluster(5, &[]);
+        (cluster.nodes[3].votes, cluster.nodes[4].votes) = (false, false);
+        cluster.nodes[3].state = State::Joining;
+        cluster.nodes[4].state = State::NotReady;
+        cluster.nodes[4].shut = vec!["store".to_owned()];
+        let problems = cluster.problems();
+        assert_eq!(problems.len(), 2, "{problems:?}");
+        assert!(
+            problems[0].contains("node-4:7280) is joining"),
+            "{problems:?}"
+        );
+        assert!(
+            problems[1].contains("node-5:7280) is not ready (store)"),
             "{problems:?}"
         );
     }

@@ -65,6 +65,9 @@ pub struct Node {
     pub address: String,
     /// What it does.
     pub state: State,
+    /// The readiness gates that keep it from serving.
+    #[serde(default)]
+    pub shut: Vec<String>,
     /// Whether its vote counts; others only listen.
     pub votes: bool,
     /// The last entry of the log that its table has; absent when it does not answer.
@@ -84,6 +87,8 @@ pub enum State {
     Joining,
     /// It takes its share.
     Serving,
+    /// It has started, and a readiness gate is shut: it has no lease, no store or no valid certificate.
+    NotReady,
     /// It takes nothing new.
     Draining,
     /// It does not answer. If that lasts, the others take over from it.
@@ -98,6 +103,11 @@ impl Node {
     /// Whether it answers.
     pub fn answers(&self) -> bool {
         self.applied.is_some()
+    }
+
+    /// Whether clients can use it.
+    pub fn serves(&self) -> bool {
+        self.state == State::Serving && self.answers()
     }
 
     /// Whether nothing can be had from it any more.
@@ -119,6 +129,7 @@ impl fmt::Display for State {
         f.pad(match self {
             Self::Joining => "joining",
             Self::Serving => "serving",
+            Self::NotReady => "not_ready",
             Self::Draining => "draining",
             Self::Silent => "silent",
             Self::Down => "down",

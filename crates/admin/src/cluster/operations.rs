@@ -117,6 +117,7 @@ mod tests {
                 id,
                 address: format!("node-{id}:7280"),
                 state: State::Serving,
+                shut: Vec::new(),
                 votes: true,
                 applied: Some(500 + id),
                 sessions: 0,

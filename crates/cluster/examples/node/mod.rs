@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::{Applied, Bootstrap, Node, Secret, Settings};
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
 use rookery_routing::Table;
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry;
@@ -37,6 +37,8 @@ pub(crate) async fn start(
         tls: None,
         max_voters: 3,
         heartbeat: Duration::from_millis(200),
+        join_timeout: Duration::from_secs(120),
+        wait: WaitStatus::default(),
         clock: Clock::system(),
         secret: Secret([0; 32]),
     };

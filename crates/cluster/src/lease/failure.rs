@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::boot_time;
-use rookery_routing::{Command, MemberId, RunId};
+use rookery_routing::{Command, MemberId, RunId, Standing};
 use rookery_wire::leases::InquireRequest;
 use tokio::time::MissedTickBehavior;
 use tonic::Request;
@@ -16,7 +16,6 @@ use tonic::Request;
 use super::{ANSWER, PERIOD, in_time};
 use crate::calls::Rpc;
 use crate::member::Member;
-use crate::peers::Peers;
 
 /// What the voters have said is old after this time. None of them can have started again and be in the table meanwhile.
 const FRESH: Duration = Duration::from_secs(1);
@@ -25,13 +24,16 @@ const FRESH: Duration = Duration::from_secs(1);
 const AGREED: u32 = 4;
 
 /// Looks for as long as the node lives, whenever it leads.
-pub(crate) async fn run(member: Arc<Member>, peers: Peers) {
+pub(crate) async fn run(member: Arc<Member>) {
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // Who is to go although others hear it, and for how many looks.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;
+        let Some(own) = *member.leases.own.lock() else {
+            continue;
+        };
         let members = member.table.members();
         let runs = members.iter().filter_map(|(_, it)| it.run);
         {
@@ -45,7 +47,6 @@ pub(crate) async fn run(member: Arc<Member>, peers: Peers) {
         if !leads || !member.is_led() {
             continue;
         }
-        let own = RunId(peers.run_id());
         let odd = member.odd_one(own);
         found = (odd, if found.0 == odd { found.1 + 1 } else { 1 });
         let others = members.iter().filter_map(|(_, it)| Some(it.run?.run_id));
@@ -53,19 +54,19 @@ pub(crate) async fn run(member: Arc<Member>, peers: Peers) {
             let is_odd = found.0 == Some(run) && found.1 >= AGREED;
             let is_suspect = (member.leases.witness.lock()).is_suspect(run, boot_time());
             if is_odd || is_suspect {
-                end(&member, &peers, run, is_odd).await;
+                end(&member, run, is_odd).await;
             }
         }
     }
 }
 
 /// Ends a run in the log if a majority of the voters says that it is gone. One that others cannot reach is answered no more first.
-async fn end(member: &Member, peers: &Peers, run: RunId, is_odd: bool) {
-    if !is_odd && !inquire(member, peers, run, false).await {
+async fn end(member: &Member, run: RunId, is_odd: bool) {
+    if !is_odd && !inquire(member, run, false).await {
         return;
     }
     let begun = boot_time();
-    if !inquire(member, peers, run, true).await || boot_time().saturating_sub(begun) > FRESH {
+    if !inquire(member, run, true).await || boot_time().saturating_sub(begun) > FRESH {
         return;
     }
     let members = member.table.members();
@@ -82,7 +83,7 @@ async fn end(member: &Member, peers: &Peers, run: RunId, is_odd: bool) {
 }
 
 /// Whether a majority of the voters says that a run is gone. Whoever does not answer holds nobody up.
-async fn inquire(member: &Member, peers: &Peers, run: RunId, give_up: bool) -> bool {
+async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
     let voters = member.voters();
     let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
     let members = member.table.members();
@@ -93,7 +94,7 @@ async fn inquire(member: &Member, peers: &Peers, run: RunId, give_up: bool) -> b
                 return member.is_gone(run, give_up).await.then_some(id);
             }
             let address = address?;
-            let mut client = peers.leases(id, &address);
+            let mut client = member.peers.leases(id, &address);
             let mut request = Request::new(InquireRequest {
                 run: run.0,
                 give_up,
@@ -126,16 +127,25 @@ impl Member {
         let reports = witness.reports(boot_time());
         let mut reports: BTreeMap<_, _> = reports.map(|(run, whom)| (run, whom.clone())).collect();
         reports.insert(own, unreachable);
-        odd_one(&reports, own)
+        let members = self.table.members();
+        let joining = members
+            .iter()
+            .filter(|(_, it)| it.standing == Standing::Joining);
+        let joining = joining.filter_map(|(_, it)| Some(it.run?.run_id)).collect();
+        odd_one(&reports, &joining, own)
     }
 }
 
-/// By whom each of those who answer cannot reach. Of two that do not reach each other it is the one that fewer others reach; in a
-/// tie, the newer run; never the leader, `own`, whose log the other one does not get.
-fn odd_one(reports: &BTreeMap<RunId, BTreeSet<RunId>>, own: RunId) -> Option<RunId> {
+/// Picks the run to declare dead, from the runs that each reporter cannot reach. Of two that do not reach each other it is the one
+/// that is still `joining`; then the one that fewer others reach; then the newer one. It is never the leader, `own`.
+fn odd_one(
+    reports: &BTreeMap<RunId, BTreeSet<RunId>>,
+    joining: &BTreeSet<RunId>,
+    own: RunId,
+) -> Option<RunId> {
     let rank = |run: &RunId| {
         let missed_by = reports.values().filter(|whom| whom.contains(run));
-        (*run != own, missed_by.count(), *run)
+        (*run != own, joining.contains(run), missed_by.count(), *run)
     };
     let pairs = reports.iter().flat_map(|(by, whom)| {
         // Whoever is silent for all is no matter of opinion. The leader hears the others, or hears from them.
@@ -156,9 +166,20 @@ mod tests {
 
     /// Who goes when node 1 leads and these runs do not reach each other.
     fn odd(reports: &[(u32, &[u32])]) -> Option<u32> {
+        odd_while_joining(reports, &[])
+    }
+
+    fn odd_while_joining(reports: &[(u32, &[u32])], joining: &[u32]) -> Option<u32> {
         let runs = |runs: &[u32]| runs.iter().copied().map(RunId).collect();
         let reports = reports.iter().map(|(run, whom)| (RunId(*run), runs(whom)));
-        odd_one(&reports.collect(), RunId(1)).map(|run| run.0)
+        odd_one(&reports.collect(), &runs(joining), RunId(1)).map(|run| run.0)
+    }
+
+    #[test]
+    fn a_joining_node_never_displaces_a_serving_one() {
+        let reports: [(u32, &[u32]); 3] = [(1, &[]), (2, &[]), (3, &[2])];
+        assert_eq!(odd(&reports), Some(2));
+        assert_eq!(odd_while_joining(&reports, &[3]), Some(3));
     }
 
     #[test]

@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::{Lease, boot_time};
-use rookery_routing::{MemberId, Members, RunId};
+use rookery_routing::{MemberId, Members, RunId, Standing};
 use rookery_wire::leases::RenewRequest;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
@@ -20,15 +21,17 @@ use crate::peers::Peers;
 /// A node that has not answered for so long cannot be reached from here.
 const UNREACHABLE: Duration = Duration::from_secs(6);
 
-/// What a node said when it was asked.
+/// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Said {
-    /// This node may go on, as far as that voter knows.
+enum Reply {
+    /// A voter has granted it.
     Granted,
-    /// It is there, and its answer does not count.
-    There,
-    /// Nothing.
-    Nothing,
+    /// A learner has answered, which does not count.
+    NoVote,
+    /// The peer has declared this run dead.
+    Refused,
+    /// There was no answer.
+    Missing,
 }
 
 /// When the newest requests were sent that others have answered.
@@ -38,11 +41,18 @@ struct Answers {
     granted: BTreeMap<u64, Duration>,
     /// By runs. One that never answered counts from when it was asked first.
     heard: BTreeMap<RunId, Duration>,
+    /// The last reply of each run.
+    last: BTreeMap<RunId, Reply>,
 }
 
-/// Asks all nodes again and again, until this run is over.
-pub(crate) async fn run(member: Arc<Member>, peers: Peers, lease: Lease) {
-    let own = RunId(peers.run_id());
+/// Renews the lease of the run `own` until that run is over. While somebody listens, `obstacle` says why the run cannot serve yet.
+pub(crate) async fn run(
+    member: Arc<Member>,
+    own: RunId,
+    lease: Lease,
+    obstacle: watch::Sender<Option<String>>,
+) {
+    let peers = member.peers.of_run(own.0);
     let mut ticks = tokio::time::interval(PERIOD);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut under_way = FuturesUnordered::new();
@@ -52,10 +62,10 @@ pub(crate) async fn run(member: Arc<Member>, peers: Peers, lease: Lease) {
     while !member.has_stopped() {
         tokio::select! {
             _ = ticks.tick() => {
-                let members = member.table.members();
-                if members.is_over(own) {
+                if member.is_declared_dead(own) {
                     break;
                 }
+                let members = member.table.members();
                 answers.retain(&members);
                 if member.leases.grants_itself(own) {
                     answers.granted.insert(member.identity.member, boot_time());
@@ -69,30 +79,46 @@ pub(crate) async fn run(member: Arc<Member>, peers: Peers, lease: Lease) {
                 }
                 *member.leases.unreachable.lock() = answers.unreachable(boot_time());
             }
-            Some((of, sent, said)) = under_way.next() => {
+            Some((of, sent, reply)) = under_way.next() => {
                 asked.remove(&of.1);
-                answers.note(of, sent, said);
+                answers.note(of, sent, reply);
             }
+            () = member.leases.new_caller.notified() => ticks.reset_immediately(),
         }
-        if let Some(since) = majority(&member.voters(), &answers.granted) {
+        let (voters, members) = (member.voters(), member.table.members());
+        if let Some(since) = majority(&voters, &answers.granted) {
             lease.extend(since + LEASE);
         }
-        let holds = lease.holds();
-        member.metrics.leases.held.set(i64::from(holds));
-        match (std::mem::replace(&mut held, holds), holds) {
-            (true, false) => {
-                tracing::error!(
-                    "no majority of the nodes has answered this one for {} s: it serves nobody until one does",
-                    LEASE.as_secs()
-                );
-                lease.end();
-            }
-            (false, true) => tracing::info!("a majority of the nodes answers this one: it may act"),
-            _ => {}
+        if answers.is_refused(&voters, &members) {
+            *member.leases.refused.lock() = Some(own);
+        }
+        held = note_change(&member, &lease, held);
+        if !obstacle.is_closed() {
+            obstacle.send_replace(if held {
+                answers.one_way(&member, own)
+            } else {
+                Some(answers.tally(&voters))
+            });
         }
     }
     lease.end();
     member.metrics.leases.held.set(0);
+}
+
+/// Logs when the lease is gained or lost, and returns whether it holds.
+fn note_change(member: &Member, lease: &Lease, held: bool) -> bool {
+    let holds = lease.holds();
+    member.metrics.leases.held.set(i64::from(holds));
+    if held && !holds {
+        let seconds = LEASE.as_secs();
+        tracing::error!(
+            "lease lost: no quorum has answered for {seconds} s; this node serves no clients until one does"
+        );
+        lease.end();
+    } else if holds && !held {
+        tracing::info!("lease granted by a quorum");
+    }
+    holds
 }
 
 async fn ask(
@@ -100,7 +126,7 @@ async fn ask(
     peers: &Peers,
     (id, run): (u64, RunId),
     address: Arc<str>,
-) -> ((u64, RunId), Duration, Said) {
+) -> ((u64, RunId), Duration, Reply) {
     let unreachable = member.leases.unreachable.lock().clone();
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
@@ -110,17 +136,13 @@ async fn ask(
     let sent = boot_time();
     let answer = in_time(client.renew(request));
     let answer = member.peers.calls.note(Rpc::Renew, &address, answer).await;
-    let said = match answer.map(Response::into_inner) {
-        Ok(answer) if answer.votes => Said::Granted,
-        Ok(_) => Said::There,
-        Err(status) => match status.code() {
-            // One of a version that gives nobody up.
-            Code::Unimplemented => Said::Granted,
-            Code::Aborted => Said::There,
-            _ => Said::Nothing,
-        },
+    let reply = match answer.map(Response::into_inner) {
+        Ok(answer) if answer.votes => Reply::Granted,
+        Ok(_) => Reply::NoVote,
+        Err(status) if status.code() == Code::Aborted => Reply::Refused,
+        Err(_) => Reply::Missing,
     };
-    ((id, run), sent, said)
+    ((id, run), sent, reply)
 }
 
 /// The latest time at which a majority of each set had granted something.
@@ -140,15 +162,58 @@ impl Answers {
     fn retain(&mut self, members: &Members) {
         (self.granted).retain(|id, _| members.get(MemberId(*id)).is_some());
         self.heard.retain(|run, _| members.is_alive(*run));
+        self.last.retain(|run, _| members.is_alive(*run));
     }
 
-    fn note(&mut self, (id, run): (u64, RunId), sent: Duration, said: Said) {
-        if said != Said::Nothing {
+    fn note(&mut self, (id, run): (u64, RunId), sent: Duration, reply: Reply) {
+        self.last.insert(run, reply);
+        if reply != Reply::Missing {
             self.heard.insert(run, sent);
         }
-        if said == Said::Granted {
+        if reply == Reply::Granted {
             self.granted.insert(id, sent);
         }
+    }
+
+    /// Whether so many voters refuse this run that the rest are no majority.
+    fn is_refused(&self, voters: &[BTreeSet<u64>], members: &Members) -> bool {
+        let refuses = |id: &&u64| {
+            let run = members.run(MemberId(**id));
+            run.and_then(|run| self.last.get(&run)) == Some(&Reply::Refused)
+        };
+        let is_blocked =
+            |set: &BTreeSet<u64>| set.iter().filter(refuses).count() >= set.len().div_ceil(2);
+        voters.iter().any(is_blocked)
+    }
+
+    /// Says how many voters have granted the lease.
+    fn tally(&self, voters: &[BTreeSet<u64>]) -> String {
+        let all: BTreeSet<&u64> = voters.iter().flatten().collect();
+        let granted = all
+            .iter()
+            .filter(|id| self.granted.contains_key(id))
+            .count();
+        format!("{granted} of {} voters have granted it", all.len())
+    }
+
+    /// Names a peer with sessions that is connected to this node in one direction only, or was not tried yet. A peer that is
+    /// silent in both directions may be dead, and holds nobody up.
+    fn one_way(&self, member: &Member, own: RunId) -> Option<String> {
+        let members = member.table.members();
+        let mut active = members
+            .iter()
+            .filter(|(_, it)| it.standing != Standing::Joining);
+        active.find_map(|(_, peer)| {
+            let run = peer.run.map(|run| run.run_id).filter(|run| *run != own)?;
+            let answers = self.last.get(&run).map(|reply| *reply != Reply::Missing);
+            let calls = member.leases.witness.lock().knows(run);
+            let (peer, own) = (&peer.address, member.peers.own_address());
+            match (answers, calls) {
+                (Some(true), false) => Some(format!("{peer} does not reach this node at {own}")),
+                (None, _) | (Some(false), true) => Some(format!("this node does not reach {peer}")),
+                (Some(true), true) | (Some(false), false) => None,
+            }
+        })
     }
 
     /// The runs that have not answered for long.
@@ -202,11 +267,11 @@ mod tests {
     fn a_run_is_unreachable_when_it_has_not_answered_for_long_whatever_its_node_did_before() {
         let (at, run) = (Duration::from_secs, RunId);
         let mut answers = Answers::default();
-        answers.note((2, run(5)), at(10), Said::There);
+        answers.note((2, run(5)), at(10), Reply::NoVote);
         assert_eq!(answers.unreachable(at(15)), BTreeSet::new());
-        answers.note((2, run(5)), at(15), Said::Nothing);
+        answers.note((2, run(5)), at(15), Reply::Missing);
         assert_eq!(answers.unreachable(at(16)), BTreeSet::from([run(5)]));
-        answers.note((2, run(6)), at(17), Said::There);
+        answers.note((2, run(6)), at(17), Reply::NoVote);
         assert_eq!(answers.unreachable(at(18)), BTreeSet::from([run(5)]));
     }
 }

@@ -18,14 +18,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_lifecycle::{Lease, TaskScope};
+use rookery_lifecycle::{Lease, TaskScope, WaitStatus};
 use rookery_routing::RunId;
-use tokio::sync::SetOnce;
+use tokio::sync::{Notify, watch};
 use tonic::Status;
 
 use crate::error::ClusterError;
 use crate::member::Member;
-use crate::waiting::Waiting;
 use witness::Witness;
 
 /// How often a node asks, and how often the leader looks for those that do not.
@@ -48,30 +47,53 @@ async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T
 pub(crate) struct Leases {
     witness: Mutex<Witness>,
     /// The run of this node, once it is in its table. Before that it answers nobody: it may have forgotten whom it gave up.
-    own: SetOnce<RunId>,
+    own: Mutex<Option<RunId>>,
+    /// A run of this node that so many voters refuse that it can get no lease again.
+    refused: Mutex<Option<RunId>>,
     /// Runs that do not answer this node.
     unreachable: Mutex<BTreeSet<RunId>>,
+    /// Signalled when a run calls for the first time. It waits to be called back before it serves.
+    new_caller: Notify,
 }
 
-/// This run is in the table of its node. Returns its right to act when the others have granted it for the first time.
-pub(crate) async fn start(
+/// Starts the task that declares silent runs dead whenever this node leads.
+pub(crate) fn detect_failures(member: &Arc<Member>, scope: &TaskScope) -> Result<(), ClusterError> {
+    let spawned = scope.spawn("failure detection", failure::run(Arc::clone(member)));
+    spawned.map_err(|_| ClusterError::ended())
+}
+
+/// Obtains the first lease of a run that is in this node's table, and keeps renewing it. `None` if the run is declared dead first.
+///
+/// It also waits until no peer is connected in one direction only: such a node would be declared dead soon after its first logins.
+pub(crate) async fn acquire(
     member: &Arc<Member>,
     run: RunId,
+    wait: &WaitStatus,
     scope: &TaskScope,
-) -> Result<Lease, ClusterError> {
-    if member.leases.own.set(run).is_err() {
-        tracing::error!("the run of this node is known already");
-    }
-    let (peers, lease) = (member.peers.of_run(run.0), Lease::to_be_granted());
-    let holding = holder::run(Arc::clone(member), peers.clone(), lease.clone());
-    let looking = failure::run(Arc::clone(member), peers);
+) -> Result<Option<Lease>, ClusterError> {
+    wait.begin("a lease from a quorum of the voters");
+    *member.leases.own.lock() = Some(run);
+    let lease = Lease::to_be_granted();
+    let (obstacle, mut changes) = watch::channel(None);
+    let holder = holder::run(Arc::clone(member), run, lease.clone(), obstacle);
     scope
-        .spawn("lease", holding)
-        .and_then(|()| scope.spawn("failure detection", looking))
+        .spawn("lease", holder)
         .map_err(|_| ClusterError::ended())?;
-    let mut waiting = Waiting::new("for a majority of the nodes to let this one act");
-    while !lease.holds() {
-        waiting.pause(String::new).await;
+    // The holder ends with its run.
+    while changes.changed().await.is_ok() {
+        match changes.borrow_and_update().clone() {
+            Some(obstacle) => wait.explain(obstacle),
+            None => return Ok(Some(lease)),
+        }
     }
-    Ok(lease)
+    Ok(None)
+}
+
+// === impl Member ===
+
+impl Member {
+    /// Whether a run of this node was declared dead. The voters' refusals show that even if the leader cannot reach this node.
+    pub(crate) fn is_declared_dead(&self, run: RunId) -> bool {
+        self.table.members().is_over(run) || *self.leases.refused.lock() == Some(run)
+    }
 }

@@ -35,19 +35,26 @@ impl Leases for Service {
         request: Request<RenewRequest>,
     ) -> Result<Response<RenewResponse>, Status> {
         self.is_meant(&request)?;
-        let caller = request.extensions().get::<Caller>();
-        let run = caller.map(|caller| RunId(caller.run_id));
-        let run = run.ok_or_else(|| Status::unauthenticated("who calls?"))?;
+        let caller = request.extensions().get::<Caller>().cloned();
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
+        let run = RunId(caller.run_id);
         let unreachable = request.into_inner().unreachable;
         let unreachable = unreachable.into_iter().map(RunId).collect();
         let member = &self.0;
-        if member.leases.own.get().is_none() {
+        if member.leases.own.lock().is_none() {
             return Err(Status::unavailable("this node is still starting"));
         }
         let is_over = member.table.members().is_over(run);
-        let may = !is_over && (member.leases.witness.lock()).renew(run, unreachable, boot_time());
-        if !may {
-            return Err(Status::aborted("the run was given up"));
+        let mut witness = member.leases.witness.lock();
+        let is_new = !witness.knows(run);
+        if is_over || !witness.renew(run, unreachable, boot_time()) {
+            return Err(Status::aborted("the run was declared dead"));
+        }
+        drop(witness);
+        // Followers exchange no Raft calls, so an address learned from a former leader would stay for ever.
+        member.peers.learn(caller.member, &caller.address);
+        if is_new {
+            member.leases.new_caller.notify_one();
         }
         let votes = member.votes();
         Ok(Response::new(RenewResponse { votes }))
@@ -69,7 +76,7 @@ impl Leases for Service {
 impl Member {
     /// Whether a run is gone, as far as this voter knows. If it is to be given up, it is answered no more.
     pub(super) async fn is_gone(&self, run: RunId, give_up: bool) -> bool {
-        if !self.votes() || self.leases.own.get().is_none() {
+        if !self.votes() || self.leases.own.lock().is_none() {
             return false;
         }
         let (is_suspect, has_asked) = {
@@ -81,7 +88,7 @@ impl Member {
             let answers = async { !has_asked && self.answers(run).await };
             let (is_refused, answers) = tokio::join!(self.is_refused(run), answers);
             if answers {
-                // Its version knows no leases.
+                // It is still catching up with the log.
                 return false;
             }
             refused = is_refused;
@@ -95,10 +102,12 @@ impl Member {
 
     /// Whether nothing listens any more where a run was.
     async fn is_refused(&self, run: RunId) -> bool {
-        let Some((_, address)) = self.whereabouts(run) else {
+        // Not by DNS: a stale answer would show a live node as ended.
+        let known = self.whereabouts(run);
+        let Some(socket) = known.and_then(|(_, at)| self.peers.resolver.last_known(&at)) else {
             return false;
         };
-        let connected = timeout(PERIOD, TcpStream::connect(&*address)).await;
+        let connected = timeout(PERIOD, TcpStream::connect(socket)).await;
         matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
     }
 

@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use rookery_delivery::{
     HttpSessions, NodeId, Nodes as _, NotMoved, SessionId, SessionKey, SessionTransfer,
 };
-use rookery_routing::{Change, OnConflict, Outcome, Route, RunId};
+use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, Standing};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
@@ -46,6 +46,13 @@ impl PeerSessions {
     /// Whether no other node serves.
     pub fn are_none(&self) -> bool {
         self.view.others().is_empty()
+    }
+
+    /// Whether another member is starting, or has stopped in order. It may be about to restore sessions that it has saved.
+    pub fn is_any_returning(&self) -> bool {
+        let members = self.view.table.members();
+        let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
+        others.any(|(_, member)| member.standing != Standing::Serving)
     }
 
     /// Whether the home of an account is on this node.

@@ -41,7 +41,7 @@ async fn one_of_two_goes_on_when_the_other_ends_in_order() {
     first.node.propose(&serve).await.unwrap();
     let drain = Command::Drain(first.node.id());
     first.node.propose(&drain).await.unwrap();
-    first.node.lead_no_more().await;
+    first.node.step_down().await;
     first.stop().await;
     assert_eq!(second.bind("romeo@example.com", 1).await, Outcome::Done);
     second.stop().await;

@@ -13,6 +13,7 @@ mod running;
 mod sharing;
 mod slow;
 mod trust;
+mod unreachable;
 
 use std::time::Duration;
 
@@ -142,7 +143,7 @@ async fn who_is_to_lead_does_while_others_go_on_changing_the_table() {
     };
     tokio::join!(changing, leading);
     while first.node.leader() == Some(first.node.id()) {
-        first.node.lead_no_more().await;
+        first.node.step_down().await;
     }
     for node in nodes {
         assert!(!node.node.has_stopped());
@@ -170,6 +171,22 @@ async fn a_node_that_starts_again_is_the_same_member_with_a_new_run() {
     );
     assert_eq!(again.bind("juliet@example.com", 2).await, Outcome::Done);
     again.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_that_restarts_at_another_address_is_reached_by_every_node() {
+    let first = new(&[]).await;
+    let second = new(&[&first.address]).await;
+    let third = new(&[&first.address]).await;
+    wait_for_voters(&[&first, &second, &third]).await;
+    have_lead(&first, second.node.id()).await;
+    let first = start(first.stop().await, &[&second.address]).await.unwrap();
+    for node in [&second, &third] {
+        assert!(node.node.survey().await.contains_key(&first.node.id()));
+    }
+    for running in [first, second, third] {
+        running.stop().await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

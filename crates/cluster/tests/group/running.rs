@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_cluster::{Applied, Bootstrap, ClusterError, Node, Proposals, Secret, Settings};
 use rookery_delivery::SessionId;
-use rookery_lifecycle::{Clock, TaskScope};
+use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
 use rookery_routing::{Answer, Change, Named, OnConflict, Outcome, Table};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry;
@@ -56,6 +56,8 @@ impl Plan {
             tls: None,
             max_voters: 3,
             heartbeat: Duration::from_millis(200),
+            join_timeout: Duration::from_secs(120),
+            wait: WaitStatus::default(),
         };
         Self {
             settings,

@@ -10,7 +10,7 @@ use rookery_cluster::{Forwarder, QueueLimits};
 use rookery_delivery::{
     ClusterHandler, Envelope, NodeId, PeerMessage, SessionId, SessionKey, ToSession,
 };
-use rookery_routing::{Answer, Change, Command, Named, OnConflict, Outcome};
+use rookery_routing::{Answer, Change, Command, Named, OnConflict, Outcome, Table};
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
@@ -116,12 +116,12 @@ async fn who_lacks_the_table_does_not_vote_and_holds_up_nobody() {
     let wire = plan.behind_a_wire().await;
     wire.slow_down(RATE / 2);
     let others = async {
-        let votes = first.node.until(|node| node.voters().len() > 1);
-        votes.await.unwrap();
+        let is_admitted = |table: &Table| table.members().len() == 3;
+        first.until("the third is a member", is_admitted).await;
         for session in 0..20 {
             let account = format!("late{session}@example.com");
             assert_eq!(first.bind(&account, session).await, Outcome::Done);
-            assert_eq!(first.node.voters(), [first.node.id(), second.node.id()]);
+            assert_eq!(first.node.voters(), [first.node.id()]);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         wire.slow_down(u32::MAX);

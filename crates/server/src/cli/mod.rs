@@ -216,7 +216,7 @@ fn load(file: Option<PathBuf>) -> Result<Loaded, Failure> {
 
 fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
     let loaded = load(file)?;
-    let warnings = run::check_certificates(&loaded.config)?;
+    let warnings = run::check_certificates(&loaded.config)? + run::check_files(&loaded.config);
     run::check_components(&loaded.config)?;
     run::check_federation_files(&loaded.config)?;
     run::check_tracing(&loaded.config)?;

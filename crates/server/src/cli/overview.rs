@@ -29,7 +29,9 @@ pub(super) fn status(cluster: &Cluster) -> String {
     for problem in problems {
         text.extend(["  ! ", &problem, "\n"]);
     }
+    let serving = cluster.nodes.iter().filter(|node| node.serves()).count();
     text.extend([
+        &format!("nodes     {serving} of {} serve\n", cluster.nodes.len()),
         "leader    ",
         &leader(cluster),
         "\n",
@@ -64,11 +66,14 @@ fn leader(cluster: &Cluster) -> String {
 fn voters(cluster: &Cluster) -> String {
     let (voters, answering) = cluster.voters();
     let spare = match cluster.spare() {
-        None => "too few to go on".to_owned(),
-        Some(0) => "none may be lost".to_owned(),
+        _ if !cluster.has_quorum() => "too few to go on".to_owned(),
+        None | Some(0) => "none may be lost".to_owned(),
         Some(spare) => format!("{spare} may be lost"),
     };
-    format!("{answering} of {voters} answer; {spare}")
+    match cluster.serving_voters() {
+        serving if serving == answering => format!("{answering} of {voters} answer; {spare}"),
+        serving => format!("{answering} of {voters} answer, {serving} of them serving; {spare}"),
+    }
 }
 
 /// The nodes, a line each, below the names of the columns.
@@ -149,6 +154,7 @@ mod tests {
             id,
             address: format!("node-{id}:7280"),
             state: applied.map_or(State::Silent, |_| State::Serving),
+            shut: Vec::new(),
             votes: true,
             applied,
             sessions: 20 / id,
@@ -165,8 +171,9 @@ mod tests {
         };
         let expected = "\
 cluster 5f: 2 problems
-  ! 2 of 3 voters answer: the loss of one more stops the cluster; bring the others back
+  ! 2 of 3 voters serve: the loss of one more stops the cluster; bring the others back
   ! node 17 (node-17:7280) does not answer node 1: look at its process and at the network between them; if it stays silent, the others take over from it within 20 seconds
+nodes     2 of 3 serve
 leader    node 1 (node-1:7280)
 voters    2 of 3 answer; none may be lost
 sessions  25

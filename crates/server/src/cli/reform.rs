@@ -39,7 +39,7 @@ fn is_lost(config: &Config) -> Result<(), Failure> {
         return Ok(());
     };
     match server.request(&Request::ClusterStatus)? {
-        Response::Cluster(cluster) if cluster.spare().is_some() => {
+        Response::Cluster(cluster) if cluster.has_quorum() => {
             let (voters, answering) = cluster.voters();
             Err(Failure::Refused(format!(
                 "{answering} of {voters} voters answer: the cluster is not lost; see `rookery cluster status`"

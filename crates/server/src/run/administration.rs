@@ -6,10 +6,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_admin::Nodes;
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_cluster::{Node as ClusterNode, PeerSessions, ProposeError};
+use rookery_cluster::{Node as ClusterNode, PeerSessions, Progress, ProposeError};
 use rookery_routing::{Answer, Command, Member, MemberId, Standing};
-use rookery_telemetry::Label;
-use rookery_web::{Gate, Health};
+use rookery_web::Health;
 use tokio::time::timeout;
 
 /// How long the others may take to go on without the vote of a node.
@@ -27,6 +26,8 @@ pub(super) struct Oversight {
 impl Nodes for Oversight {
     async fn look(&self) -> Cluster {
         let node = &self.node;
+        let shut = self.health.closed_gates();
+        node.report_closed_gates(shut.clone());
         let progress = node.survey().await;
         let table = Arc::clone(node.table());
         let counted = tokio::task::spawn_blocking(move || table.session_counts());
@@ -40,7 +41,10 @@ impl Nodes for Oversight {
             Node {
                 id: id.0,
                 address: member.address.to_string(),
-                state: state(member, applied.is_some()),
+                state: state(member, progress),
+                shut: progress
+                    .map(|it| it.closed_gates.clone())
+                    .unwrap_or_default(),
                 votes: voters.contains(&id),
                 applied,
                 sessions: sessions.copied().unwrap_or_default(),
@@ -58,7 +62,7 @@ impl Nodes for Oversight {
                 .map(|it| it.last)
                 .max()
                 .unwrap_or_default(),
-            shut: self.shut(),
+            shut,
             nodes: members.iter().map(seen).collect(),
         }
     }
@@ -91,22 +95,15 @@ impl Nodes for Oversight {
     }
 }
 
-impl Oversight {
-    /// The gates of this node that are shut, but for the one that a drain shuts.
-    fn shut(&self) -> Vec<String> {
-        let gates = self.health.gates();
-        let shut = gates.filter(|(gate, open)| !open && *gate != Gate::NotDraining);
-        shut.map(|(gate, _)| gate.value().to_owned()).collect()
-    }
-}
-
-fn state(member: &Member, answers: bool) -> State {
-    match member.standing {
+fn state(member: &Member, progress: Option<&Progress>) -> State {
+    match (member.standing, progress) {
         _ if member.run.is_none() => State::Down,
-        _ if !answers => State::Silent,
-        Standing::Joining => State::Joining,
-        Standing::Serving => State::Serving,
-        Standing::Draining => State::Draining,
+        (_, None) => State::Silent,
+        (Standing::Joining, _) => State::Joining,
+        (Standing::Draining, _) => State::Draining,
+        (Standing::Serving, Some(progress)) if progress.stopping => State::Draining,
+        (Standing::Serving, Some(progress)) if progress.closed_gates.is_empty() => State::Serving,
+        (Standing::Serving, Some(_)) => State::NotReady,
     }
 }
 

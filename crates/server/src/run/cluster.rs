@@ -32,6 +32,10 @@ const EVENTS: usize = 4096;
 /// How long the others are told that this node is gone. If they do not hear it, they find out.
 const GOING: Duration = Duration::from_secs(2);
 
+/// How long a node that a quorum has registered may be unable to serve before it exits. Longer than DNS caches are stale, since
+/// nodes of the previous release find each other by DNS only.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+
 /// What joins this node to the others.
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
@@ -185,6 +189,10 @@ impl Cluster {
             return Ok(None);
         };
         cluster.view.admit(listening.local_sessions());
+        context
+            .health
+            .wait()
+            .begin("the cluster to record that this node serves");
         let served = cluster.node.serve().await;
         served.map_err(ClusterError::from)?;
         let handover = Handover {
@@ -207,6 +215,10 @@ impl Cluster {
 
     /// Tells the others that this run is over, and stops taking part.
     pub(super) async fn leave(&self) {
+        // During the drain another node may have left, or have made this one the leader.
+        if self.node.is_led() {
+            self.node.step_down().await;
+        }
         let down = Command::Down(self.node.run_id());
         let told = tokio::time::timeout(GOING, self.node.propose(&down)).await;
         if !matches!(told, Ok(Ok(_))) {
@@ -243,5 +255,7 @@ fn settings(
         tls,
         max_voters: config.max_voters.get(),
         heartbeat: config.heartbeat(),
+        join_timeout: JOIN_TIMEOUT,
+        wait: context.health.wait().clone(),
     })
 }

@@ -32,13 +32,13 @@ use super::stores::Stores;
 use super::threads::{self, Arbiters};
 use super::{
     certificates, clients, components, development, federation, files, gates, memory, pubsub,
-    relay, rooms, traces,
+    relay, rooms, slow_waits, traces,
 };
 use crate::build;
 use crate::config::{Config, Loaded};
 
 /// Tasks of the node itself: heartbeat, gates, certificates, HTTP.
-const OWN_TASKS: usize = 16;
+const OWN_TASKS: usize = 32;
 /// One for each address that clients connect to.
 const LISTENERS: usize = 256;
 /// Connections with other servers, and keys that these have to prove.
@@ -106,6 +106,22 @@ pub fn features(
     Ok(registry.freeze()?)
 }
 
+// === impl Scopes ===
+
+impl Scopes {
+    fn new(control: &Handle) -> Self {
+        let scope = |name, limit| TaskScope::new(name, control.clone(), limit);
+        Self {
+            own: scope("node", OWN_TASKS),
+            listeners: scope("listeners", LISTENERS),
+            servers: scope("servers", SERVER_TASKS),
+            accounts: scope("accounts", ACCOUNT_TASKS),
+            admin: scope("admin", ADMINISTRATORS),
+            cluster: scope("cluster", CLUSTER_TASKS),
+        }
+    }
+}
+
 // === impl NodeContext ===
 
 impl NodeContext {
@@ -125,15 +141,9 @@ impl NodeContext {
         let directory = DataDirectory::prepare(&config.data_dir)?;
         let lock = directory.lock()?;
         health.set(Gate::Config, true);
-        let scope = |name, limit| TaskScope::new(name, control.clone(), limit);
-        let scopes = Scopes {
-            own: scope("node", OWN_TASKS),
-            listeners: scope("listeners", LISTENERS),
-            servers: scope("servers", SERVER_TASKS),
-            accounts: scope("accounts", ACCOUNT_TASKS),
-            admin: scope("admin", ADMINISTRATORS),
-            cluster: scope("cluster", CLUSTER_TASKS),
-        };
+        let scopes = Scopes::new(&control);
+        let reporter = slow_waits::report(health.wait().clone());
+        scopes.own.spawn("slow waits", reporter)?;
         traces::start(&config, &registry, &control, &scopes.own)?;
         let rooms = rooms::prepare(&config, &clock, &registry);
         let pubsub = pubsub::prepare(&config, &clock, &registry);
@@ -179,6 +189,7 @@ impl NodeContext {
 
     pub(super) fn certificates(&self) -> Result<Arc<CertificateStore>, StartError> {
         let store = certificates::load(&self.config, &self.directory, &self.clock, &self.registry)?;
+        gates::look_at_certificates(&store, &self.health, &self.clock);
         rookery_tls::watch(store.clone(), &self.scopes.own, self.signal.clone())?;
         let (changed, directory) = (store.clone(), self.directory.clone());
         let clock = self.clock.clone();
@@ -190,9 +201,10 @@ impl NodeContext {
     /// The store, with the message log.
     pub(super) async fn stores(&self) -> Result<Stores, StartError> {
         let config = &self.config.store;
+        self.health.wait().begin("the store to open");
         let stores = Stores::open(config, &self.directory, &self.control, &self.registry).await?;
         stores.bring_up_to_date().await?;
-        self.health.set(Gate::Store, stores.health().is_ok());
+        gates::watch_start(stores.clone(), self.health.clone(), &self.scopes.own)?;
         Ok(stores)
     }
 
@@ -286,6 +298,7 @@ impl NodeContext {
     /// Files that users send, where they can. Old ones leave.
     pub(super) fn files(&self) -> Result<Option<Files>, StartError> {
         let files = files::open(&self.config, &self.directory, &self.registry)?;
+        files::check(&self.config);
         if let Some(files) = &files {
             rookery_files::sweep(files.clone(), &self.scopes.own)?;
             let changed = files.clone();
@@ -390,7 +403,8 @@ impl NodeContext {
     pub(super) fn administration(&self) -> Result<Administration, StartError> {
         let tokens = Tokens::new(&self.config.admin.token)?;
         let scope = self.scopes.admin.clone();
-        let administration = Administration::new(tokens, scope, &self.registry);
+        let administration =
+            Administration::new(tokens, scope, &self.registry).showing(self.health.wait().clone());
         let changed = administration.clone();
         self.settings
             .tell(move |config| match Tokens::new(&config.admin.token) {
@@ -439,8 +453,10 @@ impl NodeContext {
             clock,
             &self.scopes.own,
         )?;
+        self.health.set(Gate::Store, stores.health().is_ok());
         self.health.set(Gate::Listeners, true);
         self.health.set(Gate::Cluster, true);
+        self.health.wait().end();
         self.health.enter(State::Serving);
         Ok(())
     }

@@ -8,7 +8,7 @@ use rookery_admin::TokenError;
 use rookery_auth::AccountError;
 use rookery_cluster::ClusterError;
 use rookery_extension::RegistryError;
-use rookery_lifecycle::ScopeClosed;
+use rookery_lifecycle::{ScopeClosed, Wait};
 use rookery_storage::StoreError;
 use rookery_storage_embedded::OpenError;
 use rookery_storage_redis::OpenError as RedisError;
@@ -122,7 +122,7 @@ pub enum StartError {
     Output(io::Error),
     /// The others have taken over from this node.
     #[error(
-        "the other nodes have given this one up while it was cut off or stood still; it ends, and is to be started again"
+        "the other nodes declared this node dead while it was cut off or frozen; it exits so that its supervisor restarts it"
     )]
     GivenUp,
     /// Another cluster has the place of this node's.
@@ -132,9 +132,10 @@ pub enum StartError {
     Over,
     /// The end took longer than it may.
     #[error(
-        "the end took longer than shutdown.timeout_seconds; some clients were not told, nothing that was confirmed is lost"
+        "the end took longer than shutdown.timeout_seconds{}; some clients were not told, nothing that was confirmed is lost",
+        .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
     )]
-    SlowEnd,
+    SlowEnd(Option<Wait>),
     /// A second signal came.
     #[error("ended at once by a second signal; nothing that was confirmed is lost")]
     ForcedEnd,
@@ -159,6 +160,7 @@ impl StartError {
                 | Self::Certificate(_)
                 | Self::ComponentSecret { .. }
                 | Self::Token(_)
+                | Self::Files(_)
                 | Self::Federation(_)
                 | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
                 | Self::Cluster(

@@ -29,6 +29,22 @@ struct Trouble {
     since: Option<Instant>,
 }
 
+/// Keeps the store gate true while the node starts, which may take long.
+pub(super) fn watch_start(
+    stores: Stores,
+    health: Health,
+    scope: &TaskScope,
+) -> Result<(), StartError> {
+    health.set(Gate::Store, stores.health().is_ok());
+    let watch = async move {
+        while matches!(health.state(), State::Starting | State::Joining) {
+            health.set(Gate::Store, stores.health().is_ok());
+            tokio::time::sleep(PERIOD).await;
+        }
+    };
+    Ok(scope.spawn("start gates", watch)?)
+}
+
 /// Starts the watch.
 pub(super) fn watch(
     stores: Stores,
@@ -67,6 +83,9 @@ pub(super) fn watch(
                 );
             }
             expired = over;
+            if let Some(node) = &cluster {
+                node.report_closed_gates(health.closed_gates());
+            }
         }
     };
     Ok(scope.spawn("gates", watch)?)
@@ -88,7 +107,7 @@ fn look_at_cluster(node: &Node, follows: bool, health: &Health) {
 }
 
 /// Which have expired. One must not keep clients of other hosts away.
-fn look_at_certificates(
+pub(super) fn look_at_certificates(
     certificates: &CertificateStore,
     health: &Health,
     clock: &Clock,

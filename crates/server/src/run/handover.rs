@@ -99,6 +99,9 @@ impl Handover {
     /// The node ends: the others learn that it takes nothing new, and get what it has. False if no other serves: then it
     /// keeps what it still has.
     pub(super) async fn leave(&self) -> bool {
+        self.health
+            .wait()
+            .begin("the cluster to record that this node drains");
         let drain = Command::Drain(self.node.id());
         let noted = timeout(NOTE, self.node.propose(&drain)).await;
         let is_noted = matches!(noted, Ok(Ok(_)));
@@ -124,11 +127,18 @@ impl Handover {
         let closed = self.router.sessions().await;
         self.drained.end(closed);
         self.router.close_all(Close::SystemShutdown).await;
+        self.health.wait().end();
     }
 
     /// Has another node lead, and gives away the sessions whose streams can be resumed.
     async fn give(&self) {
-        self.node.lead_no_more().await;
+        self.health
+            .wait()
+            .begin("another node to take over the vote and the leadership");
+        self.node.step_down().await;
+        self.health
+            .wait()
+            .begin("the sessions to move to other nodes");
         let local_sessions = self.listening.local_sessions();
         let sessions = self.router.sessions().await;
         // The other half is for the rest.

@@ -1,7 +1,7 @@
 //! A node, from its start to its end.
 //!
-//! * `node.rs` puts the parts together, in order, and takes them apart again; `context.rs` makes each of
-//!   them;
+//! * `node.rs` puts the parts together, in order, and takes them apart again; `context.rs` makes each
+//!   of them; `slow_waits.rs` reports the steps that take long;
 //! * `directory.rs` is what lies in `data_dir` besides the store; `certificates.rs`, `acme.rs`, `accounts.rs` and
 //!   `components.rs` make the parts that need more than their configuration;
 //! * `threads.rs` starts the threads and has them beat; `gates.rs` watches what readiness depends on, and
@@ -41,6 +41,7 @@ mod rooms;
 mod saved_sessions;
 mod settings;
 mod signals;
+mod slow_waits;
 mod stopwatch;
 mod stores;
 mod systemd;
@@ -64,7 +65,7 @@ pub use context::features;
 pub use directory::DataDirectory;
 pub use error::StartError;
 pub use federation::{check as check_federation, check_files as check_federation_files};
-pub use files::open as open_files;
+pub use files::{check as check_files, open as open_files};
 pub use stores::Stores;
 pub use threads::control_runtime;
 pub use traces::check as check_tracing;
@@ -133,8 +134,9 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
 /// Ends the node in order, if neither time nor patience runs out.
 async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     let timeout = Duration::from_secs(node.config().shutdown.timeout_seconds);
-    systemd::ending();
     let grace = node.retire();
+    systemd::ending(grace.saturating_add(timeout));
+    let wait = node.wait().clone();
     let (grace_seconds, seconds) = (grace.as_secs(), timeout.as_secs());
     tracing::info!(
         grace_seconds,
@@ -147,7 +149,7 @@ async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     };
     tokio::select! {
         () = stop => Ok(()),
-        () = sleep(grace.saturating_add(timeout)) => Err(StartError::SlowEnd),
+        () = sleep(grace.saturating_add(timeout)) => Err(StartError::SlowEnd(wait.current())),
         () = signals.end() => Err(StartError::ForcedEnd),
     }
 }

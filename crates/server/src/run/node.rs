@@ -9,11 +9,11 @@ use rookery_accounts::Router;
 use rookery_admin::{Operations, Sessions};
 use rookery_c2s::{Listener, Listening};
 use rookery_delivery::{Close, Homes};
-use rookery_lifecycle::Drain;
+use rookery_lifecycle::{Drain, WaitStatus};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::Registry;
 use rookery_tls::CertificateStore;
-use rookery_web::{Ops, Phase, State, WebListener};
+use rookery_web::{Administration, Ops, Phase, State, WebListener};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -39,6 +39,9 @@ use crate::config::{Config, Loaded};
 /// How often is looked whether the clients have left.
 const LOOK: Duration = Duration::from_millis(10);
 
+/// How long the tasks of a scope get to end by themselves.
+const TASK_GRACE: Duration = Duration::from_secs(1);
+
 /// A running node.
 #[derive(Debug)]
 pub(super) struct Node {
@@ -56,6 +59,18 @@ pub(super) struct Node {
     cluster: Option<Cluster>,
     handover: Option<Handover>,
     saved_sessions: SavedSessions,
+}
+
+/// The parts that exist before a node joins its cluster.
+struct Base {
+    context: NodeContext,
+    drain: Drain,
+    watch: Stopwatch,
+    certificates: Arc<CertificateStore>,
+    stores: Stores,
+    arbiters: Arbiters,
+    administration: Administration,
+    ops: Ops,
 }
 
 /// Ends sessions for the administration.
@@ -82,49 +97,87 @@ impl Node {
         let arbiters = context.threads()?;
         // Before the other nodes are looked for: whoever started this one can see that it is alive.
         let administration = context.administration()?;
-        let ops = Some(context.operators(administration.clone())?);
+        let ops = context.operators(administration.clone())?;
         let joined = Cluster::join(&context, &stores, &certificates).await?;
         let (cluster, events) = joined.unzip();
         watch.lap(Phase::Cluster);
+        let base = Base {
+            context,
+            drain,
+            watch,
+            certificates,
+            stores,
+            arbiters,
+            administration,
+            ops,
+        };
+        let opening = Box::pin(Self::open(base, cluster.clone(), events));
+        let Some(cluster) = cluster else {
+            return opening.await;
+        };
+        tokio::select! {
+            node = opening => node,
+            () = cluster.node.given_up() => Err(StartError::GivenUp),
+        }
+    }
+
+    /// Starts the homes, the services and the listeners of a node that has joined its cluster, or is alone.
+    async fn open(
+        mut base: Base,
+        cluster: Option<Cluster>,
+        events: Option<Events>,
+    ) -> Result<Self, StartError> {
+        let Base {
+            context,
+            watch,
+            certificates,
+            stores,
+            arbiters,
+            administration,
+            ..
+        } = &mut base;
+        let wait = context.health.wait();
+        wait.begin("the listeners to open");
         let files = context.files()?;
-        let accounts = context.accounts(&stores, files.clone())?;
+        let accounts = context.accounts(stores, files.clone())?;
         let authenticator = accounts.authenticator();
         let features =
-            context.features(&stores, accounts.accounts(&authenticator), files.clone())?;
-        let router = context.router(&features, &stores, cluster.as_ref(), &arbiters);
-        let homes = homes(&router, cluster.as_ref().zip(events), &context)?;
+            context.features(stores, accounts.accounts(&authenticator), files.clone())?;
+        let router = context.router(&features, stores, cluster.as_ref(), arbiters);
+        let homes = homes(&router, cluster.as_ref().zip(events), context)?;
         let others = cluster.as_ref().map(Cluster::peer_sessions);
         let saved_sessions = SavedSessions::new(others.clone());
         watch.lap(Phase::Runtime);
         let sessions = SessionsOf(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
-        let operations = administered(operations, cluster.as_ref(), &context);
+        let operations = administered(operations, cluster.as_ref(), context);
         let lease = Cluster::lease(cluster.as_ref());
         let ways: Ways = (homes, Some(Arc::new(saved_sessions.clone())), lease);
-        let clients = context.clients(&arbiters, authenticator, &certificates, features, ways)?;
+        let clients = context.clients(arbiters, authenticator, certificates, features, ways)?;
         router.admit(clients.local_sessions());
-        let parts = (&stores, &arbiters);
-        context.open_services(parts, &certificates, &router, cluster.as_ref())?;
-        let component = context.components(&arbiters, &router, cluster.as_ref())?;
+        let parts = (&*stores, &*arbiters);
+        context.open_services(parts, certificates, &router, cluster.as_ref())?;
+        let component = context.components(arbiters, &router, cluster.as_ref())?;
+        wait.begin("the saved sessions to be restored");
         saved_sessions.wake(&context.directory, &router).await?;
         let listening = clients.let_in()?;
-        let web = web::listen(&context, listening.web(), &certificates, files, others)?;
+        let web = web::listen(context, listening.web(), certificates, files, others)?;
         administration.open(operations.clone());
         watch.lap(Phase::Listeners);
-        let handover = Cluster::serve(cluster.as_ref(), &context, &router, &listening).await?;
-        context.serve(&stores, cluster.as_ref(), &certificates, &listening)?;
+        let handover = Cluster::serve(cluster.as_ref(), context, &router, &listening).await?;
+        context.serve(stores, cluster.as_ref(), certificates, &listening)?;
         Ok(Self {
-            context,
-            drain,
-            arbiters,
-            stores,
-            certificates,
+            context: base.context,
+            drain: base.drain,
+            arbiters: base.arbiters,
+            stores: base.stores,
+            certificates: base.certificates,
             router,
             operations,
             listening,
             component,
             web,
-            ops,
+            ops: Some(base.ops),
             cluster,
             handover,
             saved_sessions,
@@ -146,6 +199,11 @@ impl Node {
     /// The settings that hold now.
     pub(super) fn config(&self) -> Arc<Config> {
         self.context.settings.get()
+    }
+
+    /// What the node is waiting for.
+    pub(super) fn wait(&self) -> &WaitStatus {
+        self.context.health.wait()
     }
 
     pub(super) fn directory(&self) -> &DataDirectory {
@@ -209,6 +267,9 @@ impl Node {
     pub(super) fn retire(&self) -> Duration {
         let NodeContext { health, clock, .. } = &self.context;
         health.enter(State::Draining);
+        if let Some(cluster) = &self.cluster {
+            cluster.node.report_stopping();
+        }
         let grace = Duration::from_secs(self.config().shutdown.grace_seconds);
         if health.is_watched(clock.now()) {
             grace
@@ -227,6 +288,7 @@ impl Node {
             control,
             ..
         } = &self.context;
+        let wait = health.wait();
         // Where nobody has retired it.
         health.enter(State::Draining);
         self.drain.start();
@@ -234,54 +296,77 @@ impl Node {
             Some(handover) => handover.leave().await,
             None => false,
         };
+        let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
+        let asleep = self.close_streams(are_elsewhere, share).await;
+        self.settle(asleep, share).await;
+        if let Some(cluster) = &self.cluster {
+            wait.begin("the cluster to record the end of this run");
+            cluster.leave().await;
+        }
+        wait.begin("the worker threads to stop");
+        // Waiting for threads must stop neither the clock of the end nor its signals.
+        if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
+            tracing::error!(%error, "waiting for the arbiters failed");
+        }
+        wait.begin("the store to finish its writes");
+        self.stores.close().await;
+        health.enter(State::Stopped);
+        wait.begin("the operations listener to close");
+        if let Some(ops) = self.ops.take() {
+            ops.stop().await;
+        }
+        wait.end();
+        scopes.own.close(Duration::ZERO).await;
+        tracing::info!("ended");
+    }
+
+    /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes have them.
+    async fn close_streams(&self, are_elsewhere: bool, within: Duration) -> Option<SessionsToSave> {
+        self.wait().begin("the client streams to close");
         let local_sessions = self.listening.local_sessions();
         let mut asleep = (!are_elsewhere).then(|| self.saved_sessions.begin(local_sessions));
         self.router.close_all(Close::SystemShutdown).await;
-        let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
         if let Some(asleep) = &mut asleep {
-            asleep.gather(&self.router, share).await;
+            asleep.gather(&self.router, within).await;
         }
         self.clients_gone(asleep.is_some()).await;
+        self.wait().begin("the component and s2s streams to close");
         // After the clients, so that components hear that these are gone.
         self.component.stop(self.patience()).await;
         // The homes are still there for what does not arrive.
         self.context.servers.stop(self.patience()).await;
-        let grace = Duration::from_secs(1);
-        scopes.listeners.close(grace).await;
-        scopes.servers.close(grace).await;
-        scopes.admin.close(grace).await;
+        let scopes = &self.context.scopes;
+        scopes.listeners.close(TASK_GRACE).await;
+        scopes.servers.close(TASK_GRACE).await;
+        scopes.admin.close(TASK_GRACE).await;
+        asleep
+    }
+
+    /// Waits until the stanzas in flight are stored or forwarded, and saves the sessions.
+    async fn settle(&self, asleep: Option<SessionsToSave>, within: Duration) {
         if let Some(handover) = &self.handover {
+            self.wait()
+                .begin("the other nodes to acknowledge forwarded stanzas");
             handover.finish().await;
         }
-        let patience = if asleep.is_some() {
-            share
+        self.wait().begin("the store to take the stanzas in flight");
+        // Otherwise the timeout of the whole shutdown applies.
+        let limit = if asleep.is_some() {
+            within
         } else {
             Duration::MAX
         };
-        if timeout(patience, self.homes_quiet()).await.is_err() {
+        if timeout(limit, self.homes_quiet()).await.is_err() {
             tracing::info!("not all is settled that clients have sent");
         }
         if let Some(handover) = &self.handover {
             handover.end();
         }
         if let Some(asleep) = asleep {
-            self.hibernate(asleep, share).await;
+            self.wait().begin("the sessions to be saved");
+            self.hibernate(asleep, within).await;
         }
-        scopes.accounts.close(grace).await;
-        if let Some(cluster) = &self.cluster {
-            cluster.leave().await;
-        }
-        // Waiting for threads must stop neither the clock of the end nor its signals.
-        if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
-            tracing::error!(%error, "waiting for the arbiters failed");
-        }
-        self.stores.close().await;
-        health.enter(State::Stopped);
-        if let Some(ops) = self.ops.take() {
-            ops.stop().await;
-        }
-        scopes.own.close(Duration::ZERO).await;
-        tracing::info!("ended");
+        self.context.scopes.accounts.close(TASK_GRACE).await;
     }
 
     /// Waits until all sessions have ended that do not fall asleep, and their streams are closed. A client that has not

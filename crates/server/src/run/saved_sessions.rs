@@ -24,7 +24,7 @@ use rookery_delivery::{LocalSessions, MoveReason, NodeId, NotMoved, SessionKey, 
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use tokio::sync::SetOnce;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::directory::{DataDirectory, write_private};
 use super::error::StartError;
@@ -38,11 +38,19 @@ const LOOK: Duration = Duration::from_millis(20);
 /// So many accounts come back at once: the nodes agree on many in one go.
 const AT_ONCE: usize = 1024;
 
+/// For this time after its start, a node does not refuse a resumption while another node may still restore the session. After a
+/// full stop the nodes return seconds apart. Less than the default of `stream.negotiation_timeout_seconds`.
+const RESTORE_WINDOW: Duration = Duration::from_secs(20);
+
+/// How often the other nodes are asked again during that time.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Where sessions go that leave this node: to the others, or nowhere. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct SavedSessions {
     state: Arc<State>,
     others: Option<PeerSessions>,
+    started: Instant,
 }
 
 #[derive(Debug, Default)]
@@ -73,7 +81,11 @@ struct Records(Bytes);
 impl SavedSessions {
     pub(super) fn new(others: Option<PeerSessions>) -> Self {
         let state = Arc::default();
-        Self { state, others }
+        Self {
+            state,
+            others,
+            started: Instant::now(),
+        }
     }
 
     /// Has all sessions whose streams can be resumed part with their clients.
@@ -130,10 +142,20 @@ impl SavedSessions {
 
 impl SessionTransfer for SavedSessions {
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
-        match &self.others {
-            Some(others) => others.fetch(account, stream),
-            None => ready(Err(NotMoved::Unknown)).boxed(),
-        }
+        let Some(others) = self.others.clone() else {
+            return ready(Err(NotMoved::Unknown)).boxed();
+        };
+        let (account, stream) = (account.clone(), stream.to_owned());
+        let until = self.started + RESTORE_WINDOW;
+        Box::pin(async move {
+            loop {
+                let may_come = Instant::now() < until && others.is_any_returning();
+                match others.fetch(&account, &stream).await {
+                    Err(NotMoved::Unknown) if may_come => sleep(RESTORE_POLL_INTERVAL).await,
+                    fetched => return fetched,
+                }
+            }
+        })
     }
 
     /// One whose home is on another node ends: what that knows is not here.

@@ -1,9 +1,31 @@
-//! What systemd is told of a service with `Type=notify`: that it is ready, that it lives, and that it ends.
+//! What systemd is told of a service with `Type=notify`: what it waits for, that it is ready, that it lives, and that it ends.
 
+use std::time::Duration;
+
+use rookery_lifecycle::Wait;
 use sd_notify::NotifyState;
 use tokio::time::sleep;
 
 use super::context::NodeContext;
+
+/// How much more time each report of a wait asks for. Reports come every second.
+const EXTENSION: Duration = Duration::from_secs(30);
+
+/// Shows a slow wait in `systemctl status`, and keeps systemd from killing the server for it.
+pub(super) fn waiting(wait: &Wait) {
+    // A line break would begin another assignment.
+    let status = wait.to_string().replace(char::is_control, " ");
+    tell(&[NotifyState::Status(&status), extension(EXTENSION)]);
+}
+
+/// Clears the status.
+pub(super) fn not_waiting() {
+    tell(&[NotifyState::Status("")]);
+}
+
+fn extension(time: Duration) -> NotifyState<'static> {
+    NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX))
+}
 
 /// Says that the server is ready, and from then on that it lives, if `WatchdogSec=` is set and its threads work.
 pub(super) fn ready(context: &NodeContext) {
@@ -14,7 +36,7 @@ pub(super) fn ready(context: &NodeContext) {
     let (health, clock) = (context.health.clone(), context.clock.clone());
     let watched = context.scopes.own.spawn("watchdog", async move {
         loop {
-            if health.late(clock.now()).is_empty() {
+            if health.failure().is_none() && health.late(clock.now()).is_empty() {
                 tell(&[NotifyState::Watchdog]);
             }
             sleep(patience / 2).await;
@@ -39,9 +61,10 @@ pub(super) fn reloaded() {
     tell(&[NotifyState::Ready]);
 }
 
-/// Says that the server ends.
-pub(super) fn ending() {
+/// Says that the server ends, which may take this long.
+pub(super) fn ending(within: Duration) {
     tell(&[NotifyState::Stopping]);
+    tell(&[extension(within.saturating_add(EXTENSION))]);
 }
 
 /// Does nothing where there is no systemd.

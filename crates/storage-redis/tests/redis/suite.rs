@@ -7,4 +7,5 @@ rookery_storage::store_suite!(async || Lodging::alone().await);
 rookery_storage::store_suite! { @ async || Lodging::alone().await, claims:
     whoever_comes_first_decides_for_all
     a_released_claim_is_free
+    an_announcement_holds_until_it_is_replaced_or_expires
 }

@@ -3,10 +3,12 @@
 mod backup;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
+use tokio::time::Instant;
 
 use crate::account::{AccountStore, Created};
 use crate::claims::ClaimStore;
@@ -26,6 +28,8 @@ struct State {
     failure: Option<StoreError>,
     accounts: BTreeMap<Key, Account>,
     claims: BTreeMap<String, String>,
+    /// Each with the time at which it expires.
+    announcements: BTreeMap<String, (String, Instant)>,
 }
 
 /// An account's place: by host, then by localpart.
@@ -94,6 +98,28 @@ impl ClaimStore for MemoryStore {
         let claims = &mut self.state()?.claims;
         claims.retain(|claim, claimed| claim != name || claimed != value);
         Ok(())
+    }
+
+    async fn announce(
+        &self,
+        name: &str,
+        value: &str,
+        lifetime: Duration,
+    ) -> Result<(), StoreError> {
+        let announcement = (value.to_owned(), Instant::now() + lifetime);
+        self.state()?
+            .announcements
+            .insert(name.to_owned(), announcement);
+        Ok(())
+    }
+
+    async fn announcements(&self) -> Result<BTreeMap<String, String>, StoreError> {
+        let all = &mut self.state()?.announcements;
+        all.retain(|_, (_, expiry)| *expiry > Instant::now());
+        Ok(all
+            .iter()
+            .map(|(name, (value, _))| (name.clone(), value.clone()))
+            .collect())
     }
 }
 
@@ -380,6 +406,7 @@ mod tests {
     crate::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
         whoever_comes_first_decides_for_all
         a_released_claim_is_free
+        an_announcement_holds_until_it_is_replaced_or_expires
     }
 
     /// A store with its logs.

@@ -1,4 +1,6 @@
-//! The rules for claims.
+//! The rules for claims and announcements.
+
+use std::time::Duration;
 
 use crate::claims::ClaimStore;
 use crate::error::StoreError;
@@ -26,5 +28,26 @@ pub async fn a_released_claim_is_free(store: &impl ClaimStore) -> Result<(), Sto
     store.release_claim("cluster", "verona").await?;
     assert_eq!(store.claim("cluster", "padua").await?, "padua");
     assert_eq!(store.claim("another", "padua").await?, "verona");
+    Ok(())
+}
+
+/// The last writer of a name decides, an expired name can be announced again, and claims are not affected.
+pub async fn an_announcement_holds_until_it_is_replaced_or_expires(
+    store: &impl ClaimStore,
+) -> Result<(), StoreError> {
+    let (long, short) = (Duration::from_secs(3600), Duration::from_millis(1));
+    let all = async || -> Result<Vec<String>, StoreError> {
+        let all = store.announcements().await?.into_iter();
+        Ok(all.map(|(name, value)| format!("{name}={value}")).collect())
+    };
+    assert!(all().await?.is_empty());
+    store.announce("a:1", "old", long).await?;
+    store.announce("a:1", "new", long).await?;
+    store.announce("b:1", "brief", short).await?;
+    tokio::time::sleep(short * 5).await;
+    assert_eq!(all().await?, ["a:1=new"]);
+    store.announce("b:1", "back", long).await?;
+    assert_eq!(all().await?, ["a:1=new", "b:1=back"]);
+    assert_eq!(store.claimed("a:1").await?, None);
     Ok(())
 }

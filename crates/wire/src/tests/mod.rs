@@ -155,10 +155,17 @@ fn directory(lines: &mut Lines) {
         unix_millis: 1_700_000_000_000,
         version: 2,
         leaving: 0,
+        closed_gates: Vec::new(),
+        stopping: false,
     };
     lines.add(status.clone());
     lines.add(StatusResponse {
         leaving: 12,
+        ..status.clone()
+    });
+    lines.add(StatusResponse {
+        closed_gates: vec!["store".to_owned()],
+        stopping: true,
         ..status
     });
     lines.add(SecretResponse {

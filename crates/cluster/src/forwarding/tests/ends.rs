@@ -20,10 +20,10 @@ use tokio::sync::{mpsc, watch};
 use tonic::transport::server::TcpIncoming;
 
 use super::super::{Forwarder, ForwardingService, QueueLimits, TableView};
+use crate::addresses::Resolver;
 use crate::listener;
 use crate::peer_api::PeerApi;
 use crate::peers::Peers;
-use crate::transport::Dialer;
 
 /// A routing table that the test writes. Both nodes see the same one; how far each has applied it is its own.
 #[derive(Clone, Debug)]
@@ -160,7 +160,7 @@ impl End {
             address: address.to_string(),
         };
         let registry = Registry::new();
-        let peers = Peers::new(caller, Dialer::default(), &registry);
+        let peers = Peers::new(caller, Resolver::for_tests(), &registry);
         let table = Arc::new(view.clone());
         let peers: Arc<dyn PeerApi> = Arc::new(peers);
         let run = (RunId(run), peers);

@@ -25,6 +25,7 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 
+use crate::addresses::Resolver;
 use crate::config::Config;
 use crate::identity::{Identity, Secret};
 use crate::member::{Member, TURNS};
@@ -34,7 +35,6 @@ use crate::raft::appends::Appends;
 use crate::raft::log::Log;
 use crate::raft::machine::{Applied, Machine};
 use crate::raft::{self, Address, Entry, LogId, Raft, StorageError, Vote};
-use crate::transport::Dialer;
 use crate::unresponsive::Unresponsive;
 
 /// Members 1, 2 and 3, of which the first leads.
@@ -125,7 +125,7 @@ fn member(id: u64, raft: Raft) -> Member {
     };
     Member {
         raft,
-        peers: Peers::new(caller, Dialer::default(), &registry),
+        peers: Peers::new(caller, Resolver::for_tests(), &registry),
         identity,
         table: Arc::new(Table::new()),
         metrics: Metrics::of(&registry),
@@ -135,6 +135,7 @@ fn member(id: u64, raft: Raft) -> Member {
         rebalancing: Arc::default(),
         leases: crate::lease::Leases::default(),
         tracer: Tracer::default(),
+        readiness: Mutex::default(),
         turns: Semaphore::new(TURNS),
     }
 }

@@ -1,0 +1,207 @@
+//! The socket addresses that nodes announce in the shared store, by advertised address.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_storage::ClaimStore;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use super::LOOKUP_TIMEOUT;
+use super::dns::Dns;
+
+/// How long an announcement outlives its node.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// How often a node repeats its announcement: the store may have lost it.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How soon a failed announcement is tried again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The least time between two reads of the store by one node.
+const READ_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The most socket addresses of one node.
+const MAX_SOCKETS: usize = 8;
+
+/// Socket addresses by advertised address.
+type Sockets = BTreeMap<String, Vec<SocketAddr>>;
+
+/// Reads the announcements of all nodes. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Announcements {
+    /// Asks the reader task for a read. Concurrent lookups share one.
+    wanted: Arc<Notify>,
+    last: watch::Receiver<Sockets>,
+}
+
+/// The node that is announced.
+#[derive(Debug)]
+pub(crate) struct Own {
+    /// Its advertised address.
+    pub(crate) address: String,
+    /// Where it listens; the IP address may be a wildcard.
+    pub(crate) listen: SocketAddr,
+}
+
+// === impl Announcements ===
+
+impl Announcements {
+    /// Announces this node, and reads the others on demand, for as long as the scope lives.
+    pub(super) fn start(
+        store: Arc<dyn ClaimStore>,
+        own: Own,
+        dns: &Dns,
+        scope: &TaskScope,
+    ) -> Result<Self, ScopeClosed> {
+        let (sender, last) = watch::channel(Sockets::new());
+        let wanted = Arc::<Notify>::default();
+        scope.spawn(
+            "address announcer",
+            announce(Arc::clone(&store), own, dns.clone()),
+        )?;
+        scope.spawn("address reader", read(store, Arc::clone(&wanted), sender))?;
+        Ok(Self { wanted, last })
+    }
+
+    /// All announcements: the current ones if the store answers in time, otherwise those of the last read.
+    pub(crate) async fn all(&self) -> Sockets {
+        let mut last = self.last.clone();
+        last.mark_unchanged();
+        self.wanted.notify_one();
+        drop(timeout(LOOKUP_TIMEOUT, last.changed()).await);
+        last.borrow().clone()
+    }
+
+    /// The socket addresses of the node with this advertised address.
+    pub(super) async fn of(&self, address: &str) -> Vec<SocketAddr> {
+        self.all().await.remove(address).unwrap_or_default()
+    }
+}
+
+#[expect(clippy::infinite_loop, reason = "its scope ends it")]
+async fn announce(store: Arc<dyn ClaimStore>, own: Own, dns: Dns) {
+    loop {
+        let sockets = own.sockets(&dns).await;
+        let sockets: Vec<String> = sockets.iter().map(ToString::to_string).collect();
+        match store
+            .announce(&own.address, &sockets.join(" "), LIFETIME)
+            .await
+        {
+            Ok(()) => sleep(REFRESH_INTERVAL).await,
+            Err(error) => {
+                tracing::debug!(%error, "this node's address was not written to the store");
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+#[expect(clippy::infinite_loop, reason = "its scope ends it")]
+async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Sender<Sockets>) {
+    loop {
+        wanted.notified().await;
+        match store.announcements().await {
+            Ok(all) => {
+                let all = all.into_iter().map(|(name, value)| (name, parse(&value)));
+                last.send_replace(all.collect());
+            }
+            Err(error) => {
+                tracing::debug!(%error, "the addresses of the nodes were not read from the store");
+                // Lookups go on with the last read.
+                last.send_modify(|_| {});
+            }
+        }
+        sleep(READ_INTERVAL).await;
+    }
+}
+
+/// An announcement is a list of words. Later versions may add words that are not socket addresses.
+fn parse(value: &str) -> Vec<SocketAddr> {
+    let sockets = value.split(' ').filter_map(|word| word.parse().ok());
+    sockets.take(MAX_SOCKETS).collect()
+}
+
+// === impl Own ===
+
+impl Own {
+    /// The socket addresses at which other nodes may reach this one.
+    async fn sockets(&self, dns: &Dns) -> Vec<SocketAddr> {
+        if let Ok(literal) = self.address.parse() {
+            return vec![literal];
+        }
+        if !self.listen.ip().is_unspecified() {
+            return vec![self.listen];
+        }
+        let interfaces = if_addrs::get_if_addrs().unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot list the network interfaces: other nodes find this one by DNS only");
+            Vec::new()
+        });
+        let local: Vec<IpAddr> = interfaces.iter().map(if_addrs::Interface::ip).collect();
+        let usable = select(self.listen, &local, &[]);
+        if usable.len() < 2 {
+            return usable;
+        }
+        let named = dns.look_up(&self.address, LOOKUP_TIMEOUT).await;
+        select(self.listen, &local, &named.unwrap_or_default())
+    }
+}
+
+/// Picks among the `local` addresses of a wildcard listener. If the advertised name resolves to some of them, the operator has chosen
+/// that network, and cluster traffic stays on it.
+fn select(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<SocketAddr> {
+    let is_usable = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => listen.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
+    };
+    let usable = local.iter().copied().filter(is_usable);
+    let (chosen, others): (Vec<_>, Vec<_>) =
+        usable.partition(|ip| named.iter().any(|named| named.ip() == *ip));
+    let picked = if chosen.is_empty() { others } else { chosen };
+    let sockets = picked
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, listen.port()));
+    sockets.take(MAX_SOCKETS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn selected(listen: &str, local: &[&str], named: &str) -> Vec<SocketAddr> {
+        let local: Vec<IpAddr> = local.iter().map(|ip| ip.parse().unwrap()).collect();
+        select(listen.parse().unwrap(), &local, &parse(named))
+    }
+
+    #[test]
+    fn a_pod_announces_its_own_address_whatever_its_name_resolves_to() {
+        let local = ["127.0.0.1", "10.1.2.3", "::1", "fe80::1", "fd00::3"];
+        assert_eq!(
+            selected("0.0.0.0:7280", &local, "10.1.9.9:7280"),
+            parse("10.1.2.3:7280")
+        );
+        assert_eq!(
+            selected("[::]:7280", &local, ""),
+            parse("10.1.2.3:7280 [fd00::3]:7280")
+        );
+    }
+
+    #[test]
+    fn a_machine_with_several_networks_announces_the_one_that_its_name_is_in() {
+        let local = ["192.0.2.7", "10.0.0.7", "169.254.1.1"];
+        assert_eq!(
+            selected("0.0.0.0:7280", &local, "10.0.0.7:7280"),
+            parse("10.0.0.7:7280")
+        );
+    }
+
+    #[test]
+    fn an_announcement_is_bounded_and_may_have_unknown_words() {
+        assert_eq!(parse("zone=a 10.0.0.7:7280").len(), 1);
+        assert_eq!(parse(&"10.0.0.7:7280 ".repeat(100)).len(), MAX_SOCKETS);
+    }
+}

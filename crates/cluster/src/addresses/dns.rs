@@ -1,0 +1,70 @@
+//! Name lookups through the system's resolver, with a deadline.
+//!
+//! `getaddrinfo` blocks a thread and cannot be cancelled. There is at most one call per name, so a silent name server costs one
+//! thread per name, and an answer that comes late serves the next lookup.
+
+use std::collections::HashMap;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// Looks up `host:port`. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Dns {
+    names: Arc<Mutex<HashMap<String, watch::Sender<Lookup>>>>,
+}
+
+/// The state of one name.
+#[derive(Debug, Default)]
+struct Lookup {
+    is_running: bool,
+    last: Option<Result<Vec<SocketAddr>, String>>,
+}
+
+// === impl Dns ===
+
+impl Dns {
+    /// The addresses of a name: the current answer if it comes within `limit`, otherwise the previous one.
+    ///
+    /// # Errors
+    /// The resolver's error, or that it has not answered yet.
+    pub(crate) async fn look_up(
+        &self,
+        name: &str,
+        limit: Duration,
+    ) -> Result<Vec<SocketAddr>, String> {
+        if let Ok(literal) = name.parse() {
+            return Ok(vec![literal]);
+        }
+        let state = self
+            .names
+            .lock()
+            .entry(name.to_owned())
+            .or_default()
+            .clone();
+        if state.send_if_modified(|lookup| !std::mem::replace(&mut lookup.is_running, true)) {
+            let (state, name) = (state.clone(), name.to_owned());
+            tokio::task::spawn_blocking(move || {
+                let found = name.to_socket_addrs().map(Iterator::collect);
+                state.send_replace(Lookup {
+                    is_running: false,
+                    last: Some(found.map_err(|error| error.to_string())),
+                });
+            });
+        }
+        let mut changes = state.subscribe();
+        drop(timeout(limit, changes.wait_for(|lookup| !lookup.is_running)).await);
+        let last = state.borrow().last.clone();
+        last.unwrap_or_else(|| Err("the name server has not answered yet".to_owned()))
+    }
+
+    /// Forgets the names that are not in use.
+    pub(super) fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
+        let mut names = self.names.lock();
+        names.retain(|name, state| is_in_use(name) || state.borrow().is_running);
+    }
+}

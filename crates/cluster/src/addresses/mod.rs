@@ -1,0 +1,161 @@
+//! Finds the socket address behind a node's advertised address.
+//!
+//! DNS alone is not enough. A restarted pod has a new IP address, and caches serve the old one, or "no such name", for up to a
+//! minute. So there are two sources:
+//!
+//! * [`announcements`]: each node writes its current socket addresses to the shared store;
+//! * [`dns`]: for nodes behind NAT, for nodes that announce nothing, and for times when the store is away.
+//!
+//! Either can be out of date, and the address may belong to another node by now. A candidate is used only after the node there has
+//! confirmed its cluster and its advertised address.
+
+pub(crate) mod announcements;
+pub(crate) mod dns;
+
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use parking_lot::Mutex;
+use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_storage::ClaimStore;
+use rookery_wire::raft::StatusRequest;
+use rookery_wire::raft::directory_client::DirectoryClient;
+use tokio::time::{Instant, interval_at};
+
+use crate::transport::Dialer;
+use announcements::{Announcements, Own};
+use dns::Dns;
+
+/// How long a lookup in DNS or in the store is waited for.
+pub(crate) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How often the store is read again while a candidate does not answer: the node may be starting at another address.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Resolves advertised addresses. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Resolver {
+    pub(crate) dialer: Dialer,
+    pub(crate) dns: Dns,
+    pub(crate) announcements: Announcements,
+    /// Where each name was last confirmed.
+    confirmed: Arc<Mutex<HashMap<String, SocketAddr>>>,
+}
+
+// === impl Resolver ===
+
+impl Resolver {
+    /// Starts to announce this node and to look up the others.
+    pub(crate) fn start(
+        store: Arc<dyn ClaimStore>,
+        own: Own,
+        dialer: Dialer,
+        scope: &TaskScope,
+    ) -> Result<Self, ScopeClosed> {
+        let dns = Dns::default();
+        Ok(Self {
+            dialer,
+            announcements: Announcements::start(store, own, &dns, scope)?,
+            dns,
+            confirmed: Arc::default(),
+        })
+    }
+
+    /// Finds the node of `cluster` that advertises `address`. The caller bounds the wait for candidates that do not answer.
+    ///
+    /// # Errors
+    /// When every candidate has failed, with the reason of each.
+    pub(crate) async fn locate(&self, cluster: &str, address: &str) -> io::Result<SocketAddr> {
+        if let Ok(literal) = address.parse() {
+            return Ok(literal);
+        }
+        let announced = || async { Ok(self.announcements.of(address).await) }.boxed();
+        let mut lookups: FuturesUnordered<BoxFuture<'_, Result<Vec<SocketAddr>, String>>> = [
+            announced(),
+            self.dns.look_up(address, LOOKUP_TIMEOUT).boxed(),
+        ]
+        .into_iter()
+        .collect();
+        let mut recheck = interval_at(Instant::now() + RECHECK_INTERVAL, RECHECK_INTERVAL);
+        let mut probes = FuturesUnordered::new();
+        let (mut probing, mut failures) = (BTreeSet::new(), BTreeSet::new());
+        while !lookups.is_empty() || !probes.is_empty() {
+            tokio::select! {
+                Some(found) = lookups.next() => match found {
+                    Ok(found) => {
+                        let new = found.into_iter().filter(|candidate| probing.insert(*candidate));
+                        probes.extend(new.map(|candidate| self.probe(candidate, cluster, address)));
+                    }
+                    Err(reason) => drop(failures.insert(reason)),
+                },
+                Some((candidate, outcome)) = probes.next() => match outcome {
+                    Ok(()) => {
+                        self.confirmed.lock().insert(address.to_owned(), candidate);
+                        return Ok(candidate);
+                    }
+                    Err(reason) => {
+                        probing.remove(&candidate);
+                        failures.insert(format!("{candidate}: {reason}"));
+                    }
+                },
+                _ = recheck.tick() => lookups.push(announced()),
+            }
+        }
+        let failures = Vec::from_iter(failures).join(", ");
+        Err(io::Error::other(format!("{address} not found: {failures}")))
+    }
+
+    /// Asks the node at `candidate` whether it is the wanted one.
+    async fn probe(
+        &self,
+        candidate: SocketAddr,
+        cluster: &str,
+        address: &str,
+    ) -> (SocketAddr, Result<(), String>) {
+        let mut client = DirectoryClient::new(self.dialer.channel_to(candidate));
+        let answer = client.status(StatusRequest { about: 0 }).await;
+        let outcome = match answer.map(tonic::Response::into_inner) {
+            Ok(status) if status.cluster == cluster && status.address == address => Ok(()),
+            Ok(status) => Err(format!(
+                "is {} of cluster {}",
+                status.address, status.cluster
+            )),
+            Err(status) => Err(status.message().to_owned()),
+        };
+        (candidate, outcome)
+    }
+
+    /// Where the node with this advertised address was last reached.
+    pub(crate) fn last_known(&self, address: &str) -> Option<SocketAddr> {
+        let confirmed = || self.confirmed.lock().get(address).copied();
+        address.parse().ok().or_else(confirmed)
+    }
+
+    /// Forgets the addresses that are not in use.
+    pub(crate) fn retain(&self, is_in_use: impl Fn(&str) -> bool) {
+        self.confirmed
+            .lock()
+            .retain(|address, _| is_in_use(address));
+        self.dns.retain(is_in_use);
+    }
+}
+
+#[cfg(test)]
+impl Resolver {
+    /// A resolver without TLS, for a node at `localhost:2` whose store is empty.
+    pub(crate) fn for_tests() -> Self {
+        let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 2);
+        let own = Own {
+            address: "localhost:2".to_owned(),
+            listen: "127.0.0.1:2".parse().unwrap(),
+        };
+        let store = Arc::new(rookery_storage::memory::MemoryStore::new());
+        Self::start(store, own, Dialer::default(), &scope).unwrap()
+    }
+}

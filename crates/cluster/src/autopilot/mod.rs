@@ -1,0 +1,299 @@
+//! The leader keeps the Raft group in line with the routing table, one step at a time.
+//!
+//! A new member starts as a learner. [`voters`] chooses who votes. A member that is removed from the table leaves the group; so does
+//! one that has lost its disk, as soon as the new member at its address is there.
+
+pub(crate) mod voters;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::ChangeMembers;
+use rookery_routing::{MemberId, Members};
+use tokio::time::{Instant, timeout};
+
+use crate::member::Member;
+use crate::metrics::{Operation, Success};
+use crate::raft::{Address, Membership};
+use voters::{Condition, Electorate};
+
+/// How often the leader looks.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// How long a reason to take a vote away has to last. Nodes that are all stopped at once keep their votes.
+const DEMOTION_DELAY: Duration = Duration::from_secs(1);
+
+/// How long a change of the group may take to commit. It may still commit later.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// So long a member has to show that it goes on, although a newer one is at its address. A leader may have to hear of it first,
+/// and there has to be something new that it can have.
+const DOUBT: Duration = Duration::from_secs(5);
+
+/// A learner that lacks more entries than this has not caught up.
+const LAG: u64 = 16;
+
+/// Two members that say that they are at one address.
+#[derive(Debug)]
+struct Doubt {
+    /// The older one first.
+    pair: (MemberId, MemberId),
+    since: Instant,
+    /// Whether it was said that both go on.
+    is_told: bool,
+}
+
+/// A change of the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Step {
+    AddLearners(BTreeMap<u64, Address>),
+    SetAddresses(BTreeMap<u64, Address>),
+    SetVoters(BTreeSet<u64>),
+    RemoveLearners(BTreeSet<u64>),
+}
+
+/// Looks after the group for as long as the node lives.
+pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
+    let mut ticks = tokio::time::interval(PERIOD);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let own = member.identity.member;
+    let (mut doubt, mut demotion_due) = (None, None);
+    while !member.has_stopped() {
+        ticks.tick().await;
+        let metrics = member.raft.metrics().borrow().clone();
+        let members = member.table.members();
+        member
+            .peers
+            .retain(|id| members.get(MemberId(id)).is_some());
+        // Without a majority nothing is decided, and what is begun then may cost it for ever.
+        if metrics.current_leader != Some(own) || !member.is_led() {
+            (doubt, demotion_due) = (None, None);
+            continue;
+        }
+        succeed(&member, &members, &mut doubt).await;
+        let group = metrics.membership_config.membership();
+        let voters: BTreeSet<u64> = group.voter_ids().collect();
+        let addresses = members
+            .iter()
+            .map(|(id, it)| (id.0, Address(it.address.to_string())));
+        if let Some(step) = next(group, &addresses.collect()) {
+            take(&member, &voters, step).await;
+            continue;
+        }
+        let electorate = Electorate::of(&members, Some(own), max_voters);
+        let Some(chosen) = choose_verified(&member, electorate, &voters).await else {
+            demotion_due = None;
+            continue;
+        };
+        let due = *demotion_due.get_or_insert_with(|| Instant::now() + DEMOTION_DELAY);
+        if chosen.is_superset(&voters) || Instant::now() >= due {
+            demotion_due = None;
+            take(&member, &voters, Step::SetVoters(chosen)).await;
+        }
+    }
+}
+
+/// Removes a member that has lost its disk: a newer one is where it was. One that goes on with its log has not; somebody has
+/// given the newer one its address. That is said once of each.
+async fn succeed(member: &Member, members: &Members, doubt: &mut Option<Doubt>) {
+    let Some(pair) = succession(members) else {
+        return;
+    };
+    let (former, successor) = pair;
+    let new = || Doubt {
+        pair,
+        since: Instant::now(),
+        is_told: false,
+    };
+    let doubt = match doubt {
+        Some(doubt) if doubt.pair == pair => doubt,
+        _ => doubt.insert(new()),
+    };
+    if follows(member, former, successor) {
+        if !std::mem::replace(&mut doubt.is_told, true) {
+            let address = members.get(former).map(|member| &*member.address);
+            tracing::warn!(%former, %successor, address, "two nodes have the same cluster.advertise");
+        }
+        return;
+    }
+    if doubt.since.elapsed() < DOUBT {
+        return;
+    }
+    if successor.0 != member.identity.member {
+        let address = members.get(successor).map(|member| &*member.address);
+        let there = member
+            .peers
+            .status(successor.0, address.unwrap_or_default());
+        if there
+            .await
+            .is_none_or(|status| status.member != successor.0)
+        {
+            tracing::debug!(%former, %successor, "two members say that they are at one address");
+            return;
+        }
+    }
+    match member.remove(former).await {
+        Ok(_) => tracing::info!(%former, %successor, "a member that lost its disk has a successor"),
+        Err(error) => {
+            tracing::warn!(%former, %error, "a member that lost its disk was not removed");
+        }
+    }
+}
+
+/// Whether a member has entries that are newer than another one: those are numbered by the entries that admitted them.
+fn follows(member: &Member, former: MemberId, successor: MemberId) -> bool {
+    let metrics = member.raft.metrics().borrow().clone();
+    let has = metrics.replication.iter().flatten();
+    let has = has.filter(|(id, _)| **id == former.0);
+    let newest = has.filter_map(|(_, has)| has.map(|id| id.index)).max();
+    former.0 == member.identity.member || newest.is_some_and(|newest| newest > successor.0)
+}
+
+/// Two members that say that they are at one address: the older one first.
+fn succession(members: &Members) -> Option<(MemberId, MemberId)> {
+    members.iter().find_map(|(id, member)| {
+        let mut newer = members.iter().filter(|(other, _)| *other > id);
+        let successor = newer.find(|(_, other)| other.address == member.address);
+        Some((id, successor?.0))
+    })
+}
+
+/// The next step that makes the group have the members of the table, at their addresses.
+fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<Step> {
+    if let [_, .., target] = group.get_joint_config().as_slice() {
+        // A change of voters has two entries, and its leader wrote only the first.
+        return Some(Step::SetVoters(target.clone()));
+    }
+    let mut changed = members.clone();
+    changed.retain(|id, address| group.get_node(id) != Some(address));
+    let (moved, new): (BTreeMap<_, _>, BTreeMap<_, _>) = changed
+        .into_iter()
+        .partition(|(id, _)| group.get_node(id).is_some());
+    let removed = group.learner_ids().filter(|id| !members.contains_key(id));
+    let removed: BTreeSet<u64> = removed.collect();
+    if !new.is_empty() {
+        Some(Step::AddLearners(new))
+    } else if !moved.is_empty() {
+        Some(Step::SetAddresses(moved))
+    } else {
+        (!removed.is_empty()).then_some(Step::RemoveLearners(removed))
+    }
+}
+
+/// Chooses new voters, all of which have just shown that they are fit. The table learns of a crash only after seconds, and a change
+/// that depends on a dead node would block the log.
+async fn choose_verified(
+    member: &Member,
+    mut electorate: Electorate,
+    voters: &BTreeSet<u64>,
+) -> Option<BTreeSet<u64>> {
+    // Each round but the last marks at least one member as unavailable.
+    for _ in 0..=electorate.members.len() {
+        let chosen = electorate.choose(voters)?;
+        let checks = chosen
+            .iter()
+            .map(|id| is_fit(member, *id, voters.contains(id)));
+        let fit = join_all(checks).await;
+        if fit.iter().all(|fit| *fit) {
+            return Some(chosen);
+        }
+        let unfit = chosen.iter().zip(fit).filter(|(_, fit)| !fit);
+        electorate
+            .members
+            .extend(unfit.map(|(id, _)| (*id, Condition::Unavailable)));
+    }
+    None
+}
+
+/// Whether a member answers and is not about to stop; a learner also has to be ready and to have caught up.
+async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
+    let members = member.table.members();
+    let Some(address) = members.get(MemberId(id)).map(|it| &it.address) else {
+        return false;
+    };
+    let committed = member.table.applied();
+    let status = if id == member.identity.member {
+        member.status(0)
+    } else {
+        member.peers.status(id, address).await
+    };
+    status.is_some_and(|status| {
+        let is_ready = status.closed_gates.is_empty() && status.applied + LAG >= committed;
+        status.member == id && !status.stopping && (votes || is_ready)
+    })
+}
+
+async fn take(member: &Member, voters: &BTreeSet<u64>, step: Step) {
+    let (operation, change) = match step.clone() {
+        Step::AddLearners(nodes) => (Operation::AddLearner, ChangeMembers::AddNodes(nodes)),
+        Step::SetAddresses(nodes) => (Operation::Move, ChangeMembers::SetNodes(nodes)),
+        Step::RemoveLearners(ids) => (Operation::Remove, ChangeMembers::RemoveNodes(ids)),
+        Step::SetVoters(ids) if ids.is_subset(voters) => {
+            (Operation::Demote, ChangeMembers::ReplaceAllVoters(ids))
+        }
+        Step::SetVoters(ids) => (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids)),
+    };
+    let changed = match timeout(CHANGE_TIMEOUT, member.raft.change_membership(change, true)).await {
+        Ok(changed) => changed.map_err(|error| error.to_string()),
+        Err(_) => Err("not committed in time".to_owned()),
+    };
+    let result = match changed {
+        Ok(_) => {
+            tracing::info!(?step, "Raft membership changed");
+            Success::Ok
+        }
+        Err(error) => {
+            tracing::warn!(?step, %error, "Raft membership change failed; it is tried again");
+            Success::Error
+        }
+    };
+    member.metrics.changes.of(operation, result).increment();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn nodes(ids: &[u64]) -> BTreeMap<u64, Address> {
+        ids.iter()
+            .map(|id| (*id, Address(format!("node-{id}:1"))))
+            .collect()
+    }
+
+    fn group(voters: &[&[u64]], ids: &[u64]) -> Membership {
+        let voters = voters.iter().map(|set| set.iter().copied().collect());
+        Membership::new(voters.collect(), nodes(ids))
+    }
+
+    #[test]
+    fn a_new_member_is_added_as_a_learner() {
+        let step = next(&group(&[&[1]], &[1, 5]), &nodes(&[1, 5, 9]));
+        assert_eq!(step, Some(Step::AddLearners(nodes(&[9]))));
+        assert_eq!(next(&group(&[&[1]], &[1, 5, 9]), &nodes(&[1, 5, 9])), None);
+    }
+
+    #[test]
+    fn a_removed_member_leaves_the_group_after_it_has_lost_its_vote() {
+        let members = nodes(&[1, 9]);
+        assert_eq!(next(&group(&[&[1, 5, 9]], &[1, 5, 9]), &members), None);
+        let step = next(&group(&[&[1]], &[1, 5, 9]), &members);
+        assert_eq!(step, Some(Step::RemoveLearners([5].into())));
+    }
+
+    #[test]
+    fn a_member_that_moved_is_reached_where_it_is() {
+        let moved = BTreeMap::from([(5, Address("elsewhere:1".to_owned()))]);
+        let mut members = nodes(&[1]);
+        members.extend(moved.clone());
+        let step = next(&group(&[&[1]], &[1, 5]), &members);
+        assert_eq!(step, Some(Step::SetAddresses(moved)));
+    }
+
+    #[test]
+    fn an_interrupted_change_of_voters_is_completed() {
+        let step = next(&group(&[&[1], &[1, 5, 9]], &[1, 5, 9]), &nodes(&[1, 5, 9]));
+        assert_eq!(step, Some(Step::SetVoters([1, 5, 9].into())));
+    }
+}

@@ -1,0 +1,167 @@
+//! Chooses the voters: the set that tolerates the most further failures.
+//!
+//! The set changes only if that raises the failure tolerance, or if it is not a valid set. So one restarting node of three changes
+//! nothing, while a second one that leaves in order hands its vote over instead of taking the quorum with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rookery_routing::{Members, Standing};
+
+/// What a member is worth as a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// It serves clients. Only these become voters.
+    Serving,
+    /// It has a run and does not serve yet. It keeps a vote that it has.
+    Starting,
+    /// It is down, or it drains and may stop at any time.
+    Unavailable,
+}
+
+/// The members, as far as the choice of voters depends on them.
+#[derive(Clone, Debug)]
+pub(crate) struct Electorate {
+    pub(crate) members: BTreeMap<u64, Condition>,
+    pub(crate) leader: Option<u64>,
+    pub(crate) max_voters: usize,
+}
+
+// === impl Electorate ===
+
+impl Electorate {
+    /// The members of the routing table.
+    pub(crate) fn of(members: &Members, leader: Option<u64>, max_voters: usize) -> Self {
+        let members = members.iter().map(|(id, member)| {
+            let condition = match (member.run, member.standing) {
+                (None, _) | (_, Standing::Draining) => Condition::Unavailable,
+                (_, Standing::Joining) => Condition::Starting,
+                (_, Standing::Serving) => Condition::Serving,
+            };
+            (id.0, condition)
+        });
+        Self {
+            members: members.collect(),
+            leader,
+            max_voters,
+        }
+    }
+
+    /// The set that should replace `voters`, if any.
+    pub(crate) fn choose(&self, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
+        let is_member = |id: &u64| self.members.contains_key(id);
+        let is_valid = voters.iter().all(is_member)
+            && !voters.len().is_multiple_of(2)
+            && voters.len() <= self.max_voters;
+        let best = self.best(voters);
+        if best.is_empty() {
+            let left: BTreeSet<u64> = voters.iter().copied().filter(is_member).collect();
+            return (!left.is_empty() && left != *voters).then_some(left);
+        }
+        (!is_valid || self.tolerance(&best) > self.tolerance(voters)).then_some(best)
+    }
+
+    /// The largest odd number of serving members, with as few changes as possible.
+    fn best(&self, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let serving = self
+            .members
+            .iter()
+            .filter(|(_, it)| **it == Condition::Serving);
+        let mut serving: Vec<u64> = serving.map(|(id, _)| *id).collect();
+        serving.sort_by_key(|id| (!voters.contains(id), self.leader != Some(*id), *id));
+        let odd = serving.len().saturating_sub(1 - serving.len() % 2);
+        serving.into_iter().take(odd.min(self.max_voters)).collect()
+    }
+
+    /// How many more of these voters may fail; `None` if those that stay are no majority.
+    pub(crate) fn tolerance(&self, voters: &BTreeSet<u64>) -> Option<usize> {
+        let conditions = voters.iter().filter_map(|id| self.members.get(id));
+        let staying = conditions.filter(|it| **it != Condition::Unavailable);
+        staying.count().checked_sub(voters.len() / 2 + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::Condition::{Serving, Starting, Unavailable};
+    use super::*;
+
+    /// Members 1, 2, ... in these conditions; member 1 leads.
+    fn electorate(members: &[Condition]) -> Electorate {
+        Electorate {
+            members: (1..).zip(members.iter().copied()).collect(),
+            leader: Some(1),
+            max_voters: 5,
+        }
+    }
+
+    fn choose(voters: &[u64], members: &[Condition]) -> Option<Vec<u64>> {
+        let chosen = electorate(members).choose(&voters.iter().copied().collect());
+        chosen.map(Vec::from_iter)
+    }
+
+    #[test]
+    fn new_members_vote_only_when_they_serve_and_two_at_a_time() {
+        assert_eq!(choose(&[1], &[Serving, Starting, Starting]), None);
+        assert_eq!(choose(&[1], &[Serving, Unavailable, Unavailable]), None);
+        assert_eq!(choose(&[1], &[Serving, Serving, Starting]), None);
+        assert_eq!(choose(&[1], &[Serving; 3]), Some(vec![1, 2, 3]));
+        assert_eq!(choose(&[1, 2, 3], &[Serving; 4]), None);
+        assert_eq!(choose(&[1, 2, 3], &[Serving; 7]), Some(vec![1, 2, 3, 4, 5]));
+    }
+
+    #[test]
+    fn a_restart_of_one_voter_or_of_all_changes_nothing() {
+        for away in [Unavailable, Starting] {
+            assert_eq!(choose(&[1, 2, 3], &[Serving, away, Serving]), None);
+            let five = [Serving, Serving, away, Serving, Serving];
+            assert_eq!(choose(&[1, 2, 3, 4, 5], &five), None);
+            assert_eq!(choose(&[1, 2, 3], &[away; 3]), None);
+        }
+        assert_eq!(choose(&[1, 2, 3], &[Serving, Starting, Unavailable]), None);
+    }
+
+    #[test]
+    fn votes_move_from_members_that_are_away_to_those_that_serve() {
+        let replaced = choose(&[1, 2, 3], &[Serving, Unavailable, Serving, Serving]);
+        assert_eq!(replaced, Some(vec![1, 3, 4]));
+        let scaled_down = [Serving, Serving, Serving, Unavailable, Unavailable];
+        assert_eq!(choose(&[1, 2, 3, 4, 5], &scaled_down), Some(vec![1, 2, 3]));
+    }
+
+    #[test]
+    fn members_that_leave_in_order_do_not_take_the_quorum_with_them() {
+        assert_eq!(choose(&[1], &[Unavailable, Serving]), Some(vec![2]));
+        assert_eq!(
+            choose(&[1, 2, 3], &[Unavailable, Unavailable, Serving]),
+            Some(vec![3])
+        );
+    }
+
+    #[test]
+    fn removed_members_lose_their_votes_but_the_last_vote_stays() {
+        assert_eq!(choose(&[1, 2, 9], &[Serving; 2]), Some(vec![1]));
+        assert_eq!(choose(&[1, 2, 9], &[Starting; 2]), Some(vec![1, 2]));
+        assert_eq!(choose(&[9], &[Serving]), Some(vec![1]));
+        assert_eq!(choose(&[9], &[Starting]), None);
+    }
+
+    proptest! {
+        #[test]
+        fn a_change_promotes_only_serving_members_never_lowers_the_tolerance_and_is_final(
+            members in prop::collection::vec(prop::sample::select(vec![Serving, Starting, Unavailable]), 1..9),
+            voters in prop::collection::btree_set(1_u64..10, 1..8),
+        ) {
+            let electorate = electorate(&members);
+            let Some(chosen) = electorate.choose(&voters) else { return Ok(()) };
+            prop_assert!(!chosen.is_empty());
+            prop_assert!(chosen.difference(&voters).all(|id| electorate.members[id] == Serving));
+            let is_member = |id| electorate.members.contains_key(id);
+            if [1, 3, 5].contains(&voters.len()) && voters.iter().all(is_member) {
+                prop_assert!(electorate.tolerance(&chosen) > electorate.tolerance(&voters));
+            }
+            prop_assert_eq!(electorate.choose(&chosen), None);
+        }
+    }
+}

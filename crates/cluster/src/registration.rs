@@ -1,0 +1,206 @@
+//! Starts a run of an admitted member: registers it in the log, catches up, and obtains its first lease.
+//!
+//! A run can be declared dead at any of these steps. It has not acted yet, so the node simply registers a new one.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rookery_lifecycle::{Lease, TaskScope};
+use rookery_routing::{Answer, Command, MemberId, RunId};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::admission::random;
+use crate::directory::{Directory, Heard};
+use crate::error::ClusterError;
+use crate::member::Member;
+use crate::node::{Settings, VERSIONS};
+use crate::raft::Address;
+use crate::retry::Retry;
+use crate::{lease, reform};
+
+/// After this time without a commit, the leader and the addresses on disk are taken for outdated, and the peers are asked.
+const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
+
+/// How long followers that do not answer may delay the start.
+const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The start of a run.
+pub(crate) struct Registration<'a> {
+    pub(crate) member: &'a Arc<Member>,
+    pub(crate) settings: &'a Settings,
+    pub(crate) others: &'a Directory,
+}
+
+// === impl Registration ===
+
+impl Registration<'_> {
+    /// Returns a run that holds a lease. The wait for a quorum has no limit, since a restart would not help. Once a quorum has
+    /// registered the node, `join_timeout` applies.
+    pub(crate) async fn start(&self, scope: &TaskScope) -> Result<(RunId, Lease), ClusterError> {
+        if self.member.identity.founder {
+            self.found().await?;
+        }
+        lease::detect_failures(self.member, scope)?;
+        let mut run = self.register().await?;
+        let deadline = Instant::now() + self.settings.join_timeout;
+        loop {
+            let acquired = lease::acquire(self.member, run, &self.settings.wait, scope);
+            let Ok(acquired) = timeout_at(deadline, acquired).await else {
+                return Err(self.timed_out());
+            };
+            if let Some(lease) = acquired? {
+                return Ok((run, lease));
+            }
+            tracing::warn!(%run, "this run was declared dead before it served; starting a new run");
+            run = self.register().await?;
+        }
+    }
+
+    /// Creates the Raft group and puts the founder into the routing table. Repeating it changes nothing.
+    async fn found(&self) -> Result<(), ClusterError> {
+        let Member { raft, identity, .. } = &**self.member;
+        let address = self.settings.address.as_str();
+        let initialized = raft.is_initialized().await;
+        if !initialized.map_err(|error| ClusterError::Stopped(error.to_string()))? {
+            let group = BTreeMap::from([(identity.member, Address(address.to_owned()))]);
+            let founded = raft.initialize(group).await;
+            founded.map_err(|error| ClusterError::Stopped(error.to_string()))?;
+        }
+        let found = Command::Found {
+            admission: identity.admission,
+            address: address.into(),
+            versions: VERSIONS,
+        };
+        match self.commit(&found).await? {
+            Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Registers a new run, which ends the previous one of this member.
+    async fn register(&self) -> Result<RunId, ClusterError> {
+        let register = Command::Register {
+            member: MemberId(self.member.identity.member),
+            nonce: random()?,
+            address: self.settings.address.as_str().into(),
+            versions: VERSIONS,
+        };
+        match self.commit(&register).await? {
+            Answer::Registered(run) => {
+                self.introduce(&register).await;
+                Ok(run)
+            }
+            Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
+            other => Err(ClusterError::Stopped(format!("registered with {other:?}"))),
+        }
+    }
+
+    /// Repeats the registration to the followers, which refuse it. Revision `1ca6625` takes a member's new address only from a Raft
+    /// call of that member, and would go on dialling the old one.
+    async fn introduce(&self, register: &Command) {
+        let member = self.member;
+        let (command, members) = (Bytes::from(register.encode()), member.table.members());
+        let leader = member.leader().map(|(id, _)| id);
+        let is_follower = |id: u64| id != member.identity.member && Some(id) != leader;
+        let followers = members
+            .iter()
+            .filter(|(id, it)| is_follower(id.0) && it.run.is_some());
+        let calls =
+            followers.map(|(id, it)| member.peers.propose(id.0, &it.address, command.clone()));
+        drop(timeout(INTRODUCTION_TIMEOUT, join_all(calls)).await);
+    }
+
+    /// Commits a command, and returns once this node has applied it. All nodes may have restarted at other addresses.
+    async fn commit(&self, command: &Command) -> Result<Answer, ClusterError> {
+        let member = self.member;
+        let command = Bytes::from(command.encode());
+        let cluster = &member.identity.cluster;
+        let mut retry = Retry::new(
+            &self.settings.wait,
+            "a quorum of the voters to elect a leader",
+        );
+        loop {
+            if member.has_stopped() {
+                let why = "it cannot be written: look at the disk".to_owned();
+                return Err(ClusterError::Stopped(why));
+            }
+            let (mut done, mut heard) = (None, Heard::default());
+            // A former leader restarts as a leader without a quorum, whose log would hold the command for seconds.
+            if member.is_led() {
+                done = member.try_once(&command).await?;
+            }
+            if done.is_none() && retry.elapsed() > ASK_PEERS_AFTER {
+                reform::check(&*self.settings.claims, cluster).await?;
+                heard = self.others.ask(0).await;
+                for one in heard.answers().iter().filter(|one| one.cluster == *cluster) {
+                    member.peers.learn(one.member, &one.address);
+                }
+                if let Some((leader, address)) = heard.leader(cluster) {
+                    done = member.try_at(leader, address, &command).await?;
+                }
+            }
+            match done {
+                // The leader does not replicate to a node that it refuses.
+                Some((_, refused @ Answer::Refused(_))) => return Ok(refused),
+                Some((index, answer)) => return self.catch_up(index).await.map(|()| answer),
+                None => retry.pause(self.missing_voters(&heard)).await,
+            }
+        }
+    }
+
+    /// Names the voters that did not answer.
+    fn missing_voters(&self, heard: &Heard) -> String {
+        let metrics = self.member.raft.metrics().borrow().clone();
+        let group = metrics.membership_config.membership();
+        let answers = |id: &u64| {
+            *id == self.member.identity.member
+                || heard.answers().iter().any(|one| one.member == *id)
+        };
+        let missing = group.voter_ids().filter(|id| !answers(id));
+        let missing = missing.filter_map(|id| Some(group.get_node(&id)?.0.as_str()));
+        let mut reasons: Vec<String> = missing
+            .map(|at| format!("voter {at} does not answer"))
+            .collect();
+        reasons.extend(Some(heard.silent()).filter(|silent| !silent.is_empty()));
+        reasons.join("; ")
+    }
+
+    /// Waits until this node has applied the committed entry. A large snapshot may take long, so only silence of the leader
+    /// times out.
+    async fn catch_up(&self, index: u64) -> Result<(), ClusterError> {
+        let member = self.member;
+        // Without this entry the node cannot win an election, and standing in one would depose the leader.
+        member.raft.runtime_config().elect(false);
+        let mut retry = Retry::new(
+            &self.settings.wait,
+            "the leader to replicate its log to this node",
+        );
+        let mut applied = pin!(member.applied(index));
+        loop {
+            let silence = member.unresponsive.of_leader().min(retry.elapsed());
+            if silence > self.settings.join_timeout {
+                return Err(self.timed_out());
+            }
+            let reason = format!(
+                "the leader has not reached this node at {} for {} s",
+                self.settings.address,
+                silence.as_secs()
+            );
+            tokio::select! {
+                applied = &mut applied => break applied?,
+                () = retry.pause(reason) => {}
+            }
+        }
+        member.raft.runtime_config().elect(true);
+        Ok(())
+    }
+
+    fn timed_out(&self) -> ClusterError {
+        let wait = self.settings.wait.current();
+        ClusterError::JoinTimeout(wait.map(|wait| wait.to_string()).unwrap_or_default())
+    }
+}

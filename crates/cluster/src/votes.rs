@@ -1,0 +1,90 @@
+//! A node's own vote: it gets one before it reports ready, and hands it over before it stops.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::autopilot::voters::{Condition, Electorate};
+use crate::node::Node;
+
+/// How long a node that starts to serve waits for its promotion.
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a draining node waits for the leader to move the votes.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(4);
+
+// === impl Node ===
+
+impl Node {
+    /// Waits until this node votes, if the leader is going to promote it.
+    pub(crate) async fn await_promotion(&self) {
+        let own = self.id().0;
+        let is_settled = |node: &Self| {
+            let [voters] = &*node.member.voters() else {
+                return false;
+            };
+            let chosen = node.electorate().choose(voters);
+            voters.contains(&own) || chosen.is_none_or(|chosen| !chosen.contains(&own))
+        };
+        // A node that is promoted later serves just as well.
+        drop(timeout(PROMOTION_TIMEOUT, self.until(is_settled)).await);
+    }
+
+    /// Makes the cluster independent of this draining node: the others get a quorum of their own, and one of them leads.
+    pub async fn step_down(&self) {
+        if timeout(DEMOTION_TIMEOUT, self.until(Self::is_dispensable))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "the other nodes have no quorum without this one, and the votes were not moved in time: logins fail while it is away"
+            );
+        }
+        let Some(successor) = self.successor() else {
+            return;
+        };
+        if let Err(error) = self.member.have_lead(successor).await {
+            tracing::info!(%error, "leadership transfer failed; the others will elect a leader");
+        }
+    }
+
+    /// Whether the other voters are a quorum, or no node is left that would need one.
+    fn is_dispensable(&self) -> bool {
+        let mut others = self.electorate();
+        others.members.remove(&self.id().0);
+        if !others.members.values().any(|it| *it == Condition::Serving) {
+            return true;
+        }
+        let metrics = self.member.raft.metrics().borrow().clone();
+        let group = &metrics.membership_config;
+        // A membership takes effect here as soon as it is in this log, but the others can rely on it only once it is committed.
+        let is_committed = *group.log_id() <= metrics.last_applied;
+        let mut sets = group.membership().get_joint_config().iter();
+        is_committed && sets.all(|voters| others.tolerance(voters).is_some())
+    }
+
+    /// The serving voter with the longest log, if this node leads.
+    fn successor(&self) -> Option<u64> {
+        let metrics = self.member.raft.metrics().borrow().clone();
+        let members = self.table().members();
+        let is_able = |id: u64| {
+            let votes = metrics
+                .membership_config
+                .voter_ids()
+                .any(|voter| voter == id);
+            id != self.id().0 && votes && members.serving().any(|serving| serving.0 == id)
+        };
+        let able = metrics
+            .replication
+            .iter()
+            .flatten()
+            .filter(|(id, _)| is_able(**id));
+        let best = able.max_by_key(|(_, matched)| matched.map(|id| id.index));
+        best.map(|(id, _)| *id)
+    }
+
+    fn electorate(&self) -> Electorate {
+        let leader = self.leader().map(|id| id.0);
+        Electorate::of(&self.table().members(), leader, self.max_voters)
+    }
+}

@@ -1,0 +1,95 @@
+//! Nodes that reach the others and are not reached by them.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rookery_cluster::ClusterError;
+use rookery_routing::{Command, Outcome, RunId, Table};
+use rookery_testkit::Wire;
+use tokio::time::timeout;
+
+use crate::running::{Plan, Running, new, wait_for_voters};
+
+/// A node that joins `peer`, and whose advertised address is silent until its wire is unblocked.
+async fn unreachable(peer: &Running) -> (Plan, Wire) {
+    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
+    let wire = plan.behind_a_wire().await;
+    wire.block(true);
+    (plan, wire)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_runs() {
+    let first = new(&[]).await;
+    let (plans, wires): (Vec<_>, Vec<_>) = [unreachable(&first).await, unreachable(&first).await]
+        .into_iter()
+        .unzip();
+    let wait = plans[0].settings.wait.clone();
+    let joining = join_all(plans.into_iter().map(Plan::start));
+    let outage = async {
+        let runs = [RunId(2), RunId(3)];
+        let are_alive = |table: &Table| runs.iter().all(|run| table.members().is_alive(*run));
+        first.until("both are registered", are_alive).await;
+        for run in runs {
+            first.node.propose(&Command::Down(run)).await.unwrap();
+        }
+        assert_eq!(first.bind("romeo@example.com", 1).await, Outcome::Done);
+        assert_eq!(first.node.voters(), [first.node.id()]);
+        while !wait
+            .current()
+            .unwrap()
+            .reason
+            .contains("the leader has not reached this node")
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        for wire in &wires {
+            wire.block(false);
+        }
+    };
+    let both = timeout(Duration::from_secs(60), async {
+        tokio::join!(joining, outage)
+    });
+    let (joined, ()) = both.await.unwrap();
+    let joined: Vec<Running> = joined.into_iter().map(Result::unwrap).collect();
+    assert!(
+        joined
+            .iter()
+            .all(|it| it.node.run_id() > RunId(3) && it.node.lease().holds())
+    );
+    wait_for_voters(&[&first, &joined[0], &joined[1]]).await;
+    join_all(joined.into_iter().chain([first]).map(Running::stop)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_is_never_reached_fails_to_start_and_says_why() {
+    let first = new(&[]).await;
+    let (mut plan, wire) = unreachable(&first).await;
+    plan.settings.join_timeout = Duration::from_secs(1);
+    let error = plan.start().await.err().unwrap();
+    assert!(matches!(error, ClusterError::JoinTimeout(_)), "{error}");
+    assert!(error.to_string().contains(&*wire.address), "{error}");
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_serving_node_learns_that_it_was_declared_dead_although_the_log_does_not_reach_it() {
+    let first = new(&[]).await;
+    let (plan, wire) = unreachable(&first).await;
+    wire.block(false);
+    let second = plan.start().await.unwrap();
+    wire.block(true);
+    wire.cut();
+    let run = second.node.run_id();
+    first.node.propose(&Command::Down(run)).await.unwrap();
+    timeout(Duration::from_secs(30), second.node.given_up())
+        .await
+        .unwrap();
+    assert!(
+        second.node.table().members().is_alive(run),
+        "its table is outdated"
+    );
+    assert!(!second.node.lease().holds());
+    second.stop().await;
+    first.stop().await;
+}

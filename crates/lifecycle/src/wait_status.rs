@@ -1,0 +1,103 @@
+//! The step that a node is waiting for while it starts, drains or stops.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// The current wait of a node, for its log, its readiness probe and its supervisor. Cheap to clone.
+///
+/// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
+#[derive(Clone, Debug, Default)]
+pub struct WaitStatus(watch::Sender<Option<Wait>>);
+
+/// One wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// Completes "waiting for".
+    pub target: &'static str,
+    /// Why the last attempt failed; empty if that is not known.
+    pub reason: String,
+    /// When the wait began.
+    pub since: Instant,
+}
+
+// === impl WaitStatus ===
+
+impl WaitStatus {
+    /// Starts a wait and ends the previous one. `target` completes "waiting for".
+    pub fn begin(&self, target: &'static str) {
+        self.0.send_replace(Some(Wait {
+            target,
+            reason: String::new(),
+            since: Instant::now(),
+        }));
+    }
+
+    /// Records why the current wait is not over yet.
+    pub fn explain(&self, reason: String) {
+        self.0.send_modify(|wait| {
+            if let Some(wait) = wait {
+                wait.reason = reason;
+            }
+        });
+    }
+
+    /// Ends the current wait.
+    pub fn end(&self) {
+        self.0.send_replace(None);
+    }
+
+    /// The current wait, if there is one.
+    pub fn current(&self) -> Option<Wait> {
+        self.0.borrow().clone()
+    }
+}
+
+// === impl Wait ===
+
+impl Wait {
+    /// How long it has lasted.
+    pub fn elapsed(&self) -> Duration {
+        self.since.elapsed()
+    }
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "waiting for {} ({} s)",
+            self.target,
+            self.elapsed().as_secs()
+        )?;
+        if self.reason.is_empty() {
+            return Ok(());
+        }
+        write!(f, ": {}", self.reason)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_shows_its_target_duration_and_reason_until_the_next_begins() {
+        let status = WaitStatus::default();
+        let shown = || status.current().map(|wait| wait.to_string());
+        status.begin("the store");
+        tokio::time::advance(Duration::from_secs(7)).await;
+        status.explain("connection refused".to_owned());
+        assert_eq!(
+            shown().unwrap(),
+            "waiting for the store (7 s): connection refused"
+        );
+        status.begin("a lease");
+        assert_eq!(shown().unwrap(), "waiting for a lease (0 s)");
+        status.end();
+        status.explain("too late".to_owned());
+        assert_eq!(shown(), None);
+    }
+}

@@ -1,0 +1,104 @@
+//! Nodes that stop in order never take the quorum with them, and nobody has to decommission them first.
+
+use futures_util::future::{join_all, try_join_all};
+use rookery_testkit::{Cluster, Server};
+use tokio::time::{Duration, Instant, sleep};
+
+use crate::managed::Device;
+use crate::moving::end;
+use crate::stage::{account, nodes, until_healthy};
+
+const VOTERS: &str = "rookery_raft_members{role=\"voter\"}";
+
+/// Stops these nodes at once, as a scale-down does.
+async fn terminate(nodes: &mut [Server]) {
+    let ended = try_join_all(nodes.iter_mut().map(Server::terminate)).await;
+    assert!(ended.unwrap().iter().all(std::process::ExitStatus::success));
+}
+
+/// The device resumes on the node, and gets a message from a new login there, which takes a quorum.
+async fn serves(node: &Server, device: &mut Device, user: usize) {
+    assert!(
+        device
+            .listen(Instant::now() + Duration::from_secs(30))
+            .await
+    );
+    device.resume(node).await;
+    let mut sender = node.log_in("user9", "new").await.unwrap();
+    sender.tell(&account(user), "hello").await.unwrap();
+    end(std::slice::from_mut(device), 1).await;
+    assert!(!node.log().contains("lease lost"), "{}", node.log());
+}
+
+async fn healthy(count: usize) -> Cluster {
+    let cluster = nodes(count).await;
+    until_healthy(&cluster.nodes[0], count).await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_scale_down_to_one_and_up_again() {
+    let mut cluster = healthy(3).await;
+    let mut device = Device::start(&cluster, 0, 0).await;
+    // The leader is among those that go.
+    terminate(&mut cluster.nodes[..2]).await;
+    serves(&cluster.nodes[2], &mut device, 0).await;
+    try_join_all(cluster.nodes[..2].iter_mut().map(Server::restart))
+        .await
+        .unwrap();
+    until_healthy(&cluster.nodes[0], 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
+    let mut cluster = healthy(5).await;
+    let mut device = Device::start(&cluster, 4, 0).await;
+    terminate(&mut cluster.nodes[3..]).await;
+    for node in &cluster.nodes[..3] {
+        node.until_metric(VOTERS, 3.0).await.unwrap();
+    }
+    serves(&cluster.nodes[0], &mut device, 0).await;
+    cluster.nodes[2].kill().unwrap();
+    let down = "rookery_cluster_nodes_given_up_total";
+    cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
+    cluster.nodes[1].log_in("user1", "after").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_node_stops_while_one_is_down_and_the_third_goes_on() {
+    let mut cluster = healthy(3).await;
+    let mut device = Device::start(&cluster, 0, 0).await;
+    cluster.nodes[1].kill().unwrap();
+    let down = "rookery_cluster_nodes_given_up_total";
+    cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
+    terminate(&mut cluster.nodes[..1]).await;
+    serves(&cluster.nodes[2], &mut device, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_node() {
+    let mut cluster = healthy(3).await;
+    let mut devices = Vec::new();
+    for user in 0..9 {
+        devices.push(Device::start(&cluster, user % 3, user).await);
+    }
+    terminate(&mut cluster.nodes).await;
+    let (early, late) = cluster.nodes.split_at_mut(2);
+    try_join_all(early.iter_mut().map(Server::restart))
+        .await
+        .unwrap();
+    let resumed = devices.iter_mut().map(async |device| {
+        assert!(
+            device
+                .listen(Instant::now() + Duration::from_secs(30))
+                .await
+        );
+        device.resume(&early[0]).await;
+    });
+    let returns = async {
+        // Longer than a node otherwise looks for a session.
+        sleep(Duration::from_secs(3)).await;
+        late[0].restart().await.unwrap();
+    };
+    tokio::join!(join_all(resumed), returns);
+}

@@ -1,0 +1,101 @@
+//! Nodes that advertise names, as pods do, and restart at new IP addresses. DNS never learns the new addresses.
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rookery_testkit::{NameServer, Options, Redis, Server};
+
+use crate::managed::Device;
+use crate::moving::end;
+use crate::stage::{account, until_healthy};
+
+const PORT: u16 = 7280;
+
+/// An address of loopback in a network that no other test process uses.
+fn ip(host: u8) -> Ipv4Addr {
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    Ipv4Addr::new(127, high | 128, low, host)
+}
+
+/// Starts node `ordinal` at `ip(ordinal + 1)`.
+async fn start(ordinal: u8, redis: &Redis, dns: &NameServer) -> std::io::Result<Server> {
+    let (redis, ip) = (redis.configuration(), ip(ordinal + 1));
+    Server::start(Options {
+        extra: format!(
+            "[auth]\niterations = 4096\n{redis}[cluster]\nlisten = \"{ip}:{PORT}\"\n\
+             advertise = \"pod-{ordinal}.test:{PORT}\"\npeers = [\"pods.test:{PORT}\"]\n"
+        ),
+        accounts: vec![format!("user{ordinal}")],
+        under: dns.under(),
+        ..Options::default()
+    })
+    .await
+}
+
+/// Gives a stopped node another IP address.
+fn readdress(node: &Server, from: u8, to: u8) {
+    let file = node.directory().join("rookery.toml");
+    let [from, to] = [from, to].map(|host| format!("listen = \"{}:", ip(host)));
+    let settings = fs::read_to_string(&file).unwrap();
+    assert!(settings.contains(&from), "{settings}");
+    fs::write(file, settings.replace(&from, &to)).unwrap();
+}
+
+/// Sends a message between two nodes, and checks that the cluster is healthy.
+async fn check(nodes: &[Server], from: usize, to: usize) {
+    until_healthy(&nodes[from], 3).await;
+    let mut recipient = [Device::start_on(&nodes[to], to).await];
+    let mut sender = nodes[from]
+        .log_in(&format!("user{from}"), "check")
+        .await
+        .unwrap();
+    sender.tell(&account(to), "hello").await.unwrap();
+    end(&mut recipient, 1).await;
+    assert_eq!(recipient[0].heard, ["hello"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
+    let (redis, dns) = (
+        Redis::start().unwrap(),
+        NameServer::start(ip(53)).await.unwrap(),
+    );
+
+    // Negative: no name exists yet.
+    let mut nodes = try_join_all((0..3).map(|ordinal| start(ordinal, &redis, &dns)))
+        .await
+        .unwrap();
+    check(&nodes, 0, 1).await;
+    assert!(dns.queries() > 0, "the nodes use another name server");
+
+    // Stale and late: a rolling restart, after which the old addresses are silent.
+    dns.set("pods.test", &[ip(1), ip(2), ip(3)]);
+    for ordinal in 0..3 {
+        dns.set(&format!("pod-{ordinal}.test"), &[ip(ordinal + 1)]);
+    }
+    let mut silent = Vec::new();
+    for ordinal in (0..3).rev() {
+        dns.delay(Duration::from_secs(3) * u32::from(ordinal % 2));
+        let node = &mut nodes[usize::from(ordinal)];
+        assert!(node.terminate().await.unwrap().success(), "{}", node.log());
+        silent.push(TcpListener::bind((ip(ordinal + 1), PORT)).unwrap());
+        readdress(node, ordinal + 1, ordinal + 11);
+        node.restart().await.unwrap();
+        until_healthy(node, 3).await;
+    }
+    check(&nodes, 1, 2).await;
+
+    // Wrong: all nodes crash, and each name now leads to another node. One node has also lost its disk.
+    drop(silent);
+    for (ordinal, node) in (0..).zip(&mut nodes) {
+        node.kill().unwrap();
+        readdress(node, ordinal + 11, (ordinal + 1) % 3 + 1);
+    }
+    fs::remove_dir_all(nodes[1].data().join("cluster")).unwrap();
+    try_join_all(nodes.iter_mut().map(Server::restart))
+        .await
+        .unwrap();
+    check(&nodes, 2, 0).await;
+}
