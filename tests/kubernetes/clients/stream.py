@@ -12,7 +12,7 @@ PORT = 5223
 PASSWORD = "correct-horse-battery"
 CONNECT_TIMEOUT = 3
 # Clients request an acknowledgement with every message, so a connection that is silent for this long is dead.
-READ_TIMEOUT = 20
+READ_TIMEOUT = 10
 
 
 class StreamError(Exception):
