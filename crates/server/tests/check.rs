@@ -5,10 +5,12 @@
     reason = "a test may panic"
 )]
 
+use std::net::Ipv4Addr;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use rookery_testkit::{Authority, Cluster, Options, Server};
+use rookery_testkit::{Authority, Cluster, NameServer, Options, Server};
 use tokio::time::Instant;
 
 /// What a check of a cluster is told besides its name and its nodes.
@@ -128,4 +130,35 @@ async fn a_cluster_passes_the_checks_as_long_as_it_works() {
         let (code, said) = check.run(name, nodes);
         assert!(code == 1 && said.contains(&nodes[2]), "{said}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_a_pod_a_check_outlasts_negative_and_stale_dns_answers() {
+    let server = Server::start(Options::default()).await.unwrap();
+    let [low, high, ..] = std::process::id().to_le_bytes();
+    let dns = NameServer::start(Ipv4Addr::new(127, high | 128, low, 53))
+        .await
+        .unwrap();
+    let under = dns.under();
+    let mut check = Command::new(&under[0]);
+    check.args(&under[1..]).arg(env!("CARGO_BIN_EXE_rookery"));
+    check.args([
+        "check",
+        "metrics",
+        &format!("pods.test:{}", server.ops.port()),
+    ]);
+    let mut check = check
+        .env("KUBERNETES_SERVICE_HOST", "192.0.2.1")
+        .spawn()
+        .unwrap();
+    for next in [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::LOCALHOST] {
+        // More than one lookup, each of which asks for both address families.
+        let seen = dns.queries() + 4;
+        while dns.queries() < seen {
+            assert_eq!(check.try_wait().unwrap(), None);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        dns.set("pods.test", &[next]);
+    }
+    assert!(check.wait().unwrap().success());
 }

@@ -1,9 +1,9 @@
 //! `rookery check`: whether a running server works, as clients and operators see it. Each check prints one line.
 
+mod addresses;
 mod metrics;
 mod ready;
 
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use super::exit::Failure;
 use super::{documents, import, output};
 use crate::config::Config;
+use addresses::{look_up, with_nodes};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum CheckCommand {
@@ -83,16 +84,20 @@ pub(super) fn execute(
             nodes,
             within,
             client,
-        } => runtime()?.block_on(Box::pin(check_nodes(&nodes, within, &client))),
+        } => {
+            let accounts = client.accounts()?;
+            let check =
+                async |nodes: &[SocketAddr]| check_nodes(nodes, &accounts, within, &client).await;
+            runtime()?.block_on(Box::pin(with_nodes(&nodes, check)))
+        }
         CheckCommand::Ready => {
             let config = load()?;
             runtime()?.block_on(ready::check(&config))
         }
         CheckCommand::Metrics { nodes } => {
             let wanted = documents::rows()?;
-            runtime()?.block_on(Box::pin(async {
-                metrics::check(&wanted, &nodes_at(&nodes).await?).await
-            }))
+            let check = async |nodes: &[SocketAddr]| metrics::check(&wanted, nodes).await;
+            runtime()?.block_on(Box::pin(with_nodes(&nodes, check)))
         }
     };
     output::print(&format!("{}\n", said?))
@@ -104,7 +109,7 @@ async fn check_login(server: Option<String>, client: &ClientArgs) -> Result<Stri
         let port = if client.direct_tls { 5223 } else { 5222 };
         format!("{}:{port}", account.domain)
     });
-    let addresses = addresses(&server).await?;
+    let addresses = look_up(&server).await?;
     let done = login(&account, &client.security(), &addresses).await;
     let done = done.map_err(|error| failed(&server, error))?;
     let (user, domain) = (&account.user, &account.domain);
@@ -116,12 +121,11 @@ async fn check_login(server: Option<String>, client: &ClientArgs) -> Result<Stri
 }
 
 async fn check_nodes(
-    names: &[String],
+    nodes: &[SocketAddr],
+    [one, other]: &[Account; 2],
     within: u32,
     client: &ClientArgs,
 ) -> Result<String, Failure> {
-    let [one, other] = client.accounts()?;
-    let nodes = nodes_at(names).await?;
     if nodes.len() < 2 {
         let text = "there is only one node; name two or more";
         return Err(Failure::Failed(text.to_owned()));
@@ -129,7 +133,7 @@ async fn check_nodes(
     let mut flows = Vec::new();
     for (at, &here) in nodes.iter().enumerate() {
         for &there in nodes.iter().skip(at + 1) {
-            let done = exchange([&one, &other], &client.security(), [here, there]).await;
+            let done = exchange([one, other], &client.security(), [here, there]).await;
             flows.extend(done.map_err(|error| failed(&format!("{here} and {there}"), error))?);
         }
     }
@@ -166,29 +170,6 @@ fn fault(flow: &Flow, within: u32) -> Option<String> {
     }
     (p99 > f64::from(within))
         .then(|| format!("messages from {from} to {to} are slow: p99 is {p99:.0} ms"))
-}
-
-/// All addresses of a host, with its port.
-async fn addresses(name: &str) -> Result<Vec<SocketAddr>, Failure> {
-    let found = tokio::net::lookup_host(name).await;
-    let found = found.map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidInput => Failure::Usage(format!("{name}: write it like HOST:PORT")),
-        _ => Failure::Failed(format!("{name}: {error}")),
-    })?;
-    Ok(found.collect())
-}
-
-/// The nodes that these names stand for. One that has addresses of IPv4 and of IPv6 is one.
-async fn nodes_at(names: &[String]) -> Result<Vec<SocketAddr>, Failure> {
-    let mut nodes = Vec::new();
-    for name in names {
-        let mut found = addresses(name).await?;
-        let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
-        found.retain(|it| it.is_ipv4() == has_ipv4 && !nodes.contains(it));
-        nodes.extend(found);
-    }
-    nodes.sort_unstable();
-    Ok(nodes)
 }
 
 fn failed(place: &str, error: BenchError) -> Failure {

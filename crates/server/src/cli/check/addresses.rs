@@ -1,0 +1,71 @@
+//! Resolves the names that a check is given, and repeats a failed check when DNS was out of date.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::super::exit::Failure;
+
+/// How long a DNS answer in Kubernetes may be out of date: CoreDNS caches for 30 seconds by default.
+const STALE_DNS: Duration = Duration::from_secs(45);
+
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs `check` on the nodes that `names` stand for.
+///
+/// In a pod, as under `helm test`, a failed check runs again if the names soon resolve differently: right after an install or a
+/// rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
+pub(super) async fn with_nodes(
+    names: &[String],
+    check: impl AsyncFn(&[SocketAddr]) -> Result<String, Failure>,
+) -> Result<String, Failure> {
+    let has_names = names.iter().any(|name| name.parse::<SocketAddr>().is_err());
+    let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
+    let deadline = Instant::now()
+        + if has_names && is_in_pod {
+            STALE_DNS
+        } else {
+            Duration::ZERO
+        };
+    let mut checked = Vec::new();
+    let mut outcome = Err(Failure::Failed("the names have no addresses".to_owned()));
+    loop {
+        match nodes_at(names).await {
+            Ok(nodes) if nodes != checked => {
+                outcome = check(&nodes).await;
+                checked = nodes;
+            }
+            Err(failure) if checked.is_empty() => outcome = Err(failure),
+            Ok(_) | Err(_) => {}
+        }
+        if !matches!(outcome, Err(Failure::Failed(_))) || Instant::now() >= deadline {
+            return outcome;
+        }
+        sleep(LOOKUP_INTERVAL).await;
+    }
+}
+
+/// All addresses of a host, with its port.
+pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, Failure> {
+    let found = tokio::net::lookup_host(name).await;
+    let found = found.map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidInput => Failure::Usage(format!("{name}: write it like HOST:PORT")),
+        _ => Failure::Failed(format!("{name}: {error}")),
+    })?;
+    Ok(found.collect())
+}
+
+/// The nodes that these names stand for. One that has addresses of IPv4 and of IPv6 is one.
+async fn nodes_at(names: &[String]) -> Result<Vec<SocketAddr>, Failure> {
+    let mut nodes = Vec::new();
+    for name in names {
+        let mut found = look_up(name).await?;
+        let has_ipv4 = found.iter().any(SocketAddr::is_ipv4);
+        found.retain(|it| it.is_ipv4() == has_ipv4 && !nodes.contains(it));
+        nodes.extend(found);
+    }
+    nodes.sort_unstable();
+    Ok(nodes)
+}
