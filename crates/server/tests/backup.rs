@@ -324,3 +324,96 @@ async fn what_is_no_backup_or_cannot_be_one_is_said_and_leaves_nothing() {
     fs::write(&backup, "something else\n").unwrap();
     refused(&server, &["backup", "verify", file], "not a backup");
 }
+
+/// Backs the server up, restores that into Redis, and returns the path of a backup of Redis.
+fn back_up_through_redis(server: &Server) -> String {
+    let redis = Redis::start().unwrap();
+    let files = ["embedded", "redis"].map(|name| server.directory().join(format!("{name}.backup")));
+    let [first, second] = [&files[0], &files[1]].map(|file| file.to_str().unwrap());
+    done(server, &["backup", "create", first]);
+    let in_redis = session_transfer(server, "redis", &redis.configuration());
+    for arguments in [["backup", "restore", first], ["backup", "create", second]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
+        let output = command
+            .args(arguments)
+            .arg("--config")
+            .arg(&in_redis)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    second.to_owned()
+}
+
+/// Sends a pubsub request to the service, and returns the answer as text.
+async fn pubsub(client: &mut Client, kind: &str, request: &str) -> String {
+    let iq = format!(
+        "<iq type='{kind}' id='p' to='pubsub.localhost'><pubsub xmlns='http://jabber.org/protocol/pubsub'>{request}</pubsub></iq>"
+    );
+    let answer = client.ask("p", iq).await.unwrap();
+    assert_eq!(answer.attribute("type"), Some("result"), "{answer:?}");
+    String::from_utf8(client.raw().to_vec()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rooms_and_pubsub_nodes_come_back_from_a_backup_through_both_stores() {
+    const ROOM: &str = "team@conference.localhost";
+    let mut server = server("").await;
+    let enter =
+        format!("<presence to='{ROOM}/me'><x xmlns='http://jabber.org/protocol/muc'/></presence>");
+    done(
+        &server,
+        &[
+            "room",
+            "create",
+            ROOM,
+            "--owner",
+            "alice@localhost",
+            "--name",
+            "The team",
+        ],
+    );
+    let mut alice = server.log_in("alice", "phone").await.unwrap();
+    alice.send(enter.clone()).await.unwrap();
+    alice
+        .send(format!(
+            "<message type='groupchat' to='{ROOM}'><body>minutes</body></message>"
+        ))
+        .await
+        .unwrap();
+    alice
+        .until(|it| it.child("body", "jabber:client").is_some())
+        .await
+        .unwrap();
+    pubsub(&mut alice, "set", "<create node='news'/>").await;
+    let item = "<publish node='news'><item id='1'><note xmlns='urn:example'>headline</note></item></publish>";
+    pubsub(&mut alice, "set", item).await;
+
+    let backup = back_up_through_redis(&server);
+    drop(alice);
+    server.terminate().await.unwrap();
+    fs::rename(server.data(), server.data().with_extension("lost")).unwrap();
+    done(&server, &["backup", "restore", &backup]);
+    server.restart().await.unwrap();
+
+    let shown = done(&server, &["room", "show", ROOM]);
+    assert!(
+        shown.contains("The team") && !shown.contains("alice@localhost/phone"),
+        "{shown}"
+    );
+    let mut bob = server.log_in("bob", "phone").await.unwrap();
+    assert!(
+        pubsub(&mut bob, "get", "<items node='news'/>")
+            .await
+            .contains("headline")
+    );
+    bob.send(enter).await.unwrap();
+    let history = bob
+        .until(|it| it.child("body", "jabber:client").is_some())
+        .await
+        .unwrap();
+    assert_eq!(
+        history.child("body", "jabber:client").unwrap().text(),
+        "minutes"
+    );
+}

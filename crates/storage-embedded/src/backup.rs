@@ -149,7 +149,9 @@ impl ExportAccounts for EmbeddedFiles {
             let names = statement.query_map(params![host, after, count(limit)], name)?;
             let mut accounts = Vec::new();
             for name in names {
-                let account = BareJid::from_parts(Some(&name?), host);
+                // A pubsub service is stored under its domain, without a localpart.
+                let name = name?;
+                let account = BareJid::from_parts(Some(&*name).filter(|it| !it.is_empty()), host);
                 accounts.push(account.map_err(|error| corrupt(&error))?);
             }
             Ok(accounts)

@@ -50,15 +50,12 @@ impl Record for Credentials {
             Some(keys) if keys.is_missing() => Err(RecordError::Field("keys are not whole")),
             keys => Ok(keys.unwrap_or_default()),
         };
-        let credentials = Self {
+        // Rooms and pubsub services are stored as accounts without any keys.
+        Ok(Self {
             sha1: read(message.sha1)?,
             sha256: read(message.sha256)?,
             sha512: read(message.sha512)?,
-        };
-        if credentials.salt().is_empty() {
-            return Err(RecordError::Field("there are no keys"));
-        }
-        Ok(credentials)
+        })
     }
 }
 

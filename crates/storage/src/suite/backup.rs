@@ -8,6 +8,7 @@ use crate::account::Created;
 use crate::backup::{
     AccountCopy, ExportAccounts, ExportLogs, ImportAccounts, ImportLogs, LogPart, RowCopy,
 };
+use crate::credentials::Credentials;
 use crate::data::{DataUpdate, DataWrite, DataWritten, Term};
 use crate::error::StoreError;
 use crate::message_log::{
@@ -43,6 +44,7 @@ macro_rules! backup_suite {
         $crate::backup_suite! { @ $make,
             an_account_is_put_back_as_it_was
             an_account_that_exists_is_not_put_back
+            entities_without_keys_or_localpart_are_found_and_put_back
             a_log_is_put_back_as_it_was
             a_log_that_was_put_back_goes_on
             logs_are_read_in_parts_of_bounded_size
@@ -366,5 +368,31 @@ pub async fn all_hosts_and_accounts_are_found(
     let rest = from.from.0.accounts("a.example", Some("b"), 2).await?;
     assert_eq!(rest, [jid("c@a.example")]);
     assert_eq!(into.from.0.hosts().await?, [""; 0]);
+    Ok(())
+}
+
+/// A room has no keys, and a pubsub service has no localpart either.
+pub async fn entities_without_keys_or_localpart_are_found_and_put_back(
+    from: Parts<'_>,
+    into: Parts<'_>,
+) -> Result<(), StoreError> {
+    let host = "services.example";
+    let entities = [jid(host), jid("team@services.example")];
+    let new = entities
+        .iter()
+        .map(|it| (it.clone(), Credentials::default()));
+    from.store.create_accounts(new.collect()).await?;
+    assert_eq!(from.from.0.hosts().await?, [host]);
+    assert_eq!(from.from.0.accounts(host, None, 10).await?, entities);
+    assert_eq!(
+        from.from.0.accounts(host, Some(""), 10).await?,
+        [jid("team@services.example")]
+    );
+    for entity in &entities {
+        let copy = from.from.0.account(entity).await?;
+        let copy = copy.ok_or_else(|| StoreError::Corrupt(format!("{entity} is missing")))?;
+        assert_eq!(into.into.0.put_account(copy.clone()).await?, Created::New);
+        assert_eq!(into.from.0.account(entity).await?, Some(copy));
+    }
     Ok(())
 }
