@@ -152,9 +152,24 @@ impl Place {
     }
 }
 
-/// Until when a file is kept, by its name.
-pub(crate) fn expiry(file: &str) -> Option<u64> {
-    file.split_once('-')?.0.parse().ok()
+/// The end of the name of a marker that says that its account was deleted.
+pub(crate) const DELETED: &str = "deleted";
+
+/// Until when the file at this path is kept. `None` unless the path is exactly one that the server makes: the directory or bucket
+/// may hold other people's files.
+pub(crate) fn expiry(path: &str) -> Option<u64> {
+    let (folder, file) = path.split_once('/')?;
+    let (expires, rest) = file.split_once('-')?;
+    let is_ours = is_id(folder) && (is_id(rest) || rest == DELETED);
+    let time: u64 = expires.parse().ok().filter(|_| is_ours)?;
+    (time.to_string() == expires).then_some(time)
+}
+
+/// Whether a name is 16 bytes in lower-case hexadecimal, as the folder of an owner is.
+pub(crate) fn is_id(name: &str) -> bool {
+    HEXLOWER
+        .decode(name.as_bytes())
+        .is_ok_and(|bytes| bytes.len() == 16)
 }
 
 // === impl Claims ===

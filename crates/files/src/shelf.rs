@@ -19,11 +19,8 @@ use object_store::{
 use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 use tokio_util::io::ReaderStream;
 
-use crate::address::{Owner, Place, expiry};
+use crate::address::{DELETED, Owner, Place, expiry, is_id};
 use crate::config::Bucket;
-
-/// How the name of a file ends that says that the account was deleted.
-const DELETED: &str = "-deleted";
 
 /// How much of a file is in memory before it is written: the least that S3 takes as a part.
 const PIECE: usize = 5 << 20;
@@ -239,7 +236,7 @@ impl Shelf {
         let count = |mut usage: Usage, file: ObjectMeta| async move {
             let name = file.location.filename().unwrap_or_default();
             if name.ends_with(DELETED) {
-                usage.deleted = usage.deleted.max(expiry(name));
+                usage.deleted = usage.deleted.max(expiry(file.location.as_ref()));
                 return Ok(usage);
             }
             usage.bytes += file.size;
@@ -256,7 +253,7 @@ impl Shelf {
     /// Removes all files of an account, whose slots end until this time.
     pub(crate) async fn forget(&self, owner: Owner, until: u64) -> Result<(), object_store::Error> {
         let folder = Path::from(owner.folder());
-        let note = Path::from_iter([owner.folder(), format!("{until}{DELETED}")]);
+        let note = Path::from_iter([owner.folder(), format!("{until}-{DELETED}")]);
         self.store.put(&note, Bytes::new().into()).await?;
         let files = self.store.list(Some(&folder));
         let files = files.try_filter(|file| {
@@ -270,8 +267,7 @@ impl Shelf {
     /// Removes the files whose time is over: how many there were.
     pub(crate) async fn sweep(&self, now: u64) -> Result<u64, object_store::Error> {
         let is_over = move |file: &ObjectMeta| {
-            let name = file.location.filename().and_then(expiry);
-            name.is_some_and(|expires| expires <= now)
+            expiry(file.location.as_ref()).is_some_and(|expires| expires <= now)
         };
         let files = self.store.list(None);
         let over = files.try_filter(move |file| std::future::ready(is_over(file)));
@@ -331,13 +327,17 @@ fn path(place: &Place) -> Path {
 /// Files that were being written when a process was killed. They have a number behind their names, and nobody goes on with them.
 fn remove_unfinished(directory: &FilePath) -> io::Result<()> {
     for folder in std::fs::read_dir(directory)? {
-        let folder = folder?.path();
-        if !folder.is_dir() {
+        let folder = folder?;
+        let owner = folder.file_name().to_string_lossy().into_owned();
+        if !is_id(&owner) || !folder.path().is_dir() {
             continue;
         }
-        for file in std::fs::read_dir(folder)? {
+        for file in std::fs::read_dir(folder.path())? {
             let file = file?;
-            let is_unfinished = file.file_name().to_string_lossy().contains('#');
+            let path = format!("{owner}/{}", file.file_name().to_string_lossy());
+            let is_unfinished = path.split_once('#').is_some_and(|(path, number)| {
+                expiry(path).is_some() && number.parse::<u64>().is_ok()
+            });
             let age = file.metadata()?.modified()?.elapsed().unwrap_or_default();
             if is_unfinished && age > LEFT {
                 std::fs::remove_file(file.path())?;
@@ -345,4 +345,48 @@ fn remove_unfinished(directory: &FilePath) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_sweep_removes_only_what_the_server_created() {
+        let id = "0123456789abcdef0123456789abcdef";
+        let expired = [
+            format!("{id}/5-{id}"),
+            format!("{id}/5-deleted"),
+            format!("{id}/99-{id}#1"),
+        ];
+        let kept = [
+            format!("{id}/99-{id}"),
+            "01-readme.txt".to_owned(),
+            "backups/2-12-01-db.dump".to_owned(),
+            "docs/issue#4.txt".to_owned(),
+            format!("5-{id}"),
+            format!("docs/5-{id}"),
+            format!("copy/{id}/5-{id}"),
+            format!("{id}/5-report.pdf"),
+            format!("{id}/05-{id}"),
+            format!("{id}/5-{id}.bak"),
+            format!("{id}/notes#1"),
+            format!("{}/5-{id}", id.to_uppercase()),
+        ];
+        let directory = tempfile::tempdir().unwrap();
+        for path in expired
+            .iter()
+            .chain(&kept)
+            .map(|name| directory.path().join(name))
+        {
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            let file = std::fs::File::create(path).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        }
+        let shelf = Shelf::in_directory(directory.path()).unwrap();
+        assert_eq!(shelf.sweep(10).await.unwrap(), 2);
+        let exists = |name: &&String| directory.path().join(name).exists();
+        assert_eq!(expired.iter().find(exists), None);
+        assert_eq!(kept.iter().find(|name| !exists(name)), None);
+    }
 }
