@@ -11,7 +11,7 @@ use rookery_storage::ClaimStore;
 use tokio::time::timeout;
 
 use crate::config::Bootstrap;
-use crate::directory::Directory;
+use crate::directory::{Directory, Heard};
 use crate::error::ClusterError;
 use crate::identity::{Identity, Secret};
 use crate::member::ProposeError;
@@ -116,19 +116,26 @@ pub(crate) async fn identify(
 
 /// A node that nobody knows yet: it belongs to the cluster of the others, if they have one.
 async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, ClusterError> {
-    let mut retry = Retry::new(
-        &settings.wait,
-        "a peer that belongs to a cluster (cluster.bootstrap is \"never\")",
-    );
+    let mut retry = Retry::new(&settings.wait, "a peer that belongs to a cluster");
     loop {
         let heard = reform::living(&*settings.claims, others.ask(0).await).await;
         if let Some(cluster) = heard.cluster()? {
             return nobody_yet(settings, cluster.to_owned(), false);
         }
+        let mut reason = format!("cluster.bootstrap is \"never\"; {}", heard.silent());
         if settings.bootstrap == Bootstrap::Auto {
-            return found(settings);
+            let Some(lost) = &settings.replaces else {
+                return found(settings);
+            };
+            let Some(socket) = others.running_node_of(lost).await else {
+                return found(settings);
+            };
+            reason = format!(
+                "cluster.replaces names cluster {lost} as lost, but a node that uses this store runs at {socket}: remove the setting; \
+                 if that is another deployment, give this one its own store.redis.prefix"
+            );
         }
-        retry.pause(heard.silent()).await;
+        retry.pause(reason).await;
     }
 }
 
@@ -159,11 +166,18 @@ fn nobody_yet(
 /// store cannot be asked.
 async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), ClusterError> {
     let Ok(store) = timeout(PATIENCE, claim(settings, identity)).await else {
-        tracing::warn!("the store does not say which cluster its nodes belong to");
+        tracing::warn!(
+            "the store is unreachable; rejoining the cluster without checking that the store belongs to it"
+        );
         return Ok(());
     };
     let (store, theirs) = (store?, identity.cluster.clone());
     if store == theirs {
+        if settings.replaces.is_some() {
+            tracing::warn!(
+                "cluster.replaces is set: remove it once all nodes serve, or an emptied store goes unnoticed at the next start"
+            );
+        }
         return Ok(());
     }
     Err(ClusterError::OtherStore { store, theirs })
@@ -234,15 +248,30 @@ async fn admit(
                     Answer::Refused(refusal) => return Err(ClusterError::Refused(refusal)),
                     other => why = format!("the leader answers {other:?}"),
                 },
-                Err(status) => why = status.to_string(),
+                Err(status) => why = format!("{address}: {}", status.message()),
             }
         }
-        let cluster = &identity.cluster;
-        let reason = format!(
-            "no node of cluster {cluster} answers that has a leader ({why}); if that cluster is lost for good, set \
-             cluster.replaces = {cluster:?}"
-        );
-        retry.pause(reason).await;
+        retry
+            .pause(not_admitted(&heard, &identity.cluster, &why))
+            .await;
+    }
+}
+
+/// Why a node was not admitted, and what an operator can do.
+fn not_admitted(heard: &Heard, cluster: &str, why: &str) -> String {
+    if heard.leader(cluster).is_some() {
+        return format!("the leader has not admitted this node ({why})");
+    }
+    match heard.answers().iter().find(|one| one.cluster == cluster) {
+        Some(one) => format!(
+            "{} answers, and cluster {cluster} has no leader: bring a majority of its voters back; if they or their disks are lost \
+             for good, run `rookery cluster reform` on a node that is left",
+            one.address
+        ),
+        None => format!(
+            "no node of cluster {cluster} answers ({why}); if that is another deployment, give this one its own store.redis.prefix; \
+             only if all its nodes are lost for good, set cluster.replaces = {cluster:?}"
+        ),
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Config {
     /// store was faster. `never`: not this node.
     pub bootstrap: Bootstrap,
     /// The id of a cluster that is lost for good, with the disks of all its nodes, as the log names it. Another one is founded
-    /// in its place, with the same store.
+    /// in its place, with the same store, unless a node of it still runs. Remove the setting afterwards, or make it empty.
     pub replaces: Option<String>,
     /// How the nodes know each other.
     pub tls: NodeConfig,

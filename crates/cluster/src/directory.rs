@@ -16,6 +16,7 @@ use rookery_wire::raft::directory_client::DirectoryClient;
 use rookery_wire::raft::{StatusRequest, StatusResponse};
 use tonic::Status;
 
+use crate::addresses::announcements::digest;
 use crate::addresses::{LOOKUP_TIMEOUT, Resolver};
 use crate::error::ClusterError;
 
@@ -54,9 +55,8 @@ enum Silence {
 impl Directory {
     /// Asks at these names, each `host:port`, for a node that is itself at `own`.
     pub(crate) fn new(names: &[String], own: &str, resolver: Resolver) -> Self {
-        let others = names.iter().filter(|name| *name != own);
         Self {
-            names: others.cloned().collect(),
+            names: names.to_vec(),
             own: own.to_owned(),
             resolver,
         }
@@ -70,26 +70,30 @@ impl Directory {
     /// Asks everybody, and whether this member was removed; 0 for none.
     pub(crate) async fn ask(&self, about: u64) -> Heard {
         let mut announced = self.resolver.announcements.all().await;
-        let own = announced.remove(&self.own).unwrap_or_default();
+        let own = announced.remove(&self.own).unwrap_or_default().sockets;
+        // Another deployment may have been given this store by mistake. It must not join through the store alone.
+        let peers = digest(&self.names);
+        announced.retain(|address, it| it.peers == peers || self.names.contains(address));
         let limit = if announced.is_empty() {
             LOOKUP_TIMEOUT
         } else {
             SHORT_LOOKUP_TIMEOUT
         };
-        let lookups = self
-            .names
-            .iter()
+        let names = self.names.iter().filter(|name| **name != self.own);
+        let lookups = names
+            .clone()
             .map(|name| self.resolver.dns.look_up(name, limit));
         let mut unresolved = Vec::new();
         let mut configured = BTreeSet::new();
-        for (name, found) in self.names.iter().zip(join_all(lookups).await) {
+        for (name, found) in names.zip(join_all(lookups).await) {
             match found {
                 Ok(found) => configured.extend(found),
                 Err(reason) => unresolved.push((name.clone(), Silence::Absent(reason))),
             }
         }
         configured.retain(|socket| !own.contains(socket) && socket.to_string() != self.own);
-        let mut further: BTreeSet<SocketAddr> = announced.into_values().flatten().collect();
+        let mut further: BTreeSet<SocketAddr> =
+            announced.into_values().flat_map(|it| it.sockets).collect();
         further.retain(|socket| !configured.contains(socket) && !own.contains(socket));
         let (mut heard, further) = tokio::join!(
             self.ask_at(&configured, about),
@@ -98,6 +102,47 @@ impl Directory {
         heard.silent.extend(unresolved);
         heard.add_announced(further);
         heard
+    }
+
+    /// Checks that no running node has announced this node's advertised address.
+    ///
+    /// # Errors
+    /// When one answers there.
+    pub(crate) async fn check_address_is_free(&self) -> Result<(), ClusterError> {
+        let announced = self.resolver.announcements.of(&self.own).await;
+        match self
+            .find_running(announced, |status| status.address == self.own)
+            .await
+        {
+            Some(socket) => Err(ClusterError::AddressInUse {
+                address: self.own.clone(),
+                socket,
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Where a node of this cluster runs, among all that the store announces, whatever their peers are.
+    pub(crate) async fn running_node_of(&self, cluster: &str) -> Option<SocketAddr> {
+        let mut announced = self.resolver.announcements.all().await;
+        announced.remove(&self.own);
+        let sockets = announced.into_values().flat_map(|it| it.sockets).collect();
+        self.find_running(sockets, |status| status.cluster == cluster)
+            .await
+    }
+
+    /// The first of these sockets with a wanted node. A node with another certificate authority cannot be asked, and counts too.
+    async fn find_running(
+        &self,
+        sockets: Vec<SocketAddr>,
+        is_wanted: impl Fn(&StatusResponse) -> bool,
+    ) -> Option<SocketAddr> {
+        let answers = join_all(sockets.iter().map(|socket| self.status(*socket, 0))).await;
+        let found = answers.iter().position(|answer| match answer {
+            Ok(status) => is_wanted(status),
+            Err(silence) => matches!(silence, Silence::Stranger(_)),
+        });
+        sockets.get(found?).copied()
     }
 
     async fn ask_at(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> Heard {

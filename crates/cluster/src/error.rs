@@ -1,5 +1,7 @@
 //! Why a node does not take part.
 
+use std::net::SocketAddr;
+
 use rookery_routing::Refusal;
 
 use crate::identity::IdentityError;
@@ -75,6 +77,17 @@ pub enum ClusterError {
         "cluster {0} is over, and another one has its place: start this node again, and it joins that one as a new member"
     )]
     Over(String),
+    /// A running node has the address that this new node advertises.
+    #[error(
+        "a running node at {socket} already advertises {address} in this store: give each node its own cluster.advertise, and each \
+         deployment its own Redis or store.redis.prefix"
+    )]
+    AddressInUse {
+        /// The advertised address.
+        address: String,
+        /// Where the other node answers.
+        socket: SocketAddr,
+    },
     /// A quorum has registered the node, and it still cannot serve.
     #[error(
         "timed out {0}; check cluster.advertise, and that all nodes reach each other in both directions on the port of cluster.listen"

@@ -77,20 +77,28 @@ pub struct Settings {
 }
 
 /// Announces this node's address, and returns the directory of the others.
-fn find_others(
+async fn find_others(
     settings: &Settings,
     listener: &TcpListener,
     scope: &TaskScope,
 ) -> Result<Directory, ClusterError> {
+    let dialer = Dialer::new(settings.tls.clone());
+    let resolver = Resolver::start(Arc::clone(&settings.claims), dialer, scope);
+    let resolver = resolver.map_err(|_| ClusterError::ended())?;
+    let others = Directory::new(&settings.peers, &settings.address, resolver.clone());
+    // A new node with the address of a member replaces that member.
+    if Identity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
+        others.check_address_is_free().await?;
+    }
     let listen = listener.local_addr();
     let own = Own {
         address: settings.address.clone(),
         listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
+        peers: settings.peers.clone(),
     };
-    let dialer = Dialer::new(settings.tls.clone());
-    let resolver = Resolver::start(Arc::clone(&settings.claims), own, dialer, scope);
-    let resolver = resolver.map_err(|_| ClusterError::ended())?;
-    Ok(Directory::new(&settings.peers, &settings.address, resolver))
+    let announcing = resolver.announcements.announce(own, &resolver.dns, scope);
+    announcing.map_err(|_| ClusterError::ended())?;
+    Ok(others)
 }
 
 /// What a member has on disk.
@@ -183,7 +191,7 @@ impl Node {
         scope: &TaskScope,
     ) -> Result<Self, ClusterError> {
         let metrics = Metrics::of(&settings.registry);
-        let others = find_others(&settings, &listener, scope)?;
+        let others = find_others(&settings, &listener, scope).await?;
         let Opened {
             identity,
             log,

@@ -165,6 +165,11 @@ impl Registration<'_> {
         let mut reasons: Vec<String> = missing
             .map(|at| format!("voter {at} does not answer"))
             .collect();
+        if !reasons.is_empty() {
+            reasons.push(
+                "start them, or see `rookery cluster reform` if they are lost for good".to_owned(),
+            );
+        }
         reasons.extend(Some(heard.silent()).filter(|silent| !silent.is_empty()));
         reasons.join("; ")
     }
@@ -186,7 +191,7 @@ impl Registration<'_> {
                 return Err(self.timed_out());
             }
             let reason = format!(
-                "the leader has not reached this node at {} for {} s",
+                "the leader has not reached this node at {} for {} s (a firewall or NetworkPolicy may block that port)",
                 self.settings.address,
                 silence.as_secs()
             );

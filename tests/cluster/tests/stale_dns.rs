@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use rookery_testkit::{NameServer, Options, Redis, Server};
+use tokio::time::timeout;
 
 use crate::managed::Device;
 use crate::moving::end;
@@ -21,11 +22,22 @@ fn ip(host: u8) -> Ipv4Addr {
 
 /// Starts node `ordinal` at `ip(ordinal + 1)`.
 async fn start(ordinal: u8, redis: &Redis, dns: &NameServer) -> std::io::Result<Server> {
+    start_as(&format!("pod-{ordinal}"), "pods", ordinal, redis, dns).await
+}
+
+/// The same with this name, and this name for its peers.
+async fn start_as(
+    name: &str,
+    peers: &str,
+    ordinal: u8,
+    redis: &Redis,
+    dns: &NameServer,
+) -> std::io::Result<Server> {
     let (redis, ip) = (redis.configuration(), ip(ordinal + 1));
     Server::start(Options {
         extra: format!(
             "[auth]\niterations = 4096\n{redis}[cluster]\nlisten = \"{ip}:{PORT}\"\n\
-             advertise = \"pod-{ordinal}.test:{PORT}\"\npeers = [\"pods.test:{PORT}\"]\n"
+             advertise = \"{name}.test:{PORT}\"\npeers = [\"{peers}.test:{PORT}\"]\n"
         ),
         accounts: vec![format!("user{ordinal}")],
         under: dns.under(),
@@ -98,4 +110,31 @@ async fn nodes_join_and_restart_while_dns_is_negative_stale_late_and_wrong() {
         .await
         .unwrap();
     check(&nodes, 2, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_deployment_with_the_same_store_neither_joins_nor_displaces_a_node() {
+    let (redis, dns) = (
+        Redis::start().unwrap(),
+        NameServer::start(ip(54)).await.unwrap(),
+    );
+    let first = start_as("pod", "pods", 100, &redis, &dns).await.unwrap();
+
+    // As in another namespace, where the same names mean other pods.
+    let twin = start_as("pod", "pods", 101, &redis, &dns)
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        twin.contains("exit status: 2") && twin.contains("already advertises pod.test"),
+        "{twin}"
+    );
+
+    let joined = timeout(
+        Duration::from_secs(5),
+        start_as("other", "others", 102, &redis, &dns),
+    );
+    assert!(joined.await.is_err(), "it has joined or exited");
+    let status = String::from_utf8(first.command(&["cluster", "status"]).unwrap().stdout).unwrap();
+    assert!(status.contains("1 of 1 serve"), "{status}");
 }

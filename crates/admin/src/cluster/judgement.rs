@@ -66,7 +66,8 @@ impl Cluster {
         let needed = majority(voters);
         if !self.has_quorum() {
             return Some(format!(
-                "only {answering} of {voters} voters answer, {needed} are needed: nobody can log in until more are back"
+                "only {answering} of {voters} voters answer, {needed} are needed: nobody can log in until more are back; if they or \
+                 their disks are lost for good, see `rookery cluster reform`"
             ));
         }
         match self.spare() {
@@ -95,12 +96,17 @@ impl Cluster {
             .map(|applied| self.last_entry.saturating_sub(applied));
         match (node.state, missing) {
             (State::Down, _) => Some(format!(
-                "{node} is down: start it, or take it out with `rookery node decommission {id}`"
+                "{node} is down or unreachable: if it runs, its /readyz says what it is waiting for; otherwise start it, or remove it \
+                 with `rookery node decommission {id} --yes`"
             )),
             (_, None) => Some(format!(
-                "{node} does not answer node {}: look at its process and at the network between them; if it stays silent, the \
-                 others take over from it within 20 seconds",
-                self.seen_by
+                "{node} does not answer node {}: look at its process and at the network between them{}",
+                self.seen_by,
+                if self.has_quorum() {
+                    "; if it stays silent, the others take over from it within 20 seconds"
+                } else {
+                    ""
+                }
             )),
             (State::Joining, _) => Some(format!(
                 "{node} is joining and does not serve yet: its log and its /readyz say what it is waiting for"
@@ -344,6 +350,11 @@ mod tests {
             problems[0].starts_with("only 1 of 3 voters answer, 2 are needed"),
             "{problems:?}"
         );
+        assert!(
+            problems[0].contains("rookery cluster reform"),
+            "{problems:?}"
+        );
+        assert!(!problems.concat().contains("take over"), "{problems:?}");
     }
 
     #[test]

@@ -28,15 +28,24 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// The most socket addresses of one node.
 const MAX_SOCKETS: usize = 8;
 
-/// Socket addresses by advertised address.
-type Sockets = BTreeMap<String, Vec<SocketAddr>>;
+/// What a node announces.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Announcement {
+    pub(crate) sockets: Vec<SocketAddr>,
+    /// The [`digest`] of its `cluster.peers`. Nodes of one deployment have the same.
+    pub(crate) peers: String,
+}
+
+/// Announcements by advertised address.
+type ByAddress = BTreeMap<String, Announcement>;
 
 /// Reads the announcements of all nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Announcements {
+    store: Arc<dyn ClaimStore>,
     /// Asks the reader task for a read. Concurrent lookups share one.
     wanted: Arc<Notify>,
-    last: watch::Receiver<Sockets>,
+    last: watch::Receiver<ByAddress>,
 }
 
 /// The node that is announced.
@@ -46,30 +55,46 @@ pub(crate) struct Own {
     pub(crate) address: String,
     /// Where it listens; the IP address may be a wildcard.
     pub(crate) listen: SocketAddr,
+    /// Its `cluster.peers`.
+    pub(crate) peers: Vec<String>,
 }
 
 // === impl Announcements ===
 
 impl Announcements {
-    /// Announces this node, and reads the others on demand, for as long as the scope lives.
+    /// Reads the store on demand, for as long as the scope lives.
     pub(super) fn start(
         store: Arc<dyn ClaimStore>,
+        scope: &TaskScope,
+    ) -> Result<Self, ScopeClosed> {
+        let (sender, last) = watch::channel(ByAddress::new());
+        let wanted = Arc::<Notify>::default();
+        scope.spawn(
+            "address reader",
+            read(Arc::clone(&store), Arc::clone(&wanted), sender),
+        )?;
+        Ok(Self {
+            store,
+            wanted,
+            last,
+        })
+    }
+
+    /// Announces this node for as long as the scope lives.
+    pub(crate) fn announce(
+        &self,
         own: Own,
         dns: &Dns,
         scope: &TaskScope,
-    ) -> Result<Self, ScopeClosed> {
-        let (sender, last) = watch::channel(Sockets::new());
-        let wanted = Arc::<Notify>::default();
+    ) -> Result<(), ScopeClosed> {
         scope.spawn(
             "address announcer",
-            announce(Arc::clone(&store), own, dns.clone()),
-        )?;
-        scope.spawn("address reader", read(store, Arc::clone(&wanted), sender))?;
-        Ok(Self { wanted, last })
+            announce(Arc::clone(&self.store), own, dns.clone()),
+        )
     }
 
     /// All announcements: the current ones if the store answers in time, otherwise those of the last read.
-    pub(crate) async fn all(&self) -> Sockets {
+    pub(crate) async fn all(&self) -> ByAddress {
         let mut last = self.last.clone();
         last.mark_unchanged();
         self.wanted.notify_one();
@@ -78,8 +103,8 @@ impl Announcements {
     }
 
     /// The socket addresses of the node with this advertised address.
-    pub(super) async fn of(&self, address: &str) -> Vec<SocketAddr> {
-        self.all().await.remove(address).unwrap_or_default()
+    pub(crate) async fn of(&self, address: &str) -> Vec<SocketAddr> {
+        self.all().await.remove(address).unwrap_or_default().sockets
     }
 }
 
@@ -87,9 +112,10 @@ impl Announcements {
 async fn announce(store: Arc<dyn ClaimStore>, own: Own, dns: Dns) {
     loop {
         let sockets = own.sockets(&dns).await;
-        let sockets: Vec<String> = sockets.iter().map(ToString::to_string).collect();
+        let mut words: Vec<String> = sockets.iter().map(ToString::to_string).collect();
+        words.push(format!("peers={}", digest(&own.peers)));
         match store
-            .announce(&own.address, &sockets.join(" "), LIFETIME)
+            .announce(&own.address, &words.join(" "), LIFETIME)
             .await
         {
             Ok(()) => sleep(REFRESH_INTERVAL).await,
@@ -102,7 +128,7 @@ async fn announce(store: Arc<dyn ClaimStore>, own: Own, dns: Dns) {
 }
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
-async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Sender<Sockets>) {
+async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Sender<ByAddress>) {
     loop {
         wanted.notified().await;
         match store.announcements().await {
@@ -120,10 +146,23 @@ async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Send
     }
 }
 
-/// An announcement is a list of words. Later versions may add words that are not socket addresses.
-fn parse(value: &str) -> Vec<SocketAddr> {
+/// An announcement is a list of words: socket addresses, `peers=DIGEST`, and whatever later versions add.
+fn parse(value: &str) -> Announcement {
     let sockets = value.split(' ').filter_map(|word| word.parse().ok());
-    sockets.take(MAX_SOCKETS).collect()
+    let peers = value
+        .split(' ')
+        .find_map(|word| word.strip_prefix("peers="));
+    Announcement {
+        sockets: sockets.take(MAX_SOCKETS).collect(),
+        peers: peers.unwrap_or_default().to_owned(),
+    }
+}
+
+/// A short name for a list of peers, in any order.
+pub(crate) fn digest(peers: &[String]) -> String {
+    let mut peers = peers.to_vec();
+    peers.sort_unstable();
+    format!("{:08x}", crc32fast::hash(peers.join(" ").as_bytes()))
 }
 
 // === impl Own ===
@@ -172,9 +211,13 @@ fn select(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<Soc
 mod tests {
     use super::*;
 
+    fn sockets(value: &str) -> Vec<SocketAddr> {
+        parse(value).sockets
+    }
+
     fn selected(listen: &str, local: &[&str], named: &str) -> Vec<SocketAddr> {
         let local: Vec<IpAddr> = local.iter().map(|ip| ip.parse().unwrap()).collect();
-        select(listen.parse().unwrap(), &local, &parse(named))
+        select(listen.parse().unwrap(), &local, &sockets(named))
     }
 
     #[test]
@@ -182,11 +225,11 @@ mod tests {
         let local = ["127.0.0.1", "10.1.2.3", "::1", "fe80::1", "fd00::3"];
         assert_eq!(
             selected("0.0.0.0:7280", &local, "10.1.9.9:7280"),
-            parse("10.1.2.3:7280")
+            sockets("10.1.2.3:7280")
         );
         assert_eq!(
             selected("[::]:7280", &local, ""),
-            parse("10.1.2.3:7280 [fd00::3]:7280")
+            sockets("10.1.2.3:7280 [fd00::3]:7280")
         );
     }
 
@@ -195,13 +238,13 @@ mod tests {
         let local = ["192.0.2.7", "10.0.0.7", "169.254.1.1"];
         assert_eq!(
             selected("0.0.0.0:7280", &local, "10.0.0.7:7280"),
-            parse("10.0.0.7:7280")
+            sockets("10.0.0.7:7280")
         );
     }
 
     #[test]
     fn an_announcement_is_bounded_and_may_have_unknown_words() {
-        assert_eq!(parse("zone=a 10.0.0.7:7280").len(), 1);
-        assert_eq!(parse(&"10.0.0.7:7280 ".repeat(100)).len(), MAX_SOCKETS);
+        assert_eq!(sockets("zone=a 10.0.0.7:7280").len(), 1);
+        assert_eq!(sockets(&"10.0.0.7:7280 ".repeat(100)).len(), MAX_SOCKETS);
     }
 }

@@ -29,7 +29,7 @@ use rookery_wire::raft::directory_client::DirectoryClient;
 use tokio::time::{Instant, interval_at};
 
 use crate::transport::Dialer;
-use announcements::{Announcements, Own};
+use announcements::Announcements;
 use dns::Dns;
 
 /// How long a lookup in DNS or in the store is waited for.
@@ -51,18 +51,16 @@ pub(crate) struct Resolver {
 // === impl Resolver ===
 
 impl Resolver {
-    /// Starts to announce this node and to look up the others.
+    /// A resolver whose reads of the store run in this scope.
     pub(crate) fn start(
         store: Arc<dyn ClaimStore>,
-        own: Own,
         dialer: Dialer,
         scope: &TaskScope,
     ) -> Result<Self, ScopeClosed> {
-        let dns = Dns::default();
         Ok(Self {
             dialer,
-            announcements: Announcements::start(store, own, &dns, scope)?,
-            dns,
+            announcements: Announcements::start(store, scope)?,
+            dns: Dns::default(),
             confirmed: Arc::default(),
         })
     }
@@ -148,14 +146,10 @@ impl Resolver {
 
 #[cfg(test)]
 impl Resolver {
-    /// A resolver without TLS, for a node at `localhost:2` whose store is empty.
+    /// A resolver without TLS, over an empty store.
     pub(crate) fn for_tests() -> Self {
         let scope = TaskScope::new("test", tokio::runtime::Handle::current(), 2);
-        let own = Own {
-            address: "localhost:2".to_owned(),
-            listen: "127.0.0.1:2".parse().unwrap(),
-        };
         let store = Arc::new(rookery_storage::memory::MemoryStore::new());
-        Self::start(store, own, Dialer::default(), &scope).unwrap()
+        Self::start(store, Dialer::default(), &scope).unwrap()
     }
 }

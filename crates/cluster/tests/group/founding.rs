@@ -88,6 +88,36 @@ async fn a_cluster_that_is_lost_for_good_is_replaced_only_when_somebody_says_so(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_not_replaced_while_one_of_its_nodes_runs() {
+    let store = Arc::new(MemoryStore::new());
+    let first = together(directories(1), &store).await.remove(0);
+    let cluster = first.node.cluster().to_owned();
+    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    plan.settings.claims = store.clone();
+    plan.settings.replaces = Some(cluster.clone());
+    let wait = plan.settings.wait.clone();
+    let loss = async {
+        while !wait
+            .current()
+            .is_some_and(|it| it.reason.contains(&first.address))
+        {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(
+            store.claimed("cluster").await.unwrap(),
+            Some(cluster.clone())
+        );
+        first.stop().await;
+    };
+    let both = tokio::time::timeout(Duration::from_secs(30), async {
+        tokio::join!(plan.start(), loss)
+    });
+    let second = Box::pin(both).await.unwrap().0.unwrap();
+    assert_ne!(second.node.cluster(), cluster);
+    second.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_that_help() {
     let first = new(&[]).await;
     let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;

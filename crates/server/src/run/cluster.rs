@@ -248,7 +248,7 @@ fn settings(
         peers: config.peers.clone(),
         bootstrap: config.bootstrap,
         claims,
-        replaces: config.replaces.clone(),
+        replaces: config.replaces.clone().filter(|lost| !lost.is_empty()),
         secret: Secret(context.directory.secret()?),
         clock: context.clock.clone(),
         registry: context.registry.clone(),

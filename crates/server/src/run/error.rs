@@ -165,6 +165,7 @@ impl StartError {
                 | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
                 | Self::Cluster(
                     ClusterError::DifferentClusters(..)
+                        | ClusterError::AddressInUse { .. }
                         | ClusterError::Distrusted(_)
                         | ClusterError::OtherCluster { .. }
                         | ClusterError::OtherStore { .. }

@@ -94,6 +94,13 @@ pub(super) fn watch(
 /// Takes note of what the cluster says about this node.
 fn look_at_cluster(node: &Node, follows: bool, health: &Health) {
     health.set(Gate::Cluster, follows);
+    if follows {
+        health.wait().end();
+    } else if health.wait().current().is_none() {
+        health
+            .wait()
+            .begin("a leader and a lease from a quorum; see `rookery cluster status`");
+    }
     let members = node.table().members();
     let own = members.get(node.id());
     let drains = own.is_none_or(|own| own.standing == Standing::Draining);

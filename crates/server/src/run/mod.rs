@@ -1,6 +1,6 @@
 //! A node, from its start to its end.
 //!
-//! * `node.rs` puts the parts together, in order, and takes them apart again; `context.rs` makes each
+//! * `node` puts the parts together, in order, and takes them apart again; `context.rs` makes each
 //!   of them; `slow_waits.rs` reports the steps that take long;
 //! * `directory.rs` is what lies in `data_dir` besides the store; `certificates.rs`, `acme.rs`, `accounts.rs` and
 //!   `components.rs` make the parts that need more than their configuration;
@@ -39,6 +39,7 @@ mod quiet;
 mod relay;
 mod rooms;
 mod saved_sessions;
+mod scopes;
 mod settings;
 mod signals;
 mod slow_waits;

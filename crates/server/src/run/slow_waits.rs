@@ -32,7 +32,8 @@ pub(super) async fn report(status: WaitStatus) {
             Some(wait) => {
                 systemd::waiting(&wait);
                 if is_line_due(&mut reported, &wait) {
-                    let (seconds, why) = (wait.elapsed().as_secs(), &wait.reason);
+                    let seconds = wait.elapsed().as_secs();
+                    let why = Some(wait.reason.as_str()).filter(|reason| !reason.is_empty());
                     tracing::warn!(seconds, why, "still waiting for {}", wait.target);
                 }
             }

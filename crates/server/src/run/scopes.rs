@@ -1,0 +1,45 @@
+//! The task scopes of a node, and their limits.
+
+use rookery_lifecycle::TaskScope;
+use tokio::runtime::Handle;
+
+/// Tasks of the node itself: heartbeat, gates, certificates, HTTP.
+const OWN_TASKS: usize = 32;
+/// One for each address that clients connect to.
+const LISTENERS: usize = 256;
+/// Connections with other servers, and keys that these have to prove.
+const SERVER_TASKS: usize = 65_536;
+/// Tasks that wait for the store or a feature on behalf of accounts.
+const ACCOUNT_TASKS: usize = 65_536;
+/// Operations of administration at one time.
+const ADMINISTRATORS: usize = 16;
+/// What a node does for its cluster: the listener, who votes, proposals; and two for each other node, of which there may be
+/// hundreds.
+const CLUSTER_TASKS: usize = 4096;
+
+/// What owns the tasks of the node, all on the control runtime.
+#[derive(Debug)]
+pub(super) struct Scopes {
+    pub(super) own: TaskScope,
+    pub(super) listeners: TaskScope,
+    pub(super) servers: TaskScope,
+    pub(super) accounts: TaskScope,
+    pub(super) admin: TaskScope,
+    pub(super) cluster: TaskScope,
+}
+
+// === impl Scopes ===
+
+impl Scopes {
+    pub(super) fn new(control: &Handle) -> Self {
+        let scope = |name, limit| TaskScope::new(name, control.clone(), limit);
+        Self {
+            own: scope("node", OWN_TASKS),
+            listeners: scope("listeners", LISTENERS),
+            servers: scope("servers", SERVER_TASKS),
+            accounts: scope("accounts", ACCOUNT_TASKS),
+            admin: scope("admin", ADMINISTRATORS),
+            cluster: scope("cluster", CLUSTER_TASKS),
+        }
+    }
+}
