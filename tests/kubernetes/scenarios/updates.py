@@ -64,9 +64,7 @@ def from_previous(context: Context) -> None:
         release.upgrade(f"image.tag={CURRENT_TAG}")
         _wait_for_replacement(release, before)
     # The previous server hangs when it restarts under a DNS name, which rules out `helm rollback`.
-    # It also keeps dialling a restarted peer's name until DNS has caught up, so that peer may be declared dead and
-    # restart. UPGRADING.md warns of both. Lost, duplicated or reordered messages still fail the step.
-    with context.step("roll back", Expect(crash=True, available=1)):
+    with context.step("roll back", Expect()):
         before = _pod_uids(release)
         release.upgrade(f"image.tag={PREVIOUS_TAG}", "advertise=podIP")
         _wait_for_replacement(release, before)
