@@ -64,7 +64,7 @@ pub(crate) struct Member {
     pub(crate) readiness: Mutex<Readiness>,
 }
 
-/// What keeps this node from serving, as its server reports it.
+/// This node's readiness, as reported by its server.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Readiness {
     pub(crate) closed_gates: Vec<String>,

@@ -101,7 +101,7 @@ async fn find_others(
     Ok(others)
 }
 
-/// What a member has on disk.
+/// A member's persistent state: identity, Raft log and state machine.
 struct Opened {
     identity: Identity,
     log: Log,

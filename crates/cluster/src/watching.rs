@@ -120,7 +120,7 @@ fn serving(member: &Member, others: &Answering) -> Vec<u64> {
         .collect()
 }
 
-/// Who belongs to the group, and how far they are as the leader knows.
+/// Sets the metrics of membership, failure tolerance and replication lag.
 fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
     let group = now.membership_config.membership();
     let voters: Vec<u64> = group.voter_ids().collect();

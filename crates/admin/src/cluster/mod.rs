@@ -1,6 +1,6 @@
 //! The nodes of a cluster as operators see them.
 //!
-//! `judgement.rs` says from this alone what is wrong and what would be; `operations.rs` asks it before anything is done.
+//! `judgement` says from this alone what is wrong and what would be; `operations.rs` asks it before anything is done.
 
 mod judgement;
 mod operations;

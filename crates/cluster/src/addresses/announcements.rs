@@ -28,7 +28,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// The most socket addresses of one node.
 const MAX_SOCKETS: usize = 8;
 
-/// What a node announces.
+/// One node's entry in the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub(crate) sockets: Vec<SocketAddr>,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_routing::{Members, Standing};
 
-/// What a member is worth as a voter.
+/// A member's availability as a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     /// It serves clients. Only these become voters.

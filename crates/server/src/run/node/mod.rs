@@ -193,7 +193,7 @@ impl Node {
         self.context.settings.get()
     }
 
-    /// What the node is waiting for.
+    /// The node's wait status.
     pub(super) fn wait(&self) -> &WaitStatus {
         self.context.health.wait()
     }

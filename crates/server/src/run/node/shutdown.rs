@@ -13,8 +13,8 @@ use crate::run::drained::Drained;
 use crate::run::quiet::until_quiet;
 use crate::run::saved_sessions::{self, SessionsToSave};
 
-/// How often is looked whether the clients have left.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often the remaining sessions and connections are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long the tasks of a scope get to end by themselves.
 const TASK_GRACE: Duration = Duration::from_secs(1);
@@ -92,9 +92,9 @@ impl Node {
         self.clients_gone(asleep.is_some()).await;
         self.wait().begin("the component and s2s streams to close");
         // After the clients, so that components hear that these are gone.
-        self.component.stop(self.patience()).await;
+        self.component.stop(self.close_timeout()).await;
         // The homes are still there for what does not arrive.
-        self.context.servers.stop(self.patience()).await;
+        self.context.servers.stop(self.close_timeout()).await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
         scopes.servers.close(TASK_GRACE).await;
@@ -133,15 +133,15 @@ impl Node {
     /// logged in, or does not close its side, is waited for no longer than the close of a stream may take.
     async fn clients_gone(&self, are_asleep: bool) {
         while !are_asleep && self.router.sessions().await > 0 {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
-        let patience = self.patience();
+        let close_timeout = self.close_timeout();
         let closed = async {
             while self.listening.connections() > 0 {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if timeout(patience, closed).await.is_err() {
+        if timeout(close_timeout, closed).await.is_err() {
             tracing::info!(
                 connections = self.listening.connections(),
                 "not waiting for the rest"
@@ -176,7 +176,7 @@ impl Node {
     }
 
     /// How long the close of a stream may take.
-    fn patience(&self) -> Duration {
+    fn close_timeout(&self) -> Duration {
         Duration::from_secs(self.config().stream.close_timeout_seconds)
     }
 
