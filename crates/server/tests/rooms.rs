@@ -82,3 +82,28 @@ async fn operators_make_a_room_look_after_it_and_end_it() {
     assert_eq!(done(&server, &["list"]), "");
     assert!(!room(&server, &["show", TEAM]).0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_room_name_cannot_forge_lines_or_control_the_terminal() {
+    let server = Server::start(Options::default()).await.unwrap();
+    let name = "Team\noccupants    7\u{9b}2J\u{202e}";
+    done(
+        &server,
+        &[
+            "create",
+            TEAM,
+            "--owner",
+            "juliet@localhost",
+            "--name",
+            name,
+        ],
+    );
+    let shown = done(&server, &["show", TEAM]);
+    let escaped = r"name         Team\noccupants    7\u009b2J\u202e";
+    assert!(shown.lines().any(|line| line == escaped), "{shown}");
+    let (_, error) = room(&server, &["show", name]);
+    assert!(
+        error.is_ascii() && error.trim().lines().count() == 1,
+        "{error}"
+    );
+}

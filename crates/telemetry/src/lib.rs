@@ -10,11 +10,13 @@
 //!
 //! This crate does not know what is measured.
 
+mod escape;
 mod family;
 mod growing;
 mod highest;
 mod labels;
 mod log;
+mod log_writer;
 mod measure;
 mod registry;
 mod reloads;
@@ -22,6 +24,7 @@ pub mod span;
 mod trace_config;
 mod tracer;
 
+pub use escape::escape;
 pub use family::{
     ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, Family, GaugeFamily,
     GaugeFamily3, HistogramFamily, HistogramFamily2, SecondsFamily,
@@ -29,7 +32,10 @@ pub use family::{
 pub use growing::Growing;
 pub use highest::Highest;
 pub use labels::{Label, Labels};
-pub use log::{Config as LogConfig, Format as LogFormat, LogError, change_level, init as init_log};
+pub use log::{
+    Config as LogConfig, Format as LogFormat, LogError, change_level, init as init_log,
+    reset_rate_limit as reset_log_rate_limit,
+};
 pub use measure::{Counter, Gauge, Histogram, Measure, Numbers, Seconds, Sizes};
 pub use registry::{Description, Kind, Registry};
 pub use reloads::{FileKind, Reloads};

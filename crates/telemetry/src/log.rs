@@ -6,12 +6,20 @@ use std::sync::OnceLock;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tracing::Subscriber;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
+use crate::log_writer::{LogWriter, RateLimit};
+
 /// What is written. There is one log of the process.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+/// The rate limit of that log.
+static RATE_LIMIT: OnceLock<RateLimit> = OnceLock::new();
 
 /// `[log]`: what is written to standard error, and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -87,7 +95,8 @@ impl Config {
         }
         // These libraries tell of their work at the levels at which an operator hears of events; what openraft has to say,
         // the cluster says.
-        let quiet = "actix_server=warn,openraft=off";
+        // actix_http logs every malformed request as an error; the HTTP listener counts them instead.
+        let quiet = "actix_server=warn,actix_http=off,openraft=off";
         let quiet = format!("{quiet},{}", self.level);
         EnvFilter::try_new(quiet).map_err(|_| unknown())
     }
@@ -96,20 +105,42 @@ impl Config {
 /// Sets up logging for the process; called once, by the binary.
 pub fn init(config: &Config) -> Result<(), LogError> {
     let (filter, handle) = reload::Layer::new(config.filter()?);
-    let lines = fmt::layer()
-        .with_writer(std::io::stderr)
-        // It would tell of a line that cannot be written by another one, and panic.
-        .log_internal_errors(false)
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
-    let lines = match config.format {
-        Format::Text => lines.boxed(),
-        Format::Json => lines.json().flatten_event(true).boxed(),
+    let is_terminal = std::io::IsTerminal::is_terminal(&std::io::stderr());
+    let writer = LogWriter {
+        destination: std::io::stderr,
+        limit: RATE_LIMIT.get_or_init(RateLimit::default).clone(),
+        colour: is_terminal && config.format == Format::Text,
     };
+    let lines = layer(config.format, writer);
     let log = tracing_subscriber::registry().with(filter).with(lines);
     log.try_init()?;
     // Nobody was here before, or this would have failed.
     FILTER.get_or_init(|| handle);
     Ok(())
+}
+
+/// The layer that formats events for `writer`.
+pub(crate) fn layer<S, M>(format: Format, writer: LogWriter<M>) -> Box<dyn Layer<S> + Send + Sync>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    M: for<'a> MakeWriter<'a> + Send + Sync + 'static,
+{
+    let lines = fmt::layer()
+        .with_writer(writer)
+        // It would report a failed write with another write, and panic.
+        .log_internal_errors(false)
+        .with_ansi(false);
+    match format {
+        Format::Text => lines.boxed(),
+        Format::Json => lines.json().flatten_event(true).boxed(),
+    }
+}
+
+/// Starts a new interval of the log's rate limit, and returns the number of lines suppressed in the last one.
+///
+/// The binary calls this periodically. A statement that has used up its limit stays silent until the next call.
+pub fn reset_rate_limit() -> u64 {
+    RATE_LIMIT.get().map_or(0, RateLimit::reset)
 }
 
 /// From now on this level is written, if there is a log. The format stays.

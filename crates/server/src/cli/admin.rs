@@ -40,7 +40,7 @@ pub(super) fn execute(AdminCommand::Token { name, role }: AdminCommand) -> Resul
     };
     // As JSON writes text, so does TOML.
     let name = serde_json::Value::String(name);
-    output::print(&format!(
+    output::print_document(&format!(
         "{token}\n\n\
          # This is shown once. For the configuration of every node, which reads it within seconds:\n\
          [[admin.token]]\nname = {name}\nrole = \"{role}\"\nsha256 = \"{hash}\"\n"

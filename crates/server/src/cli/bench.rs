@@ -7,7 +7,7 @@ use super::output;
 
 pub(super) fn execute(command: &Command) -> Result<(), Failure> {
     let outcome = rookery_bench::run(command)?;
-    output::print(&outcome.text)?;
+    output::print_document(&outcome.text)?;
     if outcome.is_clean() {
         Ok(())
     } else {

@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use rookery_admin::cluster::Cluster;
 use rookery_admin::{Client, Request, Response};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::exit::Failure;
 use super::output;
@@ -92,7 +93,7 @@ fn check(form: Form, cluster: &Cluster) -> Result<(), Failure> {
     }
     match problems.as_slice() {
         [] => Ok(()),
-        problems => Err(Failure::Refused(problems.join("\n"))),
+        problems => Err(Failure::RefusedWithDetails(problems.to_vec())),
     }
 }
 
@@ -120,17 +121,17 @@ pub(super) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
 // === impl Form ===
 
 impl Form {
-    pub(super) fn print<T: Serialize>(
+    pub(super) fn print<T: Serialize + DeserializeOwned>(
         self,
         value: &T,
         text: impl FnOnce(&T) -> String,
     ) -> Result<(), Failure> {
         if !self.json {
-            return output::print(&text(value));
+            return output::print_table(value, text);
         }
         let json = serde_json::to_string_pretty(value);
         let json = json.map_err(|error| Failure::Failed(error.to_string()))?;
-        output::print(&(json + "\n"))
+        output::print_document(&(json + "\n"))
     }
 }
 

@@ -43,6 +43,9 @@ pub enum Failure {
     /// Refused, by the server or by the rules for accounts.
     #[error("{0}")]
     Refused(String),
+    /// Refused, with an explanation of several lines.
+    #[error("{}", .0.join("\n"))]
+    RefusedWithDetails(Vec<String>),
     /// The server could not.
     #[error("{0}")]
     Failed(String),
@@ -81,13 +84,24 @@ impl From<Exit> for ExitCode {
 // === impl Failure ===
 
 impl Failure {
+    /// The lines of the error message. A line break in any other failure is data, possibly from a remote server.
+    pub(super) fn lines(&self) -> Vec<String> {
+        match self {
+            Self::Config(_) | Self::Start(_) => {
+                self.to_string().lines().map(str::to_owned).collect()
+            }
+            Self::RefusedWithDetails(lines) => lines.clone(),
+            _ => vec![self.to_string()],
+        }
+    }
+
     /// The exit code.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Config(_) | Self::Password(_) | Self::Usage(_) => Exit::Usage,
             Self::Start(error) if error.is_configuration() => Exit::Usage,
             Self::Client(ClientError::Silent(_)) | Self::Absent(_) => Exit::Silent,
-            Self::Refused(_) => Exit::Refused,
+            Self::Refused(_) | Self::RefusedWithDetails(_) => Exit::Refused,
             Self::Partly(_) => Exit::Partly,
             Self::Start(_)
             | Self::Client(_)

@@ -26,7 +26,7 @@ pub(super) fn execute(command: LogCommand, config: &Config) -> Result<(), Failur
     match command {
         LogCommand::Check => {
             let found = check_log(&path).map_err(failed)?;
-            output::print(&found.to_string())?;
+            output::print_document(&found.to_string())?;
             if found.is_whole() {
                 return Ok(());
             }
@@ -36,7 +36,7 @@ pub(super) fn execute(command: LogCommand, config: &Config) -> Result<(), Failur
         LogCommand::Repair => {
             // Said before it is given up: nobody can tell afterwards.
             let found = check_log(&path).map_err(failed)?;
-            output::print(&found.to_string())?;
+            output::print_document(&found.to_string())?;
             if found.is_whole() {
                 return output::print("there was nothing to repair\n");
             }

@@ -12,7 +12,7 @@ mod exit;
 mod import;
 mod log;
 mod node;
-mod output;
+pub(crate) mod output;
 mod overview;
 mod password;
 mod rebalance;
@@ -160,7 +160,9 @@ pub fn run() -> Exit {
     match execute(Cli::parse()) {
         Ok(()) => Exit::Done,
         Err(failure) => {
-            output::complain(&failure.to_string());
+            for line in failure.lines() {
+                output::complain(&line);
+            }
             failure.exit()
         }
     }
@@ -172,8 +174,8 @@ fn execute(cli: Cli) -> Result<(), Failure> {
         Command::Serve => Ok(run::serve(load(file)?)?),
         Command::CheckConfig { file: named } => check_config(named.or(file)),
         Command::Config(ConfigCommand::Diff(form)) => differences::tell(form, &load(file)?.config),
-        Command::Config(ConfigCommand::Reference) => output::print(&reference::text()),
-        Command::Config(ConfigCommand::Example) => output::print(&example::text()),
+        Command::Config(ConfigCommand::Reference) => output::print_document(&reference::text()),
+        Command::Config(ConfigCommand::Example) => output::print_document(&example::text()),
         Command::User(command) => user::execute(command, &load(file)?.config),
         Command::Room(command) => room::execute(command, &load(file)?.config),
         Command::S2s(command) => s2s::execute(command, || Ok(load(file)?.config)),
@@ -187,20 +189,20 @@ fn execute(cli: Cli) -> Result<(), Failure> {
         Command::Check(command) => check::execute(command, || Ok(load(file)?.config)),
         Command::Metrics(MetricsCommand::List {
             format: Format::Text,
-        }) => output::print(&documents::metrics_text()?),
+        }) => output::print_document(&documents::metrics_text()?),
         Command::Metrics(MetricsCommand::List {
             format: Format::Json,
-        }) => output::print(&documents::metrics_json()?),
+        }) => output::print_document(&documents::metrics_json()?),
         Command::Metrics(
             MetricsCommand::Reference | MetricsCommand::List { format: Format::Md },
-        ) => output::print(&documents::metrics_reference()?),
-        Command::Docs(DocsCommand::Support) => output::print(&documents::support()?),
-        Command::Docs(DocsCommand::Doap) => output::print(&documents::doap()?),
-        Command::Docs(DocsCommand::Openapi) => output::print(&documents::openapi()),
+        ) => output::print_document(&documents::metrics_reference()?),
+        Command::Docs(DocsCommand::Support) => output::print_document(&documents::support()?),
+        Command::Docs(DocsCommand::Doap) => output::print_document(&documents::doap()?),
+        Command::Docs(DocsCommand::Openapi) => output::print_document(&documents::openapi()),
         Command::Completions { shell } => {
-            output::print(&documents::completions(shell, Cli::command()))
+            output::print_document(&documents::completions(shell, Cli::command()))
         }
-        Command::Man => output::print(&documents::man(Cli::command())?),
+        Command::Man => output::print_document(&documents::man(Cli::command())?),
         Command::Version => output::print(&format!("{}\n", build::line())),
     }
 }

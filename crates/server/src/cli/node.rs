@@ -124,8 +124,10 @@ fn decommission(
     let remove = |confirmed| Request::RemoveNode { node, confirmed };
     match server.ask(&remove(false))? {
         Response::Unconfirmed { consequence } if !yes => {
-            let text = format!("{consequence}.\nIf that is meant, say so with --yes");
-            return Err(Failure::Refused(text));
+            return Err(Failure::RefusedWithDetails(vec![
+                format!("{consequence}."),
+                "If that is meant, say so with --yes".to_owned(),
+            ]));
         }
         Response::Unconfirmed { consequence } => output::print(&format!("{consequence}\n"))?,
         other => return Err(unexpected(other)),

@@ -52,10 +52,9 @@ pub(super) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failu
         let left: u64 = cluster.nodes.iter().map(|node: &Node| node.leaving).sum();
         if left == 0 || stop {
             use Column::{Address, Node, Sessions, State};
-            return output::print(&overview::table(
-                &cluster,
-                &[Node, Address, State, Sessions],
-            ));
+            return output::print_table(&cluster, |cluster| {
+                overview::table(cluster, &[Node, Address, State, Sessions])
+            });
         }
         if told != Some(left) {
             output::print(&format!("{left} sessions are still to go\n"))?;

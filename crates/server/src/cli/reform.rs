@@ -20,11 +20,14 @@ pub(super) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Fai
     };
     is_lost(config)?;
     if confirmed != Some(&*cluster) {
-        return Err(Failure::Refused(format!(
-            "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can go on as another \
+        return Err(Failure::RefusedWithDetails(vec![
+            format!(
+                "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can go on as another \
              cluster, with the same store. Nodes of {cluster} that come back after that have to join that one, which they do by \
-             themselves.\nIf that is meant, say so with --confirm {cluster}"
-        )));
+             themselves."
+            ),
+            format!("If that is meant, say so with --confirm {cluster}"),
+        ]));
     }
     rookery_cluster::give_up(&directory, &cluster).map_err(failed)?;
     output::print(&format!(

@@ -78,7 +78,7 @@ pub(super) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
         RoomCommand::List => list(config),
         RoomCommand::Show { jid } => {
             let room = find(config, jid)?;
-            output::print(&shown(&room))
+            output::print_table(&room, shown)
         }
         RoomCommand::Create { jid, owner, name } => {
             let done = format!("{jid} is made\n");
@@ -119,9 +119,8 @@ pub(super) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
         }
         RoomCommand::Affiliations { jid, .. } => {
             let room = find(config, jid)?;
-            let lines = room.affiliations.iter();
-            let lines = lines.map(|it| format!("{:<8} {}\n", it.affiliation, it.jid));
-            output::print(&lines.collect::<String>())
+            let mut rows = room.affiliations.iter();
+            rows.try_for_each(|it| output::print(&format!("{:<8} {}", it.affiliation, it.jid)))
         }
     }
 }
@@ -162,8 +161,7 @@ fn list(config: &Config) -> Result<(), Failure> {
             Response::Rooms { rooms } => rooms,
             other => return Err(unexpected(other)),
         };
-        let lines: String = rooms.iter().flat_map(|room| [room, "\n"]).collect();
-        output::print(&lines)?;
+        rooms.iter().try_for_each(|room| output::print(room))?;
         after = rooms.last().filter(|_| rooms.len() == MOST_ROOMS).cloned();
         if after.is_none() {
             return Ok(());

@@ -126,8 +126,7 @@ fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
                 Response::Users { users } => users,
                 other => return Err(unexpected(other)),
             };
-            let lines: String = users.iter().flat_map(|user| [user, "\n"]).collect();
-            output::print(&lines)?;
+            users.iter().try_for_each(|user| output::print(user))?;
             let last = users.last().and_then(|user| user.split_once('@'));
             let Some((local, _)) = last.filter(|_| users.len() == MOST_USERS) else {
                 break;

@@ -31,6 +31,7 @@ mod federation;
 mod files;
 mod gates;
 mod handover;
+mod log_limit;
 mod memory;
 mod node;
 mod panics;

@@ -62,7 +62,7 @@ enum Output {
 pub(super) fn execute(command: BackupCommand, config: &Config) -> Result<(), Failure> {
     match command {
         BackupCommand::Create { file } => write(&file, config),
-        BackupCommand::Verify { file } => output::print(&described(&verify(&file)?)),
+        BackupCommand::Verify { file } => output::print_document(&described(&verify(&file)?)),
         BackupCommand::Restore {
             file,
             account,
@@ -79,9 +79,9 @@ fn write(file: &Path, config: &Config) -> Result<(), Failure> {
     into.keep().map_err(|error| unwritable(&name, &error))?;
     let text = described(&summary);
     if is_standard {
-        output::complain(&text);
+        text.lines().for_each(output::complain);
     } else {
-        output::print(&text)?;
+        output::print_document(&text)?;
     }
     if summary.missing == 0 {
         return Ok(());

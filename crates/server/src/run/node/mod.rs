@@ -81,6 +81,7 @@ impl Node {
     ) -> Result<Self, StartError> {
         let (drain, signal) = Drain::new();
         let context = NodeContext::lay(loaded, control, registry, signal)?;
+        super::log_limit::start(&context.registry, &context.scopes.own)?;
         let mut watch = Stopwatch::new(context.clock.clone(), context.health.clone());
         let certificates = context.certificates()?;
         watch.lap(Phase::Certificate);
