@@ -1,18 +1,19 @@
 //! XEP-0215: External Service Discovery. Clients that call each other learn which STUN and TURN servers help them, with names and passwords
 //! that are good for a while.
 
-use data_encoding::BASE64;
+use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
 use rookery_extension::{
     Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope, Spec, Standard,
     Status,
 };
 use rookery_lifecycle::Settings;
-use rookery_stanza::{Condition, StanzaError, date};
+use rookery_stanza::{BareJid, Condition, StanzaError, date};
 use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha1::Sha1;
+use sha2::Sha256;
 
 use crate::ConfigError;
 
@@ -183,7 +184,10 @@ impl ExternalServices {
         // The time until which it is good, and who it is for: a TURN server needs to know nothing else ("A REST API for Access to TURN
         // Services").
         let expires = context.account.now / 1000 + u64::from(config.lifetime_seconds);
-        let name = format!("{expires}:{}", context.account.jid);
+        let Some(user) = pseudonym(&config.secret, context.account.jid) else {
+            return service;
+        };
+        let name = format!("{expires}:{user}");
         let Ok(mut hash) = Hmac::<Sha1>::new_from_slice(config.secret.as_bytes()) else {
             return service;
         };
@@ -196,6 +200,16 @@ impl ExternalServices {
             .with_attribute("password", password)
             .with_attribute("expires", date::format(until))
     }
+}
+
+/// The account's part of a TURN username. It is stable, so that coturn's `user-quota` applies.
+///
+/// The JID itself will not do: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
+fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
+    // Not HMAC-SHA1, whose outputs under this key are passwords.
+    let mut hash = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
+    hash.update(account.as_str().as_bytes());
+    Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))
 }
 
 impl Feature for ExternalServices {
@@ -343,7 +357,7 @@ mod tests {
         assert_eq!(turn.attribute("transport"), Some("tcp"));
         assert_eq!(turns.attribute("host"), Some("2001:db8::1"));
         let name = turn.attribute("username").unwrap();
-        assert_eq!(name, "87400:juliet@montague.lit");
+        assert_eq!(name, "87400:ddc70be9bdcb553f549f608c99bd4886");
         let mut hash = Hmac::<Sha1>::new_from_slice(b"north").unwrap();
         hash.update(name.as_bytes());
         let password = BASE64.encode(&hash.finalize().into_bytes());

@@ -45,17 +45,18 @@ async fn believes_the_credentials_that_clients_are_given_xep_0215() {
     turn.until("Total General servers");
 
     let options = Options {
-        accounts: vec!["romeo".to_owned()],
+        // coturn refuses usernames with a backslash.
+        accounts: vec![r"o\27brien".to_owned()],
         extra: format!(
             "[features.external_services]\naddresses = [\"turn:127.0.0.1:{port}\"]\nsecret = \"{SECRET}\"\n"
         ),
         ..Options::default()
     };
     let server = Server::start(options).await.unwrap();
-    let mut romeo = server.log_in("romeo", "here").await.unwrap();
+    let mut client = server.log_in(r"o\27brien", "here").await.unwrap();
     let question =
         "<iq id='turn' to='localhost' type='get'><services xmlns='urn:xmpp:extdisco:2'/></iq>";
-    let answer = romeo.ask("turn", question).await.unwrap();
+    let answer = client.ask("turn", question).await.unwrap();
     let services = answer.child("services", "urn:xmpp:extdisco:2").unwrap();
     let service = services.children().next().unwrap();
     let said = |name| service.attribute(name).unwrap().to_owned();
