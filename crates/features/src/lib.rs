@@ -48,6 +48,8 @@ mod fixture;
 #[cfg(test)]
 mod tests;
 
+pub use file_upload::{UploadContext, UploadService};
+
 use std::sync::Arc;
 
 use rookery_auth::Accounts;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use rookery_testkit::Server;
+use rookery_testkit::{Server, http};
 
 use crate::process::Process;
 use crate::stage::{JULIET, ROMEO, Stage};
@@ -55,6 +55,25 @@ async fn sends_a_message_over_starttls() {
 #[tokio::test]
 async fn sends_a_message_over_direct_tls() {
     sends(true).await;
+}
+
+#[tokio::test]
+async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
+    let stage = Stage::set().await;
+    let mut juliet = stage.server.log_in("juliet", "balcony").await.unwrap();
+    juliet.become_available(0).await.unwrap();
+    let file = stage.home.path().join("sonnet.txt");
+    std::fs::write(&file, "Shall I compare thee").unwrap();
+
+    let mut command = go_sendxmpp(&stage, ROMEO, &stage.authority(), false);
+    let (status, output) = Process::start(command.arg("--http-upload").arg(file).arg(JULIET)).end();
+    assert!(status.success(), "{output}");
+
+    let message = juliet.hear().await.unwrap();
+    let url = message.child("body", "jabber:client").unwrap().text();
+    let path = url.get(url.find("/upload/").unwrap()..).unwrap().trim();
+    let download = http::request(stage.server.http, ("GET", path), "", b"").await;
+    assert_eq!(download.unwrap().text(), "Shall I compare thee");
 }
 
 #[tokio::test]

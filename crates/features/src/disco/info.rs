@@ -45,7 +45,7 @@ pub(crate) fn of_account(host: &Host, features: &Features) -> Element {
 }
 
 /// Each identity and each feature once: an answer with two of the same is ill-formed (XEP-0115 §5.4).
-fn of<'a>(
+pub(crate) fn of<'a>(
     identities: impl Iterator<Item = &'a Identity>,
     features: impl Iterator<Item = &'a &'static str>,
 ) -> Element {

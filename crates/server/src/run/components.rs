@@ -30,7 +30,7 @@ pub(super) fn load(
 }
 
 /// All domains beside the hosts: those of components, and of these services.
-pub(super) fn domains(config: &Config, services: [&dyn Service; 3]) -> Vec<String> {
+pub(super) fn domains(config: &Config, services: [&dyn Service; 4]) -> Vec<String> {
     let components = config.component.iter().filter_map(name);
     let others = services.iter().flat_map(|service| service.domains());
     components.chain(others).collect()

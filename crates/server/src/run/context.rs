@@ -56,6 +56,7 @@ pub(super) struct NodeContext {
     pub(super) rooms: Rooms,
     pub(super) pubsub: Pubsub,
     pub(super) relay: RelayService,
+    upload: rookery_features::UploadService,
     /// Those of other domains.
     pub(super) servers: Servers,
     /// Whoever serves domains beside the hosts.
@@ -108,17 +109,22 @@ impl NodeContext {
         let rooms = rooms::prepare(&config, &clock, &registry);
         let pubsub = pubsub::prepare(&config, &clock, &registry);
         let relay = relay::prepare(&config, &control, &registry);
+        let upload = files::service(&config);
         let servers = Servers::prepare(&config.federation, &registry, &clock);
         let hosts = accounts::hosts(&config)
             .with_other_servers(config.federation.is_on())
-            .with_components(components::domains(&config, [&rooms, &pubsub, &relay]))
+            .with_components(components::domains(
+                &config,
+                [&rooms, &pubsub, &relay, &upload],
+            ))
             .with_privileges(&components::privileges(&config));
         let components = components::load(&config, &hosts, &registry)?;
-        let all: [Arc<dyn Service>; 4] = [
+        let all: [Arc<dyn Service>; 5] = [
             Arc::new(components.clone()),
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
             Arc::new(relay.clone()),
+            Arc::new(upload.clone()),
         ];
         let mut services = Services::new(all);
         if config.federation.is_on() {
@@ -138,6 +144,7 @@ impl NodeContext {
             rooms,
             pubsub,
             relay,
+            upload,
             servers,
             services,
             directory,
@@ -313,6 +320,18 @@ impl NodeContext {
             stream.set(config.stream.clone());
         });
         Ok(listening)
+    }
+
+    /// Opens the upload service, if uploads are enabled.
+    pub(super) fn open_upload(&self, files: Option<Files>, stores: &Stores, router: &Router) {
+        let Some(files) = files else { return };
+        self.upload.open(rookery_features::UploadContext {
+            files,
+            store: stores.store(),
+            hosts: self.hosts.clone(),
+            inlet: Arc::new(router.clone()),
+            scope: self.scopes.accounts.clone(),
+        });
     }
 
     /// Rooms can be entered, and nodes published to, from now on.

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use rookery_extension::Uploads;
+use rookery_features::UploadService;
 use rookery_files::{Files, Parts};
 use rookery_lifecycle::Clock;
 use rookery_telemetry::Registry;
@@ -10,6 +11,7 @@ use rustix::fs::{Access, access};
 
 use super::directory::DataDirectory;
 use super::error::StartError;
+use super::{accounts, beside};
 use crate::config::Config;
 
 /// Whether files are taken. Those in the data directory of a node are of no use to the others.
@@ -75,6 +77,23 @@ fn problem(config: &Config) -> Option<String> {
         "uploads.directory {} is not writable ({error}); check its owner, its mount options, and ReadWritePaths under systemd",
         directory.display()
     ))
+}
+
+/// The upload service, with a domain for each host that offers uploads.
+pub(super) fn service(config: &Config) -> UploadService {
+    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+    let hosts: Vec<String> = hosts.collect();
+    let taken = [
+        beside::rooms(config, &hosts),
+        beside::pubsub(config, &hosts),
+    ]
+    .concat();
+    let mut domains = beside::domains(config, &hosts, None, "upload");
+    domains.retain(|domain| {
+        let host = domain.trim_start_matches("upload.");
+        !taken.contains(domain) && of_host(config, host).is_some()
+    });
+    UploadService::new(domains)
 }
 
 /// What the users of a host can send. Nothing where others could not get it.

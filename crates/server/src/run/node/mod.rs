@@ -150,6 +150,7 @@ impl Node {
         router.admit(clients.local_sessions());
         let parts = (&*stores, &*arbiters);
         context.open_services(parts, certificates, &router, cluster.as_ref())?;
+        context.open_upload(files.clone(), stores, &router);
         let component = context.components(arbiters, &router, cluster.as_ref())?;
         wait.begin("the saved sessions to be restored");
         saved_sessions.wake(&context.directory, &router).await?;

@@ -1,6 +1,8 @@
 //! XEP-0363: HTTP File Upload.
 //!
-//! The host itself gives out slots. Where files are kept, and who carries them, is for `rookery-files` and the HTTP listener.
+//! The host itself and its [`UploadService`] both give out slots. Where files are kept, and who carries them, is for `rookery-files` and the HTTP listener.
+
+mod service;
 
 use std::sync::Arc;
 
@@ -11,11 +13,12 @@ use rookery_extension::{
 };
 use rookery_files::{Files, Refusal, SlotUrls, Wish};
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
-use rookery_stanza::{Condition, ErrorType, StanzaError, date};
+use rookery_stanza::{BareJid, Condition, ErrorType, StanzaError, date};
 use rookery_storage::Store;
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
+pub use self::service::{UploadContext, UploadService};
 use crate::Parts;
 
 /// The namespace of the requests, which is also the feature.
@@ -26,6 +29,18 @@ const PURPOSE: &str = "urn:xmpp:http:upload:purpose:0";
 
 /// The most bytes of a content type.
 const LONGEST_TYPE: usize = 127;
+
+const IDENTITY: Identity = Identity {
+    category: "store",
+    kind: "file",
+    name: "HTTP File Upload",
+};
+
+const FEATURES: &[&str] = &[
+    NAMESPACE,
+    "urn:xmpp:http:upload:purpose:0#message",
+    "urn:xmpp:http:upload:purpose:0#ephemeral",
+];
 
 /// Gives out slots.
 pub(crate) struct FileUpload {
@@ -52,7 +67,7 @@ impl Feature for FileUpload {
     fn spec(&self) -> Spec {
         Spec {
             name: "file_upload",
-            source: file!(),
+            source: "crates/features/src/file_upload",
             standards: &[Standard {
                 document: "XEP-0363",
                 title: "HTTP File Upload",
@@ -61,19 +76,11 @@ impl Feature for FileUpload {
                 note: "Where others can reach the HTTP listener. Of the purposes, messages and what shall be gone soon.",
             }],
             switched_host_identities: |host| match host.uploads {
-                Some(_) => &[Identity {
-                    category: "store",
-                    kind: "file",
-                    name: "HTTP File Upload",
-                }],
+                Some(_) => &[IDENTITY],
                 None => &[],
             },
             switched_host_features: |host| match host.uploads {
-                Some(_) => &[
-                    NAMESPACE,
-                    "urn:xmpp:http:upload:purpose:0#message",
-                    "urn:xmpp:http:upload:purpose:0#ephemeral",
-                ],
+                Some(_) => FEATURES,
                 None => &[],
             },
             host_forms: &[form],
@@ -109,18 +116,26 @@ impl IqHandler for FileUpload {
             self.store.clone(),
             context.account.jid.clone(),
         );
-        let slot = async move {
-            let known = store.credentials(&account).await;
-            if known.map_err(|error| refusal(&error))?.is_none() {
-                // A guest is somebody else each time that he comes.
-                let error = StanzaError::new(Condition::Forbidden);
-                return Err(error.with_text("only accounts can send files"));
-            }
-            let slot = files.slot(&account, &url, wish).await;
-            slot.map(|slot| Some(element(&slot))).map_err(refused)
-        };
-        Answer::Later(slot.boxed())
+        Answer::Later(async move { slot(&files, &*store, &account, &url, wish).await }.boxed())
     }
+}
+
+/// Answers a slot request with URLs below `url`.
+async fn slot(
+    files: &Files,
+    store: &dyn Store,
+    account: &BareJid,
+    url: &str,
+    wish: Wish,
+) -> Result<Option<Element>, StanzaError> {
+    let known = store.credentials(account).await;
+    if known.map_err(|error| refusal(&error))?.is_none() {
+        // An anonymous user gets a new JID at each login, so no quota would apply.
+        let error = StanzaError::new(Condition::Forbidden);
+        return Err(error.with_text("only accounts can send files"));
+    }
+    let slot = files.slot(account, url, wish).await;
+    slot.map(|slot| Some(element(&slot))).map_err(refused)
 }
 
 fn element(slot: &SlotUrls) -> Element {

@@ -1,0 +1,158 @@
+//! The upload service at `upload.` and the host's name, listed in the host's disco#items (XEP-0363, "Discovering Support").
+//!
+//! go-sendxmpp looks only among the items. Every node answers for these domains itself.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use rookery_delivery::{
+    ForService, NotTaken, Permit, Routed, Service, ServiceInlet, Stanzas, Unreachable,
+};
+use rookery_extension::{Hosts, IqMethod, IqRequest};
+use rookery_files::Files;
+use rookery_lifecycle::TaskScope;
+use rookery_stanza::{Condition, IqType, Kind, Stanza, StanzaError, ns};
+use rookery_storage::Store;
+use rookery_xml::Element;
+
+use super::{FEATURES, IDENTITY, NAMESPACE, SlotRequest, form, slot};
+use crate::disco::info;
+
+/// The upload service. Cheap to clone.
+#[derive(Clone)]
+pub struct UploadService {
+    domains: Arc<[String]>,
+    context: Arc<OnceLock<Arc<UploadContext>>>,
+}
+
+/// What the service needs from a running node.
+pub struct UploadContext {
+    /// The file store.
+    pub files: Files,
+    /// The store of accounts.
+    pub store: Arc<dyn Store>,
+    /// The hosts whose users may upload.
+    pub hosts: Hosts,
+    /// The route for replies.
+    pub inlet: Arc<dyn ServiceInlet>,
+    /// Owns and bounds the requests in progress.
+    pub scope: TaskScope,
+}
+
+// === impl UploadService ===
+
+impl UploadService {
+    /// A service for these prepared domains. It refuses stanzas until it is opened.
+    pub fn new(domains: Vec<String>) -> Self {
+        Self {
+            domains: domains.into(),
+            context: Arc::default(),
+        }
+    }
+
+    /// Starts answering requests.
+    pub fn open(&self, context: UploadContext) {
+        if self.context.set(Arc::new(context)).is_err() {
+            tracing::error!("the upload service was opened twice");
+        }
+    }
+}
+
+impl Service for UploadService {
+    fn domains(&self) -> Vec<String> {
+        self.domains.to_vec()
+    }
+
+    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+        let Some(context) = self.context.get() else {
+            let why = Unreachable::Absent;
+            return Err(Box::new(NotTaken { outward, why }));
+        };
+        let ForService { stanza, permit, .. } = outward;
+        context.inlet.written(stanza.kind);
+        if !stanza.is_request() {
+            return Ok(());
+        }
+        let overloaded = stanza.error_reply(&Condition::ResourceConstraint.into());
+        let task = Arc::clone(context).reply(stanza, permit);
+        if context.scope.spawn("upload request", task).is_err() {
+            // No task is left to wait for a busy home, so this error is sent only if the home has room.
+            drop(context.inlet.pass(routed(overloaded, None)));
+        }
+        Ok(())
+    }
+
+    fn replaced(&self, _domain: &str) {}
+
+    fn set_draining(&self, _is_draining: bool) {}
+}
+
+impl fmt::Debug for UploadService {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.domains.iter()).finish()
+    }
+}
+
+// === impl UploadContext ===
+
+impl UploadContext {
+    async fn reply(self: Arc<Self>, request: Stanza, permit: Option<Permit>) {
+        let reply = match self.answer(&request).await {
+            Ok(payload) => Some(request.result_reply(payload)),
+            Err(error) => request.error_reply(&error),
+        };
+        if let Some(passed) = self.inlet.pass(routed(reply, permit)) {
+            passed.await;
+        }
+    }
+
+    async fn answer(&self, request: &Stanza) -> Result<Option<Element>, StanzaError> {
+        let to_domain = request.to.as_ref().is_some_and(|to| to.local().is_none());
+        let from = request.from.as_ref().filter(|_| to_domain);
+        let from = from.ok_or(Condition::ServiceUnavailable)?;
+        let payload = |name, namespace| request.child(name, namespace).ok().flatten();
+        let is_get = request.kind == Kind::Iq(IqType::Get);
+        if let Some(payload) = payload("request", NAMESPACE) {
+            let method = if is_get { IqMethod::Get } else { IqMethod::Set };
+            let SlotRequest(wish) = SlotRequest::parse(method, &payload)?;
+            let host = self.hosts.get(from.domain());
+            let uploads = host.and_then(|host| host.uploads.as_ref());
+            let url = &uploads.ok_or(Condition::Forbidden)?.url;
+            return slot(&self.files, &*self.store, &from.bare(), url, wish).await;
+        }
+        let query = payload("query", ns::DISCO_INFO).or_else(|| payload("query", ns::DISCO_ITEMS));
+        match query.filter(|_| is_get) {
+            Some(query) if query.attribute("node").is_some_and(|it| !it.is_empty()) => {
+                Err(Condition::ItemNotFound.into())
+            }
+            Some(query) if query.namespace() == ns::DISCO_INFO => Ok(Some(self.info())),
+            Some(_) => Ok(Some(Element::new("query", ns::DISCO_ITEMS))),
+            None if is_get && payload("ping", ns::PING).is_some() => Ok(None),
+            None => Err(Condition::ServiceUnavailable.into()),
+        }
+    }
+
+    fn info(&self) -> Element {
+        let basic = &[ns::DISCO_INFO, ns::DISCO_ITEMS, ns::PING];
+        let mut info = info::of([IDENTITY].iter(), FEATURES.iter().chain(basic));
+        // All hosts have the same size limit.
+        if let Some(form) = self.hosts.iter().find_map(|host| form(host)) {
+            info.push(form.to_element());
+        }
+        info
+    }
+}
+
+impl fmt::Debug for UploadContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UploadContext").finish_non_exhaustive()
+    }
+}
+
+fn routed(reply: Option<Stanza>, permit: Option<Permit>) -> Vec<Routed> {
+    let routed = reply.map(|reply| Routed {
+        content: Stanzas::One(reply, None),
+        permit,
+    });
+    routed.into_iter().collect()
+}
