@@ -51,6 +51,11 @@ impl WebClients {
         up.set(i64::from(is_bound));
     }
 
+    /// Whether the node has reached `limits.memory_bytes`.
+    pub fn is_short_of_memory(&self) -> bool {
+        self.context.admission.is_short_of_memory()
+    }
+
     /// Finds a place for a client, whose stream is to be protected by HTTPS or comes from this machine.
     ///
     /// # Errors

@@ -1,6 +1,9 @@
 //! The client for an S3 bucket, and where its credentials come from.
 
+use std::time::Duration;
+
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::config::Bucket;
 use crate::shelf::OpenError;
@@ -25,7 +28,19 @@ pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
         let builder = AmazonS3Builder::new().with_access_key_id(&bucket.key);
         builder.with_secret_access_key(&bucket.secret)
     };
-    let mut builder = builder.with_bucket_name(&bucket.name);
+    let mut builder = builder
+        .with_bucket_name(&bucket.name)
+        // A download lasts as long as its client takes, so only silence may end it. The default limits a whole request to 30 s.
+        .with_config(Key::Client(ClientConfigKey::Timeout), "24h")
+        .with_config(Key::Client(ClientConfigKey::ReadTimeout), "30s")
+        // Users wait for these requests. The default retries for 3 minutes.
+        .with_retry(RetryConfig {
+            max_retries: 4,
+            retry_timeout: Duration::from_secs(10),
+            ..RetryConfig::default()
+        })
+        // Google Cloud Storage and Alibaba OSS lack `DeleteObjects`; every service has `DeleteObject`.
+        .with_disable_bulk_delete(true);
     if !bucket.region.is_empty() {
         builder = builder.with_region(&bucket.region);
     }

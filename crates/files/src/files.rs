@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,14 +19,23 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::address::{Claims, FOR_EVER, Owner, Place, Secret, name_in_url};
 use crate::config::Config;
+use crate::deletions::{Deletion, PendingDeletions};
 use crate::metrics::{Metrics, Outcome};
-use crate::shelf::{Found, OpenError, Part, PutError, Shelf, Usage};
+use crate::shelf::{
+    Found, MAX_FAILED_REMOVALS, OpenError, Part, PutError, Shelf, Usage, with_timeout,
+};
 
 /// For how many seconds a file may be put where its slot is (XEP-0363, "Implementation Notes").
 const SLOT: u64 = 300;
 
 /// How often files are looked for whose time is over.
 const SWEEP: Duration = Duration::from_secs(60 * 60);
+
+/// How often pending deletions are retried.
+const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The most uploads of one account that run or wait on a node. More are refused.
+const MAX_UPLOADS_PER_ACCOUNT: usize = 32;
 
 const DAY: u64 = 24 * 60 * 60;
 
@@ -34,6 +44,7 @@ const DAY: u64 = 24 * 60 * 60;
 pub struct Files {
     config: Settings<Config>,
     shelf: Shelf,
+    pending: PendingDeletions,
     secret: Secret,
     /// The accounts whose files are being taken.
     turns: Arc<Mutex<HashMap<Owner, Arc<tokio::sync::Mutex<()>>>>>,
@@ -44,7 +55,7 @@ pub struct Files {
 /// What files need.
 #[derive(Debug)]
 pub struct Parts<'a> {
-    /// Where they are kept if nothing else is said.
+    /// Where they are kept by default. Pending deletions are always kept below it.
     pub usual: PathBuf,
     /// The secret of all nodes.
     pub secret: &'a [u8],
@@ -105,6 +116,9 @@ impl Files {
         Ok(Self {
             config: Settings::new(config.clone()),
             shelf,
+            pending: PendingDeletions {
+                directory: parts.usual.join("pending-deletions"),
+            },
             secret: Secret::new(parts.secret),
             turns: Arc::default(),
             clock: parts.clock,
@@ -185,6 +199,8 @@ impl Files {
 
     /// Takes a file at the address that was given for it.
     ///
+    /// Not cancel safe: dropping the future leaves uploaded parts in a bucket. To abort, end `bytes` with an error.
+    ///
     /// # Errors
     /// Why it is not there.
     pub async fn receive<E>(
@@ -221,7 +237,7 @@ impl Files {
         let place = place.filter(|_| claims.are_true(token, &self.secret) && now <= claims.until);
         let place = place.ok_or(PutError::NotAllowed)?;
         // Somebody may have asked for many slots at once, and use them at once.
-        let _turn = self.turn(place.owner).await;
+        let _turn = self.turn(place.owner).await?;
         let usage = self.has_room(&place, claims.size, now).await;
         let usage = usage.map_err(|refusal| match refusal {
             Refusal::Unavailable => PutError::Unavailable,
@@ -241,13 +257,17 @@ impl Files {
     }
 
     /// Waits until no other file of the account is being taken: so its quota holds, and it has the memory of one.
-    async fn turn(&self, owner: Owner) -> OwnedMutexGuard<()> {
+    async fn turn(&self, owner: Owner) -> Result<OwnedMutexGuard<()>, PutError> {
         let turn = {
             let mut turns = self.turns.lock();
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
-        turn.lock_owned().await
+        // The map holds one reference.
+        if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
+            return Err(PutError::Busy);
+        }
+        Ok(turn.lock_owned().await)
     }
 
     /// The file at an address, or a part of it; `None` if there is none (any more).
@@ -259,7 +279,31 @@ impl Files {
         let Some(place) = place.filter(|place| place.expires > self.now()) else {
             return Ok(None);
         };
-        Ok(self.shelf.get(&place, part).await?)
+        self.shelf.get(&place, part).await
+    }
+
+    /// Removes the files of accounts that were deleted while the directory or bucket was failing.
+    ///
+    /// # Errors
+    /// The first failure. Failed deletions stay pending.
+    pub async fn retry_deletions(&self) -> io::Result<()> {
+        let deletions = self.pending.list().await?;
+        let gauge = &self.metrics.pending_deletions;
+        gauge.set(i64::try_from(deletions.len()).unwrap_or(i64::MAX));
+        let mut failures = Vec::new();
+        for deletion in &deletions {
+            match self.shelf.forget(deletion).await {
+                Ok(()) => {
+                    self.pending.remove(deletion).await?;
+                    gauge.add(-1);
+                }
+                Err(error) => failures.push(io::Error::other(error)),
+            }
+            if failures.len() >= MAX_FAILED_REMOVALS {
+                break;
+            }
+        }
+        failures.into_iter().next().map_or(Ok(()), Err)
     }
 }
 
@@ -274,18 +318,39 @@ impl fmt::Debug for Files {
 #[async_trait]
 impl Belongings for Files {
     async fn forget(&self, account: &BareJid) -> Result<(), StoreError> {
-        let owner = self.secret.owner(account);
-        // No slot that it has can be used any more.
-        let forgotten = self.shelf.forget(owner, self.now() + SLOT).await;
-        forgotten.map_err(|error| StoreError::Unavailable(format!("files: {error}")))
+        let deletion = Deletion {
+            folder: self.secret.owner(account).folder(),
+            until: self.now() + SLOT,
+        };
+        let Err(error) = with_timeout(self.shelf.forget(&deletion)).await else {
+            return Ok(());
+        };
+        // An operator must be able to delete an abusive account while the bucket is down.
+        self.pending.add(&deletion).await.map_err(|queue| {
+            StoreError::Unavailable(format!(
+                "files: {error}; cannot queue their removal: {queue}"
+            ))
+        })?;
+        self.metrics.pending_deletions.add(1);
+        tracing::warn!(%account, %error, "cannot remove the uploads of a deleted account; will retry");
+        Ok(())
     }
 }
 
-/// Removes files whose time is over, as long as the scope lives.
+/// Removes expired files and retries pending deletions, as long as the scope lives.
 ///
 /// # Errors
 /// When the node is being stopped.
 pub fn sweep(files: Files, scope: &TaskScope) -> Result<(), ScopeClosed> {
+    let retrying = files.clone();
+    scope.spawn("upload deletions", async move {
+        loop {
+            if let Err(error) = retrying.retry_deletions().await {
+                tracing::warn!(%error, "cannot remove the uploads of deleted accounts; will retry");
+            }
+            tokio::time::sleep(DELETION_RETRY_INTERVAL).await;
+        }
+    })?;
     scope.spawn("uploads", async move {
         let mut again = tokio::time::interval(SWEEP);
         loop {

@@ -6,11 +6,14 @@
 //! * [`Files`] is what the others use: [`slot`](Files::slot) for whoever asks, [`receive`](Files::receive) and [`find`](Files::find)
 //!   for who carries the bytes;
 //! * `address`: addresses, and the signature that allows to put a file there;
-//! * `shelf`: a directory or a bucket; `bucket`: the S3 client and its credentials.
+//! * `shelf`: a directory or a bucket; `bucket`: the S3 client and its credentials;
+//! * `download`: streaming a file; `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
 mod bucket;
 mod config;
+mod deletions;
+mod download;
 mod files;
 mod metrics;
 mod shelf;

@@ -1,6 +1,6 @@
 //! What is counted about files.
 
-use rookery_telemetry::{Counter, CounterFamily, Registry, label};
+use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
 
 label! {
     /// What came of a request for a place for a file, or of the file.
@@ -11,7 +11,7 @@ label! {
         TooLarge = "too_large",
         /// The account has, or has sent, as much as it may.
         Quota = "quota",
-        /// It came too late, was not what was announced, or broke off.
+        /// It came too late, was not what was announced, broke off, or its account had too many uploads waiting.
         Refused = "refused",
         /// The directory or bucket failed.
         Failed = "failed",
@@ -24,6 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) uploads: CounterFamily<Outcome>,
     pub(crate) received: Counter,
     pub(crate) expired: Counter,
+    pub(crate) pending_deletions: Gauge,
 }
 
 // === impl Metrics ===
@@ -36,6 +37,10 @@ impl Metrics {
             expired: registry.counter(
                 "uploads_expired_total",
                 "How many files were removed because their time was over?",
+            ),
+            pending_deletions: registry.gauge(
+                "upload_deletions_pending",
+                "Deleted accounts whose uploaded files this node has yet to remove.",
             ),
         }
     }

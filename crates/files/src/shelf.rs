@@ -1,6 +1,6 @@
 //! Where files are: a directory, or a bucket of a service that speaks S3.
 
-use std::io::{self, SeekFrom};
+use std::io;
 use std::ops::Range;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
@@ -13,23 +13,25 @@ use object_store::buffered::BufWriter;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{
-    GetOptions, GetRange, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt,
-};
-use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
-use tokio_util::io::ReaderStream;
+use object_store::{GetRange, ObjectMeta, ObjectStore, ObjectStoreExt};
+use tokio::io::AsyncWriteExt;
 
 use crate::address::{DELETED, Owner, Place, expiry, is_id};
 use crate::config::Bucket;
+use crate::deletions::Deletion;
+use crate::download;
 
 /// How much of a file is in memory before it is written: the least that S3 takes as a part.
 const PIECE: usize = 5 << 20;
 
-/// How much is read at once.
-const READ: usize = 256 << 10;
-
 /// How many pieces of one file are written at the same time.
 const AT_ONCE: usize = 2;
+
+/// The longest wait for a directory or bucket while a user waits too, retries included. Transfers are not subject to it.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A removal of many files stops after this many failures: then the cause is not in single files.
+pub(crate) const MAX_FAILED_REMOVALS: usize = 20;
 
 /// What an interrupted process has left is removed when it is that old.
 const LEFT: Duration = Duration::from_secs(24 * 60 * 60);
@@ -83,6 +85,15 @@ pub enum PutError {
     /// The account has no room for it any more.
     #[error("the account has no room for it")]
     Quota,
+    /// The account has too many uploads waiting on this node.
+    #[error("the account has too many uploads in progress")]
+    Busy,
+    /// The requested range is outside the file.
+    #[error("the range is outside the file of {size} bytes")]
+    OutOfRange {
+        /// The size of the file.
+        size: u64,
+    },
     /// The directory or bucket failed.
     #[error(transparent)]
     Store(#[from] object_store::Error),
@@ -160,7 +171,7 @@ impl Shelf {
         mut bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<(), PutError> {
         let path = path(place);
-        if self.store.head(&path).await.is_ok() {
+        if with_timeout(self.store.head(&path)).await.is_ok() {
             return Err(PutError::Exists);
         }
         let writer = BufWriter::with_capacity(Arc::clone(&self.store), path, PIECE);
@@ -186,46 +197,32 @@ impl Shelf {
             drop(writer.abort().await);
             return outcome;
         }
-        let finished = writer.shutdown().await;
-        finished.map_err(|error| object_store::Error::Generic {
-            store: "uploads",
-            source: error.into(),
-        })?;
-        Ok(())
+        Ok(writer.shutdown().await.map_err(store_error)?)
     }
 
     /// A file or a part of it; `None` if it is not there.
-    pub(crate) async fn get(
-        &self,
-        place: &Place,
-        part: Part,
-    ) -> Result<Option<Found>, object_store::Error> {
+    pub(crate) async fn get(&self, place: &Place, part: Part) -> Result<Option<Found>, PutError> {
         let range = match part {
             Part::Whole => None,
             Part::Between(first, last) => Some(GetRange::Bounded(first..last.saturating_add(1))),
             Part::From(first) => Some(GetRange::Offset(first)),
             Part::Last(count) => Some(GetRange::Suffix(count)),
         };
-        let options = GetOptions {
-            range,
-            ..GetOptions::default()
-        };
-        let found = match self.store.get_opts(&path(place), options).await {
-            Ok(found) => found,
+        let path = path(place);
+        let error = match download::open(&self.store, &path, range).await {
+            Ok(found) if part.starts_within(found.size) => return Ok(Some(found)),
+            Ok(Found { size, .. }) => return Err(PutError::OutOfRange { size }),
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(error),
+            Err(error) if part == Part::Whole => return Err(error.into()),
+            Err(error) => error,
         };
-        let range = found.range.clone();
-        let bytes = match found.payload {
-            GetResultPayload::File(file, _) => read(file, &range).await?,
-            GetResultPayload::Stream(bytes) => bytes,
-        };
-        Ok(Some(Found {
-            size: found.meta.size,
-            range,
-            modified: found.meta.last_modified.into(),
-            bytes,
-        }))
+        // The library has no error of its own for an unsatisfiable range. Only the size tells it from a failure.
+        match with_timeout(self.store.head(&path)).await {
+            Ok(file) if !part.starts_within(file.size) => {
+                Err(PutError::OutOfRange { size: file.size })
+            }
+            _ => Err(error.into()),
+        }
     }
 
     /// What an account has here at this moment, in seconds since 1970-01-01T00:00:00Z.
@@ -247,18 +244,20 @@ impl Shelf {
             }
             Ok(usage)
         };
-        files.try_fold(Usage::default(), count).await
+        with_timeout(files.try_fold(Usage::default(), count)).await
     }
 
-    /// Removes all files of an account, whose slots end until this time.
-    pub(crate) async fn forget(&self, owner: Owner, until: u64) -> Result<(), object_store::Error> {
-        let folder = Path::from(owner.folder());
-        let note = Path::from_iter([owner.folder(), format!("{until}-{DELETED}")]);
+    /// Invalidates the slots of a deleted account and removes its files.
+    pub(crate) async fn forget(&self, deletion: &Deletion) -> Result<(), object_store::Error> {
+        let Deletion { folder, until } = deletion;
+        let note = Path::from_iter([folder.clone(), format!("{until}-{DELETED}")]);
         self.store.put(&note, Bytes::new().into()).await?;
-        let files = self.store.list(Some(&folder));
-        let files = files.try_filter(|file| {
+        let until = i64::try_from(*until).unwrap_or(i64::MAX);
+        let files = self.store.list(Some(&Path::from(folder.as_str())));
+        let files = files.try_filter(move |file| {
             let name = file.location.filename().unwrap_or_default();
-            std::future::ready(!name.ends_with(DELETED))
+            // When a deletion is retried, later files belong to a new account of the same name.
+            std::future::ready(!name.ends_with(DELETED) && file.last_modified.timestamp() <= until)
         });
         let paths = files.map_ok(|file| file.location).boxed();
         self.remove(paths).await.map(drop)
@@ -291,33 +290,49 @@ impl Shelf {
         &self,
         paths: BoxStream<'static, Result<Path, object_store::Error>>,
     ) -> Result<u64, object_store::Error> {
-        let removed = self.store.delete_stream(paths).filter(|removed| {
-            // Somebody else has removed it.
-            std::future::ready(!matches!(
-                removed,
-                Err(object_store::Error::NotFound { .. })
-            ))
-        });
-        removed.try_fold(0, async |count, _| Ok(count + 1)).await
+        let mut results = self.store.delete_stream(paths);
+        let (mut removed, mut failures) = (0, Vec::new());
+        while failures.len() < MAX_FAILED_REMOVALS
+            && let Some(result) = results.next().await
+        {
+            match result {
+                Ok(_) => removed += 1,
+                // Another node was faster.
+                Err(object_store::Error::NotFound { .. }) => {}
+                // One locked object must not keep all later ones.
+                Err(error) => failures.push(error),
+            }
+        }
+        failures.into_iter().next().map_or(Ok(removed), Err)
     }
 }
 
-/// Reads a part of a file in pieces that are worth the way to the disk.
-async fn read(
-    file: std::fs::File,
-    range: &Range<u64>,
-) -> Result<BoxStream<'static, Result<Bytes, object_store::Error>>, object_store::Error> {
-    let unread = |error: io::Error| object_store::Error::Generic {
+// === impl Part ===
+
+impl Part {
+    /// Whether the range is satisfiable for a file of this size (RFC 9110 §14.1.2).
+    fn starts_within(self, size: u64) -> bool {
+        match self {
+            Self::Whole => true,
+            Self::Between(first, _) | Self::From(first) => first < size,
+            Self::Last(count) => count > 0,
+        }
+    }
+}
+
+/// Limits a request to [`REQUEST_TIMEOUT`].
+pub(crate) async fn with_timeout<T>(
+    request: impl Future<Output = Result<T, object_store::Error>>,
+) -> Result<T, object_store::Error> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, request).await;
+    result.map_err(|_| store_error(io::ErrorKind::TimedOut.into()))?
+}
+
+pub(crate) fn store_error(error: io::Error) -> object_store::Error {
+    object_store::Error::Generic {
         store: "uploads",
         source: error.into(),
-    };
-    let mut file = tokio::fs::File::from_std(file);
-    let start = file.seek(SeekFrom::Start(range.start)).await;
-    start.map_err(unread)?;
-    let part = file.take(range.end - range.start);
-    Ok(ReaderStream::with_capacity(part, READ)
-        .map_err(unread)
-        .boxed())
+    }
 }
 
 fn path(place: &Place) -> Path {

@@ -6,17 +6,20 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::stream::{self, Stream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
+use parking_lot::Mutex;
 use rookery_files::{Bucket, Claims, Config, Files, Part, Parts, PutError, Refusal, Wish};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use rookery_storage::Belongings;
 use rookery_telemetry::Registry;
+use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
 use s3s::service::S3ServiceBuilder;
 use tokio::net::TcpListener;
@@ -24,11 +27,35 @@ use tokio::net::TcpListener;
 const BASE: &str = "https://a.example";
 const MIB: usize = 1 << 20;
 
+/// The S3 operations that a service has received, and those that it refuses.
+#[derive(Clone, Default)]
+struct Operations {
+    received: Arc<Mutex<Vec<String>>>,
+    refused: Arc<Mutex<Vec<&'static str>>>,
+}
+
+#[async_trait::async_trait]
+impl S3Access for Operations {
+    async fn check(&self, request: &mut S3AccessContext<'_>) -> s3s::S3Result<()> {
+        let name = request.s3_op().name();
+        self.received.lock().push(name.to_owned());
+        // Like Google Cloud Storage, this service cannot delete in bulk.
+        if name == "DeleteObjects" || self.refused.lock().contains(&name) {
+            return Err(s3s::s3_error!(AccessDenied));
+        }
+        request
+            .credentials()
+            .map(drop)
+            .ok_or_else(|| s3s::s3_error!(AccessDenied))
+    }
+}
+
 /// A service with one bucket, `chat`.
-async fn service(folder: &Path) -> SocketAddr {
+async fn service(folder: &Path, operations: &Operations) -> SocketAddr {
     std::fs::create_dir(folder.join("chat")).unwrap();
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
     builder.set_auth(SimpleAuth::from_single("key", "secret"));
+    builder.set_access(operations.clone());
     let service = builder.build().into_shared();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -132,20 +159,92 @@ fn small() -> Config {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_keeps_files() {
-    let folder = tempfile::tempdir().unwrap();
-    let endpoint = format!("http://{}", service(folder.path()).await);
+fn with_bucket(service: SocketAddr) -> Config {
     let bucket = Bucket {
         name: "chat".to_owned(),
         prefix: "files".to_owned(),
-        endpoint: Some(endpoint),
+        endpoint: Some(format!("http://{service}")),
         region: "eu-north-1".to_owned(),
         key: "key".to_owned(),
         secret: "secret".to_owned(),
     };
-    let config = Config { bucket, ..small() };
+    Config { bucket, ..small() }
+}
+
+/// Uploads a file of 100 bytes and returns its token.
+async fn upload(files: &Files) -> String {
+    let (token, claims) = slot(files, 100).await.unwrap();
+    files.receive(&token, &claims, pieces(100)).await.unwrap();
+    token
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_keeps_files() {
+    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let config = with_bucket(service(folder.path(), &operations).await);
     keeps_files(&files(&config, folder.path())).await;
+    let aborted = "AbortMultipartUpload".to_owned();
+    assert!(operations.received.lock().contains(&aborted));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() {
+    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let config = with_bucket(service(folder.path(), &operations).await);
+    let files = files(&config, folder.path());
+    let token = upload(&files).await;
+    for part in [Part::From(100), Part::Between(200, 300), Part::Last(0)] {
+        let error = files.find(&token, part).await.err();
+        let is_out_of_range = matches!(error, Some(PutError::OutOfRange { size: 100 }));
+        assert!(is_out_of_range, "{part:?}: {error:?}");
+    }
+    operations.refused.lock().push("GetObject");
+    let error = files.find(&token, Part::Between(0, 9)).await.err();
+    assert!(matches!(error, Some(PutError::Store(_))), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restart() {
+    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let config = with_bucket(service(folder.path(), &operations).await);
+    let before = files(&config, folder.path());
+    let token = upload(&before).await;
+    operations.refused.lock().push("PutObject");
+    before.forget(&romeo()).await.unwrap();
+    before.retry_deletions().await.unwrap_err();
+    operations.refused.lock().clear();
+
+    let after = files(&config, folder.path());
+    assert!(after.find(&token, Part::Whole).await.unwrap().is_some());
+    after.retry_deletions().await.unwrap();
+    assert!(after.find(&token, Part::Whole).await.unwrap().is_none());
+    operations.received.lock().clear();
+    after.retry_deletions().await.unwrap();
+    assert!(operations.received.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn nobody_waits_long_for_a_bucket_that_hangs() {
+    let folder = tempfile::tempdir().unwrap();
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let files = files(&with_bucket(silent.local_addr().unwrap()), folder.path());
+    let start = tokio::time::Instant::now();
+    assert_eq!(slot(&files, 5).await, Err(Refusal::Unavailable));
+    assert!(start.elapsed().as_secs() <= 10);
+    files.forget(&romeo()).await.unwrap();
+    assert!(start.elapsed().as_secs() <= 20);
+}
+
+#[tokio::test]
+async fn an_account_cannot_queue_uploads_without_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let files = files(&small(), folder.path());
+    let (token, claims) = slot(&files, 5).await.unwrap();
+    let stalled = || stream::pending::<Result<Bytes, Infallible>>();
+    let uploads = (0..33).map(|_| Box::pin(files.receive(&token, &claims, stalled())));
+    let (first_result, index, _) = futures_util::future::select_all(uploads).await;
+    assert!(matches!(first_result, Err(PutError::Busy)));
+    assert_eq!(index, 32);
 }
 
 #[tokio::test(flavor = "multi_thread")]

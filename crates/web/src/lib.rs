@@ -21,8 +21,9 @@ mod socket;
 
 pub use administration::Administration;
 pub use clients::{
-    AcmeConfig, AcmeError, Binding, Challenges, HttpListener, NoPlace, OtherNodes, Place, Streams,
-    Upgraded, WebListener, WebSources, serve, write_private,
+    AcmeClient, AcmeConfig, AcmeError, Binding, Challenges, HttpListener, Issued, NoPlace,
+    OtherNodes, Place, Streams, Upgraded, WebLimits, WebListener, WebMetrics, WebSources, serve,
+    write_private,
 };
 pub use health::{Gate, Health, Phase, State};
 pub use heartbeats::Heartbeats;

@@ -1,7 +1,10 @@
 //! Clients that speak HTTP reach any node with each request (XEP-0124), and files are on all of them (XEP-0363).
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use rookery_testkit::http::{self, Answer};
 use rookery_testkit::{Cluster, Options, Server};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 const BODY: &str = "xmlns='http://jabber.org/protocol/httpbind'";
 
@@ -43,6 +46,67 @@ async fn session_over_http_goes_on_whichever_node_its_requests_reach_xep_0124() 
     assert!(gone.contains("condition='item-not-found'"), "{gone}");
 }
 
+/// Logs in as `romeo@localhost/page` with the requests 1 to 4, and returns the `sid` attribute.
+async fn log_in(node: &Server) -> String {
+    // As XML libraries write it, and with the slash that users add.
+    let first = format!("<?xml version='1.0'?>\n<body {BODY} rid='1' to='localhost' wait='10'/>\n");
+    let https = "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\n";
+    let begun = http::request(node.http, ("POST", "/http-bind/"), https, first.as_bytes());
+    let begun = begun.await.unwrap().text();
+    let sid = begun.split("sid='").nth(1).unwrap().split('\'').next();
+    let sid = format!("sid='{}'", sid.unwrap());
+    let plain = BASE64_STANDARD.encode(format!("\0romeo\0{}", Server::PASSWORD));
+    let auth =
+        format!("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='PLAIN'>{plain}</auth>");
+    post(node, &format!("rid='2' {sid}"), &auth).await;
+    let restart = "to='localhost' xmlns:x='urn:xmpp:xbosh' x:restart='true'";
+    post(node, &format!("rid='3' {sid} {restart}"), "").await;
+    let bind = "<iq type='set' id='b'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'><resource>page</resource></bind></iq>";
+    let bound = post(node, &format!("rid='4' {sid}"), bind).await;
+    assert!(bound.contains("romeo@localhost/page"), "{bound}");
+    sid
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_0124() {
+    let options = Options {
+        accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
+        environment: vec![(
+            "ROOKERY_LISTENER_HTTP_TRUSTED_PROXIES".to_owned(),
+            "127.0.0.1".to_owned(),
+        )],
+        ..Options::default()
+    };
+    let cluster = Cluster::start(2, options).await.unwrap();
+    let sid = log_in(&cluster.nodes[0]).await;
+    let mut juliet = cluster.nodes[1].log_in("juliet", "here").await.unwrap();
+    for (node, rid) in cluster.nodes.iter().zip([5, 8]) {
+        let body = format!("<body {BODY} rid='{rid}' {sid}/>");
+        let length = body.len();
+        let request = format!(
+            "POST /http-bind HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n{body}"
+        );
+        let mut held = TcpStream::connect(node.http).await.unwrap();
+        held.write_all(request.as_bytes()).await.unwrap();
+        held.shutdown().await.unwrap();
+        // The server closes its side when it has given the request up.
+        held.read_to_end(&mut Vec::new()).await.unwrap();
+
+        juliet
+            .tell("romeo@localhost/page", "meanwhile")
+            .await
+            .unwrap();
+        juliet.ping("localhost").await.unwrap();
+        let answer = post(node, &format!("rid='{}' {sid}", rid + 1), "").await;
+        assert!(answer.contains("meanwhile"), "{answer}");
+
+        let padding = " ".repeat(100_000);
+        let ping = format!("{padding}<iq type='get' id='large'><ping xmlns='urn:xmpp:ping'/></iq>");
+        let answer = post(node, &format!("rid='{}' {sid}", rid + 2), &ping).await;
+        assert!(answer.contains("large"), "{answer}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn file_is_on_all_nodes_and_goes_with_its_account_xep_0363() {
     let options = Options {
@@ -54,7 +118,7 @@ async fn file_is_on_all_nodes_and_goes_with_its_account_xep_0363() {
         panic!()
     };
     let mut romeo = first.log_in("romeo", "here").await.unwrap();
-    let wish = "<iq id='slot' to='localhost' type='get'><request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='5'/></iq>";
+    let wish = "<iq id='slot' to='upload.localhost' type='get'><request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='5'/></iq>";
     let slot = romeo.ask("slot", wish).await.unwrap();
     let slot = slot.child("slot", "urn:xmpp:http:upload:0").unwrap();
     let path = |name: &str| {

@@ -1,6 +1,7 @@
 // The page that the server has, in Chromium: somebody logs in, chats and drops a picture, by clicking.
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import { library, until } from "./library.mjs";
 import { play } from "./person.mjs";
 
@@ -14,7 +15,11 @@ async function person(browser, name) {
   await page.setViewport({ width: 1200, height: 800 });
   page.elsewhere = [];
   page.on("request", (request) => {
-    if (!/^(http|ws):\/\/127\.0\.0\.1|^data:|^blob:/.test(request.url())) page.elsewhere.push(request.url());
+    if (!/^(http|ws):\/\/(127\.0\.0\.1|localhost):|^data:|^blob:/.test(request.url())) page.elsewhere.push(request.url());
+  });
+  await page.evaluateOnNewDocument(() => {
+    window.blocked = [];
+    document.addEventListener("securitypolicyviolation", (event) => window.blocked.push(event.blockedURI));
   });
   await page.goto(process.env.TEST_SERVICE);
   await page.waitForSelector("#converse-login-jid");
@@ -35,6 +40,23 @@ async function open_chat(page, jid) {
   await page.waitForSelector(".chat-textarea", { visible: true });
 }
 
+/** Asserts that the page has tried to reach no third party, and that it could not. */
+async function stays_on_its_server(page) {
+  assert.deepEqual(await page.evaluate(() => window.blocked), [], "the page needs nothing that the policy blocks");
+  let requests = 0;
+  const other = createServer((_, response) => response.end()).on("connection", () => requests++);
+  await new Promise((resolve) => other.listen(0, "127.0.0.1", resolve));
+  await page.evaluate((address) => {
+    fetch(`http://${address}/fetch`).catch(() => {});
+    new Image().src = `http://${address}/image`;
+    new Audio(`http://${address}/audio`).load();
+    new WebSocket(`ws://${address}/socket`);
+  }, `127.0.0.1:${other.address().port}`);
+  await until("four blocked requests", async () => (await page.evaluate(() => new Set(window.blocked).size)) === 4);
+  assert.equal(requests, 0);
+  other.close();
+}
+
 async function picture(place) {
   const browser = await puppeteer.launch({ executablePath: "/usr/bin/chromium", headless: true, args: ["--no-sandbox", "--disable-gpu"] });
   const [romeo, juliet] = [await person(browser, "romeo"), await person(browser, "juliet")];
@@ -52,6 +74,8 @@ async function picture(place) {
   const width = () => juliet.evaluate(() => document.querySelector(".chat-content img.chat-image")?.naturalWidth);
   await until("the picture", async () => (await width()) === 1);
   assert.deepEqual([...romeo.elsewhere, ...juliet.elsewhere], [], "nobody else hears of it");
+  await stays_on_its_server(romeo);
+  await stays_on_its_server(juliet);
   await browser.close();
 }
 

@@ -81,7 +81,8 @@ async fn stanza_js_talks_over_websocket_and_bosh() {
 #[tokio::test]
 async fn a_newcomer_logs_in_chats_and_drops_a_picture_in_a_browser() {
     let stage = Stage::set().await;
-    let page = format!("http://{}/", stage.server.http);
+    // Upload URLs name 127.0.0.1, so they are of another origin than the page.
+    let page = format!("http://localhost:{}/", stage.server.http.port());
     play_at(&stage, "browser.mjs", "picture", &page);
 }
 

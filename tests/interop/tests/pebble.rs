@@ -1,13 +1,17 @@
 //! Pebble, an authority for tests of ACME, with a name server that says 127.0.0.1 for every name.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use rookery_testkit::{Authority, Client, Options, Server, Trust, free_address};
+use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
 use crate::process::Process;
+
+const ISSUED: &str = "there is a new certificate";
 
 /// Programs that `.ci/setup test` builds where it can.
 fn program(name: &str) -> PathBuf {
@@ -32,46 +36,84 @@ fn configure(home: &Path, directory: &str, http_port: u16) {
     std::fs::write(home.join("config.json"), config).unwrap();
 }
 
-#[tokio::test]
-async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
-    if !program("pebble").exists() {
-        eprintln!("skipped: there is no pebble (docs/development/testing.md)");
-        return;
-    }
-    let home = tempfile::tempdir().unwrap();
-    let [http, directory, names, management] = [(); 4].map(|()| free_address().unwrap());
-    configure(home.path(), &directory.to_string(), http.port());
-    let mut name_server = Command::new(program("pebble-challtestsrv"));
-    name_server.args(["-http01=", "-https01=", "-tlsalpn01=", "-doh="]);
-    name_server.args([
-        format!("-dnsserver={names}"),
-        format!("-management={management}"),
-    ]);
-    name_server.arg("-defaultIPv6=");
-    let _name_server = Process::start(&mut name_server);
-    let mut authority = Command::new(program("pebble"));
-    authority.args(["-config", "config.json", "-dnsserver", &names.to_string()]);
-    authority.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
-    let mut authority = Process::start(authority.current_dir(home.path()));
-    authority.until("Listening on");
+/// A running authority with its name server.
+struct Pebble {
+    home: TempDir,
+    directory: String,
+    _processes: [Process; 2],
+}
 
-    let ca = home.path().join("ca.pem");
-    let options = Options {
-        accounts: vec!["romeo".to_owned()],
-        environment: vec![("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), http.to_string())],
-        extra: format!(
-            "[acme]\nenabled = true\nca = {ca:?}\ndirectory = \"https://localhost:{}/dir\"\n\
-             contact = [\"mailto:nurse@verona.example\"]\n[[host]]\nname = \"localhost\"\n",
-            directory.port()
-        ),
-        ..Options::default()
-    };
-    let server = Server::start(options).await.unwrap();
+impl Pebble {
+    /// Starts an authority that looks for proofs at `http_port`, if the programs are there.
+    fn start(http_port: u16) -> Option<Self> {
+        if !program("pebble").exists() {
+            eprintln!("skipped: there is no pebble (docs/development/testing.md)");
+            return None;
+        }
+        let home = tempfile::tempdir().unwrap();
+        let [directory, names, management] = [(); 3].map(|()| free_address().unwrap());
+        configure(home.path(), &directory.to_string(), http_port);
+        let mut name_server = Command::new(program("pebble-challtestsrv"));
+        name_server.args(["-http01=", "-https01=", "-tlsalpn01=", "-doh="]);
+        name_server.args([
+            format!("-dnsserver={names}"),
+            format!("-management={management}"),
+        ]);
+        name_server.arg("-defaultIPv6=");
+        let name_server = Process::start(&mut name_server);
+        let mut authority = Command::new(program("pebble"));
+        authority.args(["-config", "config.json", "-dnsserver", &names.to_string()]);
+        authority.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
+        let mut authority = Process::start(authority.current_dir(home.path()));
+        authority.until("Listening on");
+        Some(Self {
+            home,
+            directory: format!("https://localhost:{}/dir", directory.port()),
+            _processes: [name_server, authority],
+        })
+    }
+
+    /// A server that orders from this authority, listens at `http`, and keeps its data in `data`.
+    async fn server(&self, http: SocketAddr, data: &Path, accounts: &[&str]) -> Server {
+        let (ca, directory) = (self.home.path().join("ca.pem"), &self.directory);
+        let options = Options {
+            accounts: accounts.iter().map(ToString::to_string).collect(),
+            data: Some(data.join("data")),
+            environment: vec![("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), http.to_string())],
+            extra: format!(
+                "[log]\nlevel = \"info,rookery_server::run::acme=debug\"\n\
+                 [acme]\nenabled = true\nca = {ca:?}\ndirectory = \"{directory}\"\n\
+                 contact = [\"mailto:nurse@verona.example\"]\n\
+                 [[host]]\nname = \"localhost\"\n[[host]]\nname = \"müller.example\"\n"
+            ),
+            ..Options::default()
+        };
+        Server::start(options).await.unwrap()
+    }
+}
+
+/// Waits for the `count`th log line with this text, and returns it.
+async fn log_line(server: &Server, text: &str, count: usize) -> String {
     let deadline = Instant::now() + Duration::from_secs(60);
-    while !server.log().contains("there is a new certificate") {
-        assert!(Instant::now() < deadline, "{}", server.log());
+    loop {
+        let log = server.log();
+        if let Some(line) = log.lines().filter(|it| it.contains(text)).nth(count - 1) {
+            return line.to_owned();
+        }
+        assert!(Instant::now() < deadline, "{log}");
         sleep(Duration::from_millis(50)).await;
     }
+}
+
+#[tokio::test]
+async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
+    let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
+    let Some(pebble) = Pebble::start(http.port()) else {
+        return;
+    };
+    let server = pebble.server(http, data.path(), &["romeo"]).await;
+    let issued = log_line(&server, ISSUED, 1).await;
+    assert!(issued.contains("xn--mller-kva.example"), "{issued}");
     let chain = std::fs::read_to_string(server.data().join("tls/acme.pem")).unwrap();
     let signer = chain.rfind("-----BEGIN").unwrap();
     let trust = Trust::pem(&chain.as_bytes()[signer..], &[]).unwrap();
@@ -84,4 +126,48 @@ async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
         romeo.ask("1", ping).await.unwrap().attribute("type"),
         Some("result")
     );
+}
+
+#[tokio::test]
+async fn orders_again_only_when_due_or_when_the_authority_changes_rfc_9773() {
+    let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
+    let (Some(staging), Some(production)) =
+        (Pebble::start(http.port()), Pebble::start(http.port()))
+    else {
+        return;
+    };
+    let server = staging.server(http, data.path(), &[]).await;
+    log_line(&server, ISSUED, 1).await;
+    server.replace(None).await.unwrap();
+    log_line(&server, "ACME renewal information window=Some", 1).await;
+    assert_eq!(server.log().matches("ordering a certificate").count(), 1);
+
+    let due = server.data().join("tls/acme-renewal");
+    std::fs::write(due, "1 localhost,xn--mller-kva.example").unwrap();
+    server.replace(None).await.unwrap();
+    log_line(&server, ISSUED, 2).await;
+    drop(server);
+
+    let server = production.server(http, data.path(), &[]).await;
+    log_line(&server, ISSUED, 1).await;
+    let account = std::fs::read_to_string(server.data().join("tls/acme-account.json"));
+    assert!(account.unwrap().contains(&production.directory));
+}
+
+#[tokio::test]
+async fn the_log_gives_the_reason_for_a_failed_validation_rfc_8555_section_8() {
+    let [http, closed] = [(); 2].map(|()| free_address().unwrap());
+    let Some(pebble) = Pebble::start(closed.port()) else {
+        return;
+    };
+    let data = tempfile::tempdir().unwrap();
+    let server = pebble.server(http, data.path(), &[]).await;
+    let failed = log_line(&server, "there is no new certificate", 1).await;
+    for text in [
+        "acme:error:connection",
+        &pebble.directory,
+        "retry_in_seconds=300",
+    ] {
+        assert!(failed.contains(text), "{failed}");
+    }
 }

@@ -219,6 +219,9 @@ fn load(file: Option<PathBuf>) -> Result<Loaded, Failure> {
 fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
     let loaded = load(file)?;
     let warnings = run::check_certificates(&loaded.config)? + run::check_files(&loaded.config);
+    let acme = run::acme_warning(&loaded.config);
+    let acme = acme.inspect(|warning| output::complain(&format!("warning: {warning}")));
+    let warnings = warnings + usize::from(acme.is_some());
     run::check_components(&loaded.config)?;
     run::check_federation_files(&loaded.config)?;
     run::check_tracing(&loaded.config)?;

@@ -61,6 +61,7 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 pub use accounts::{Accounts, hosts};
+pub use acme::warning as acme_warning;
 pub use certificates::check as check_certificates;
 pub use components::check as check_components;
 pub use context::features;

@@ -13,14 +13,15 @@ use rookery_files::Files;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Binding, Challenges, HttpListener, NoPlace, OtherNodes, Place, Streams, Upgraded, WebListener,
-    WebSources,
+    Binding, Challenges, HttpListener, NoPlace, OtherNodes, Place, Streams, Upgraded, WebLimits,
+    WebListener, WebMetrics, WebSources,
 };
 use tokio::io::DuplexStream;
 
 use super::context::NodeContext;
 use super::error::StartError;
 use super::{accounts, acme, clients as edge};
+use crate::config::Config;
 
 /// Where streams that come by HTTP go.
 struct StreamsOf(WebClients);
@@ -47,6 +48,10 @@ impl Streams for StreamsOf {
                 Err(NoPlace)
             }
         }
+    }
+
+    fn is_short_of_memory(&self) -> bool {
+        self.0.is_short_of_memory()
     }
 }
 
@@ -81,6 +86,21 @@ impl OtherNodes for OthersOf {
     }
 }
 
+fn limits(config: &Config) -> WebLimits {
+    WebLimits {
+        connections_per_address: config.limits.connections_per_address,
+        unauthenticated_per_address: config.limits.unauthenticated_per_address,
+        max_stanza_bytes: config.stream.max_stanza_bytes,
+        max_bytes_before_auth: config.stream.max_bytes_before_auth,
+    }
+}
+
+fn upload_urls(config: &Config) -> Vec<String> {
+    let url = |host: &str| Some(super::files::of_host(config, host)?.url);
+    let hosts = accounts::prepared(config);
+    hosts.filter_map(|(jid, _)| url(jid.domain())).collect()
+}
+
 /// Listens as `[listener.http]` says.
 ///
 /// Nobody may have set it: then the server runs without, where another one on this machine has the address already.
@@ -93,6 +113,8 @@ pub(super) fn listen(
 ) -> Result<Option<WebListener>, StartError> {
     let mut config = context.config.listener.http.clone();
     config.page.get_or_insert(context.is_development);
+    let metrics = WebMetrics::register(&context.registry);
+    let orders = acme::register(&context.registry);
     if config.address.is_empty() && config.tls_address.is_empty() {
         return Ok(None);
     }
@@ -100,7 +122,9 @@ pub(super) fn listen(
     let sources = WebSources {
         streams: Arc::new(StreamsOf(clients.clone())),
         certificates: Arc::clone(certificates),
-        longest_message: context.config.stream.max_stanza_bytes,
+        limits: limits(&context.config),
+        metrics,
+        upload_urls: upload_urls(&context.config),
         files,
         host: accounts::prepared(&context.config)
             .next()
@@ -117,13 +141,12 @@ pub(super) fn listen(
             if let Some(others) = others {
                 others.open_http(listener.http_sessions());
             }
-            acme::keep(context, certificates, challenges)?;
+            acme::keep(context, certificates, challenges, orders)?;
             clients.bound(Listener::Websocket, config.websocket);
             clients.bound(Listener::Bosh, config.bosh);
             let changed = listener.clone();
             context.settings.tell(move |config| {
-                let longest_message = config.stream.max_stanza_bytes;
-                changed.configure(config.listener.http.clone(), longest_message);
+                changed.configure(config.listener.http.clone(), limits(config));
             });
             Ok(Some(listener))
         }

@@ -3,13 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::rc::Rc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_http::{HttpService, Protocol};
-use actix_service::{ServiceFactory, ServiceFactoryExt, fn_service, map_config};
-use actix_web::dev::AppConfig;
+use actix_service::{Service, ServiceFactory, fn_factory, fn_service, map_config};
+use actix_web::body::BoxBody;
+use actix_web::dev::{AppConfig, ServiceRequest, ServiceResponse};
+use actix_web::http::{ConnectionType, StatusCode};
+use actix_web::middleware::{Next, from_fn};
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, web};
 use bytes::BytesMut;
@@ -18,21 +22,30 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::{Clients, handshake};
+use super::activity::{Activity, IDLE_TIMEOUT};
+use super::metrics::Rejection;
+use super::{Clients, handshake, plain};
 
 /// How long the handshake of TLS may take.
 const HANDSHAKE: Duration = Duration::from_secs(3);
 
-/// How long a request may take to say what it wants, a connection may do nothing, and its end may take.
+/// How long the first request head may take, and how long closing a connection may take.
 const REQUEST: Duration = Duration::from_secs(10);
-const KEEP_ALIVE: Duration = Duration::from_secs(75);
 const DISCONNECT: Duration = Duration::from_secs(1);
 
 /// The mark of a request that came by HTTPS.
 pub(super) struct Https;
 
 /// A client's connection.
-pub(super) enum Connection {
+pub(super) struct Connection {
+    socket: Socket,
+    activity: Rc<Activity>,
+    /// Whether the last write found the socket full. Reading pauses meanwhile: actix would otherwise buffer the responses to
+    /// any number of pipelined requests.
+    is_write_blocked: bool,
+}
+
+enum Socket {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
@@ -49,13 +62,15 @@ pub(super) fn service(
     let (routes, upgrades) = (clients.clone(), clients.clone());
     let app = App::new()
         .app_data(clients.clone())
-        .configure(move |config| routes.routes(config));
+        .configure(move |config| routes.routes(config))
+        .wrap(from_fn(admit_request));
     let http = HttpService::build()
         .client_request_timeout(REQUEST)
-        .keep_alive(KEEP_ALIVE)
+        .keep_alive(IDLE_TIMEOUT)
         .client_disconnect_timeout(DISCONNECT)
         .on_connect_ext(|connection: &Connection, data| {
-            if connection.is_https() {
+            data.insert(Rc::clone(&connection.activity));
+            if matches!(connection.socket, Socket::Tls(_)) {
                 data.insert(Https);
             }
         })
@@ -63,42 +78,103 @@ pub(super) fn service(
             handshake::upgrade(upgrades.clone(), asked)
         }))
         .finish(map_config(app, |()| AppConfig::default()));
-    fn_service(move |socket| Connection::accept(socket, tls.clone())).and_then(http)
+    let clients = clients.clone();
+    let http = Rc::new(http);
+    fn_factory(move || {
+        let (http, clients, tls) = (http.new_service(()), clients.clone(), tls.clone());
+        async move {
+            let http = Rc::new(http.await?);
+            Ok(fn_service(move |socket| {
+                serve(clients.clone(), Rc::clone(&http), socket, tls.clone())
+            }))
+        }
+    })
+}
+
+/// Serves one connection within the limits. A refused connection is closed without a response, since one could need TLS.
+async fn serve(
+    clients: web::Data<Clients>,
+    http: Rc<impl Service<Accepted, Response = (), Error = DispatchError>>,
+    socket: TcpStream,
+    tls: Option<TlsAcceptor>,
+) -> Result<(), DispatchError> {
+    let peer = socket.peer_addr()?;
+    let Some(_permit) = clients.admission.connection() else {
+        tracing::warn!("HTTP connection refused: the listener is full; raise the open file limit");
+        return Ok(());
+    };
+    let is_proxy = clients.is_proxy(peer.ip());
+    let permit = (!is_proxy).then(|| clients.admit_address(peer.ip()));
+    let activity = match permit {
+        Some(None) => return Ok(()),
+        permit => Activity::new(permit.flatten()),
+    };
+    let connection = Connection {
+        socket: Socket::accept(socket, tls).await?,
+        activity: Rc::clone(&activity),
+        is_write_blocked: false,
+    };
+    let result = tokio::select! {
+        result = http.call((connection, Protocol::Http1, Some(peer))) => result,
+        () = activity.timed_out() => Err(DispatchError::SlowRequestTimeout),
+    };
+    match &result {
+        Err(DispatchError::Parse(_)) => clients.admission.count(Rejection::Malformed),
+        Err(DispatchError::SlowRequestTimeout) => clients.admission.count(Rejection::Timeout),
+        _ => {}
+    }
+    result.inspect_err(|error| tracing::debug!(%peer, %error, "HTTP connection failed"))
+}
+
+/// Runs around every handler. Behind a trusted proxy, the limits of an address can apply only here.
+async fn admit_request(
+    clients: web::Data<Clients>,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, actix_web::Error> {
+    let activity = Activity::of(request.request());
+    if activity.is_proxy {
+        activity.set_permit(None);
+        let client = clients.origin(request.head(), false).client;
+        if !clients.is_proxy(client) {
+            let Some(permit) = clients.admit_address(client) else {
+                let text = "too many requests from this address";
+                let mut response = plain(StatusCode::TOO_MANY_REQUESTS, text);
+                let head = response.head_mut();
+                head.set_connection_type(ConnectionType::Close);
+                return Ok(request.into_response(response));
+            };
+            activity.set_permit(Some(permit));
+        }
+    }
+    activity.handle(next.call(request)).await
+}
+
+// === impl Socket ===
+
+impl Socket {
+    /// Begins TLS, where there is an acceptor for it.
+    async fn accept(socket: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Self> {
+        socket.set_nodelay(true)?;
+        let Some(acceptor) = tls else {
+            return Ok(Self::Plain(socket));
+        };
+        let accepted = tokio::time::timeout(HANDSHAKE, acceptor.accept(socket)).await?;
+        Ok(Self::Tls(Box::new(accepted?)))
+    }
 }
 
 // === impl Connection ===
 
 impl Connection {
-    /// Begins TLS, where there is an acceptor for it.
-    pub(super) async fn accept(
-        socket: TcpStream,
-        tls: Option<TlsAcceptor>,
-    ) -> Result<Accepted, DispatchError> {
-        let peer = socket.peer_addr().ok();
-        socket.set_nodelay(true)?;
-        let connection = match tls {
-            None => Self::Plain(socket),
-            Some(acceptor) => {
-                let accepted = tokio::time::timeout(HANDSHAKE, acceptor.accept(socket)).await;
-                let accepted = accepted.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
-                Self::Tls(Box::new(accepted?))
-            }
-        };
-        Ok((connection, Protocol::Http1, peer))
-    }
-
-    pub(super) fn is_https(&self) -> bool {
-        matches!(self, Self::Tls(_))
-    }
-
     /// Takes the connection away from HTTP. What has come already is in `received`.
     pub(super) fn into_parts(
         self,
         received: &mut BytesMut,
     ) -> io::Result<(std::net::TcpStream, Option<TlsSession>)> {
-        Ok(match self {
-            Self::Plain(socket) => (socket.into_std()?, None),
-            Self::Tls(stream) => {
+        Ok(match self.socket {
+            Socket::Plain(socket) => (socket.into_std()?, None),
+            Socket::Tls(stream) => {
                 let (socket, session) = stream.into_inner();
                 let session = TlsSession::taken_over(session, received);
                 (socket.into_std()?, Some(session))
@@ -113,10 +189,20 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
-            Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        let this = self.get_mut();
+        if this.is_write_blocked {
+            // `poll_write` wakes the task.
+            return Poll::Pending;
         }
+        let room = buffer.remaining();
+        ready!(match &mut this.socket {
+            Socket::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
+            Socket::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
+        })?;
+        if room > 0 && buffer.remaining() == room {
+            this.activity.closed.cancel();
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -126,23 +212,32 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        let this = self.get_mut();
+        let written = match &mut this.socket {
+            Socket::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
+            Socket::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+        };
+        if written.is_ready() {
+            this.activity.progress();
+            if this.is_write_blocked {
+                cx.waker().wake_by_ref();
+            }
         }
+        this.is_write_blocked = written.is_pending();
+        written
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_flush(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
+        match &mut self.get_mut().socket {
+            Socket::Plain(socket) => Pin::new(socket).poll_flush(cx),
+            Socket::Tls(stream) => Pin::new(stream).poll_flush(cx),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
+        match &mut self.get_mut().socket {
+            Socket::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
+            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

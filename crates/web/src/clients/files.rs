@@ -3,6 +3,7 @@
 //! Anybody may have put anything there. So a browser shows nothing but pictures, sound, films and plain text, guesses nothing, and runs
 //! nothing of it.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix_web::http::header::{self, HeaderValue};
@@ -13,8 +14,12 @@ use futures_util::{Stream, StreamExt};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rookery_files::{Claims, Files, Found, Part, PutError};
 use serde::Deserialize;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use super::plain;
+use super::activity::Activity;
+use super::{Clients, plain};
 
 /// How long the next piece of a file may take.
 const PIECE: Duration = Duration::from_secs(30);
@@ -61,8 +66,31 @@ pub(super) struct Query {
 /// Where a file is: what the server made of it, and its name.
 type Address = web::Path<(String, String)>;
 
+/// The uploads in progress.
+///
+/// Each runs in a task of its own, because actix drops a handler when its connection is reset, and an upload has to remove the
+/// parts that it has written.
+#[derive(Clone, Debug, Default)]
+pub(super) struct UploadTasks {
+    tasks: TaskTracker,
+    stopping: CancellationToken,
+}
+
+impl UploadTasks {
+    /// Aborts all uploads and waits for their cleanup.
+    pub(super) async fn abort(&self, within: Duration) {
+        self.stopping.cancel();
+        self.tasks.close();
+        if timeout(within, self.tasks.wait()).await.is_err() {
+            let uploads = self.tasks.len();
+            tracing::warn!(uploads, "aborted uploads may have left parts in the bucket");
+        }
+    }
+}
+
 /// Takes a file ("Upload").
 pub(super) async fn put(
+    clients: web::Data<Clients>,
     files: web::Data<Files>,
     address: Address,
     query: Result<web::Query<Query>, actix_web::Error>,
@@ -104,31 +132,49 @@ pub(super) async fn put(
         content_type,
         signature,
     };
-    let body = std::pin::pin!(in_time(payload));
-    let (status, text) = match files.receive(&address.0, &claims, body).await {
+    let UploadTasks { tasks, stopping } = &clients.uploads;
+    let body =
+        in_time(payload, Activity::of(&request)).take_until(stopping.clone().cancelled_owned());
+    let upload = async move { files.receive(&address.0, &claims, Box::pin(body)).await };
+    let received = tasks.spawn_local(upload).await;
+    let (status, text) = match received.unwrap_or(Err(PutError::Unavailable)) {
+        Err(PutError::Length) if stopping.is_cancelled() => status(&PutError::Unavailable),
+        Err(error) => status(&error),
         Ok(()) => (StatusCode::CREATED, "it is there"),
-        Err(PutError::NotAllowed) => (StatusCode::FORBIDDEN, "the slot is over, or none"),
-        Err(PutError::Exists) => (StatusCode::CONFLICT, "there is a file already"),
-        Err(PutError::Length) => (StatusCode::BAD_REQUEST, "the file broke off"),
-        Err(PutError::Quota) => (
-            StatusCode::INSUFFICIENT_STORAGE,
-            "you have no room for this file",
-        ),
-        Err(PutError::Store(_) | PutError::Unavailable) => {
-            (StatusCode::SERVICE_UNAVAILABLE, "it cannot be kept now")
-        }
     };
     shared(plain(status, text))
 }
 
-/// The pieces of a body, until one does not come in time.
-fn in_time(payload: web::Payload) -> impl Stream<Item = Result<Bytes, ()>> {
-    futures_util::stream::unfold(Some(payload), |payload| async {
-        let mut payload = payload?;
-        match tokio::time::timeout(PIECE, payload.next()).await {
-            Ok(Some(Ok(piece))) => Some((Ok(piece), Some(payload))),
-            Ok(None) => None,
-            Ok(Some(Err(_))) | Err(_) => Some((Err(()), None)),
+/// The response to a failed upload.
+fn status(error: &PutError) -> (StatusCode, &'static str) {
+    match error {
+        PutError::NotAllowed => (StatusCode::FORBIDDEN, "the slot is over, or none"),
+        PutError::Exists => (StatusCode::CONFLICT, "there is a file already"),
+        PutError::Length | PutError::OutOfRange { .. } => {
+            (StatusCode::BAD_REQUEST, "the file broke off")
+        }
+        PutError::Quota => (
+            StatusCode::INSUFFICIENT_STORAGE,
+            "you have no room for this file",
+        ),
+        PutError::Busy => (StatusCode::TOO_MANY_REQUESTS, "too many uploads at once"),
+        PutError::Store(_) | PutError::Unavailable => {
+            (StatusCode::SERVICE_UNAVAILABLE, "it cannot be kept now")
+        }
+    }
+}
+
+/// The pieces of a body, until one does not come in time. The stream is first polled once the slot is verified.
+fn in_time(payload: web::Payload, activity: Rc<Activity>) -> impl Stream<Item = Result<Bytes, ()>> {
+    futures_util::stream::unfold(Some(payload), move |payload| {
+        activity.authenticate();
+        async {
+            let mut payload = payload?;
+            match timeout(PIECE, payload.next()).await {
+                Ok(Some(Ok(piece))) => Some((Ok(piece), Some(payload))),
+                Ok(None) => None,
+                Ok(Some(Err(_))) | Err(_) => Some((Err(()), None)),
+            }
         }
     })
 }
@@ -154,9 +200,6 @@ pub(super) async fn get(
     let range = request.headers().get(header::RANGE);
     let part = range.and_then(|range| part(range.to_str().ok()?));
     let wanted = part.unwrap_or(Part::Whole);
-    if wanted == Part::Last(0) {
-        return beyond(&files, &address.0).await;
-    }
     let found = match files.find(&address.0, wanted).await {
         Ok(Some(found)) => found,
         Ok(None) => {
@@ -165,7 +208,7 @@ pub(super) async fn get(
                 "there is no such file (any more)",
             ));
         }
-        Err(_) if part.is_some() => return beyond(&files, &address.0).await,
+        Err(PutError::OutOfRange { size }) => return out_of_range(size),
         Err(error) => {
             tracing::error!(%error, "a file cannot be read");
             return shared(plain(
@@ -174,6 +217,7 @@ pub(super) async fn get(
             ));
         }
     };
+    Activity::of(&request).authenticate();
     let Found {
         size, range, bytes, ..
     } = found;
@@ -199,16 +243,7 @@ pub(super) async fn get(
 }
 
 /// RFC 9110 §14.1.2: a part that is not there.
-async fn beyond(files: &Files, token: &str) -> HttpResponse {
-    let size = match files.find(token, Part::Whole).await {
-        Ok(Some(found)) => found.size,
-        _ => {
-            return shared(plain(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "it cannot be read now",
-            ));
-        }
-    };
+fn out_of_range(size: u64) -> HttpResponse {
     let mut response = HttpResponse::RangeNotSatisfiable();
     response.insert_header((header::CONTENT_RANGE, format!("bytes */{size}")));
     shared(response.finish())

@@ -49,7 +49,8 @@ async fn agree(
     request: &Request,
 ) -> Result<(Response<()>, Box<dyn Place>), Refused> {
     let head = request.head();
-    if head.uri.path() != WEBSOCKET || !clients.offers(Binding::Websocket) {
+    let path = head.uri.path();
+    if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET || !clients.offers(Binding::Websocket) {
         return Err(Refused(StatusCode::NOT_FOUND, "there is no WebSocket here"));
     }
     let Ok(mut response) = ws::handshake(head) else {
@@ -92,7 +93,10 @@ async fn open(
     place.upgrade(Upgraded {
         socket,
         tls,
-        subprotocol: Box::new(WebSocket::new(**clients.longest_message.get(), received)),
+        subprotocol: Box::new(WebSocket::new(
+            clients.limits.get().max_stanza_bytes,
+            received,
+        )),
     });
     Ok(())
 }

@@ -1,12 +1,15 @@
 //! `[listener.http]`: HTTP for clients. Their streams over WebSocket and BOSH, what they ask to find them, and their files.
 
 mod acme;
+mod activity;
+mod admission;
 mod bosh;
 mod connection;
 mod files;
 mod forwarded;
 mod handshake;
 mod host_meta;
+mod metrics;
 mod page;
 mod streams;
 mod translation;
@@ -16,6 +19,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::dev::{RequestHead, Server, ServerHandle};
 use actix_web::http::{Method, StatusCode, header};
@@ -30,9 +34,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 
-pub use acme::{AcmeConfig, AcmeError, Challenges, write_private};
+pub use acme::{AcmeClient, AcmeConfig, AcmeError, Challenges, Issued, write_private};
+pub use admission::WebLimits;
+use admission::{AddressPermit, Admission};
 use connection::Https;
 use forwarded::{Headers, Origin};
+pub use metrics::WebMetrics;
 pub use streams::{Binding, NoPlace, Place, Streams, Upgraded};
 
 use crate::listening;
@@ -87,12 +94,16 @@ pub struct WebSources {
     pub streams: Arc<dyn Streams>,
     /// The certificates of the hosts.
     pub certificates: Arc<CertificateStore>,
-    /// The most bytes of one message.
-    pub longest_message: usize,
+    /// The limits of requests and addresses.
+    pub limits: WebLimits,
+    /// The listener's metrics.
+    pub metrics: WebMetrics,
     /// Files that users send, if they can.
     pub files: Option<Files>,
     /// The host that the page is for.
     pub host: String,
+    /// The base URLs of upload slots. The page may connect to their origins.
+    pub upload_urls: Vec<String>,
     /// The other nodes, if there are any.
     pub others: Option<Arc<dyn OtherNodes>>,
     /// What an authority finds here that is asked for a certificate.
@@ -111,7 +122,8 @@ pub struct WebListener {
     server: ServerHandle,
     bosh: bosh::Sessions,
     config: Settings<HttpListener>,
-    longest_message: Settings<usize>,
+    limits: Settings<WebLimits>,
+    uploads: files::UploadTasks,
 }
 
 /// Why a request is not granted, for people.
@@ -122,10 +134,12 @@ struct Refused(StatusCode, &'static str);
 struct Clients {
     config: Settings<HttpListener>,
     streams: Arc<dyn Streams>,
-    longest_message: Settings<usize>,
+    limits: Settings<WebLimits>,
+    admission: Admission,
+    uploads: files::UploadTasks,
     bosh: bosh::Sessions,
     files: Option<web::Data<Files>>,
-    host: String,
+    page: page::Page,
     others: Option<Arc<dyn OtherNodes>>,
     challenges: web::Data<Challenges>,
 }
@@ -139,16 +153,17 @@ pub fn serve(
     sources: WebSources,
     scope: &TaskScope,
 ) -> Result<WebListener, ListenError> {
-    let settings = Settings::new(config.clone());
-    let longest_message = Settings::new(sources.longest_message);
-    let bosh = bosh::Sessions::new(longest_message.clone());
+    let limits = Settings::new(sources.limits);
+    let bosh = bosh::Sessions::new(limits.clone());
     let clients = web::Data::new(Clients {
-        config: settings.clone(),
+        config: Settings::new(config.clone()),
         streams: sources.streams,
-        longest_message: longest_message.clone(),
-        bosh: bosh.clone(),
+        admission: Admission::new(limits.clone(), sources.connections, sources.metrics),
+        limits,
+        uploads: files::UploadTasks::default(),
+        bosh,
         files: sources.files.map(web::Data::new),
-        host: sources.host,
+        page: page::Page::new(&sources.host, &sources.upload_urls),
         others: sources.others,
         challenges: web::Data::new(sources.challenges),
     });
@@ -156,7 +171,8 @@ pub fn serve(
     let mut server = Server::build()
         .disable_signals()
         .workers(threads)
-        .max_concurrent_connections(sources.connections.div_ceil(threads))
+        // One more than `Admission` allows, so that it refuses and counts what actix would leave in the backlog.
+        .max_concurrent_connections(sources.connections.div_ceil(threads) + 1)
         .shutdown_timeout(STOP_SECONDS);
     let (mut plain, mut tls) = (Vec::new(), Vec::new());
     for address in &config.address {
@@ -192,10 +208,16 @@ pub fn serve(
         plain,
         tls,
         server: handle,
-        bosh,
-        config: settings,
-        longest_message,
+        bosh: clients.bosh.clone(),
+        config: clients.config.clone(),
+        limits: clients.limits.clone(),
+        uploads: clients.uploads.clone(),
     })
+}
+
+/// Users and proxy configurations often add a slash.
+fn with_trailing_slash(path: &str) -> [String; 2] {
+    [path.to_owned(), format!("{path}/")]
 }
 
 fn at(address: SocketAddr) -> impl Fn(io::Error) -> ListenError {
@@ -232,14 +254,15 @@ impl WebListener {
         Arc::new(self.bosh.clone())
     }
 
-    /// From now on these proxies are trusted, and messages may have so many bytes. What is offered stays, and where.
-    pub fn configure(&self, config: HttpListener, longest_message: usize) {
+    /// From now on these proxies are trusted, and these limits apply. What is offered stays, and where.
+    pub fn configure(&self, config: HttpListener, limits: WebLimits) {
         self.config.set(config);
-        self.longest_message.set(longest_message);
+        self.limits.set(limits);
     }
 
     /// Stops listening. Streams that are open end with their connections.
     pub async fn stop(&self) {
+        self.uploads.abort(Duration::from_secs(STOP_SECONDS)).await;
         self.server.stop(false).await;
     }
 }
@@ -260,10 +283,11 @@ impl Clients {
                     .route(web::get().to(acme::answer)),
             );
         if self.offers(Binding::Websocket) {
-            routes.route(WEBSOCKET, web::get().to(handshake::missing));
+            let paths = with_trailing_slash(WEBSOCKET);
+            routes.service(web::resource(paths).route(web::get().to(handshake::missing)));
         }
         if self.offers(Binding::Bosh) {
-            let bind = web::resource(BOSH)
+            let bind = web::resource(with_trailing_slash(BOSH))
                 .route(web::post().to(bosh::bind))
                 .route(web::method(Method::OPTIONS).to(bosh::preflight));
             routes.service(bind);
@@ -295,6 +319,17 @@ impl Clients {
             Binding::Websocket => self.config.get().websocket,
             Binding::Bosh => self.config.get().bosh,
         }
+    }
+
+    fn is_proxy(&self, address: IpAddr) -> bool {
+        let config = self.config.get();
+        let mut trusted = config.trusted_proxies.iter();
+        trusted.any(|range| range.contains(address.to_canonical()))
+    }
+
+    fn admit_address(&self, client: IpAddr) -> Option<AddressPermit> {
+        let is_short_of_memory = self.streams.is_short_of_memory();
+        self.admission.address(client, is_short_of_memory)
     }
 
     /// Whence a request comes.

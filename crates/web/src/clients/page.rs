@@ -16,10 +16,16 @@ const INDEX: &str = include_str!("../../page/index.html");
 const START: &str = include_str!("../../page/page.js");
 const FOOTER: &str = include_str!("../../page/footer.js");
 
-/// What the page may load: scripts from here only. Pictures that friends send come from anywhere.
-const POLICY: &str = "default-src 'self'; connect-src *; font-src 'self' data:; img-src * data: blob:; media-src * data: blob:; \
-    script-src 'self' 'wasm-unsafe-eval'; style-src 'self' 'unsafe-inline'; worker-src 'self' blob:; object-src 'none'; \
-    base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+/// The most upload origins in the policy, which has to fit the header buffers of proxies. A page also reaches its own origin.
+const MAX_UPLOAD_ORIGINS: usize = 16;
+
+/// The parts of the page that depend on the configuration.
+#[derive(Debug)]
+pub(super) struct Page {
+    /// The Content-Security-Policy: the page reaches only this server and its upload URLs.
+    policy: String,
+    script: String,
+}
 
 /// Where each file is in the archive.
 static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
@@ -28,6 +34,36 @@ static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
         HashMap::new()
     })
 });
+
+impl Page {
+    pub(super) fn new(host: &str, upload_urls: &[String]) -> Self {
+        let mut origins = Vec::new();
+        for origin in upload_urls.iter().filter_map(|url| origin(url)) {
+            if origins.len() < MAX_UPLOAD_ORIGINS && !origins.contains(&origin) {
+                origins.push(origin);
+            }
+        }
+        let sources = [vec!["'self' data: blob:".to_owned()], origins.clone()].concat();
+        let sources = sources.join(" ");
+        let settings = serde_json::json!({ "host": host, "uploadOrigins": origins });
+        Self {
+            policy: format!(
+                "default-src 'self'; connect-src {sources}; img-src {sources}; media-src {sources}; font-src 'self' data:; \
+                 script-src 'self' 'wasm-unsafe-eval'; style-src 'self' 'unsafe-inline'; worker-src 'self' blob:; \
+                 object-src 'none'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
+            ),
+            script: START.replace("__SETTINGS__", &settings.to_string()),
+        }
+    }
+}
+
+/// The origin of a URL as browsers write it, if a policy can name it.
+fn origin(url: &str) -> Option<String> {
+    let origin = reqwest::Url::parse(url).ok()?.origin();
+    let origin = origin.is_tuple().then(|| origin.ascii_serialization())?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-.:/".contains(&byte);
+    origin.bytes().all(is_allowed).then_some(origin)
+}
 
 fn index(archive: &'static [u8]) -> io::Result<HashMap<String, &'static [u8]>> {
     let mut files = HashMap::new();
@@ -41,18 +77,21 @@ fn index(archive: &'static [u8]) -> io::Result<HashMap<String, &'static [u8]>> {
     Ok(files)
 }
 
-pub(super) async fn index_html() -> HttpResponse {
+pub(super) async fn index_html(clients: web::Data<Clients>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/html; charset=utf-8")
-        .insert_header((header::CONTENT_SECURITY_POLICY, POLICY))
+        .insert_header((
+            header::CONTENT_SECURITY_POLICY,
+            clients.page.policy.as_str(),
+        ))
+        .insert_header((header::X_DNS_PREFETCH_CONTROL, "off"))
         .insert_header((header::REFERRER_POLICY, "no-referrer"))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .body(INDEX)
 }
 
 pub(super) async fn page_js(clients: web::Data<Clients>) -> HttpResponse {
-    // A prepared domain has no character that means something in a text of JavaScript.
-    script(START.replace("HOST", &clients.host))
+    script(clients.page.script.clone())
 }
 
 pub(super) async fn footer_js() -> HttpResponse {
@@ -97,6 +136,27 @@ pub(super) async fn client(path: web::Path<String>) -> HttpResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_policy_names_only_this_server_and_its_upload_origins() {
+        let urls = [
+            "https://files.example/chat",
+            "https://files.example:443",
+            "https://müller.example:5443",
+            "https://*.example",
+            "not a URL; img-src *",
+        ];
+        let policy = Page::new("a.example", &urls.map(str::to_owned)).policy;
+        let sources =
+            "'self' data: blob: https://files.example https://xn--mller-kva.example:5443;";
+        for directive in ["connect-src", "img-src", "media-src"] {
+            assert!(
+                policy.contains(&format!("{directive} {sources}")),
+                "{policy}"
+            );
+        }
+        assert!(!policy.contains('*'), "{policy}");
+    }
 
     #[test]
     fn the_client_is_there_with_all_that_the_page_names() {

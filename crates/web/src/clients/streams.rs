@@ -26,6 +26,9 @@ pub trait Streams: Send + Sync {
         client: SocketAddr,
         is_https: bool,
     ) -> Result<Box<dyn Place>, NoPlace>;
+
+    /// Whether the node has reached `limits.memory_bytes`.
+    fn is_short_of_memory(&self) -> bool;
 }
 
 /// A place for one client's stream.

@@ -130,7 +130,7 @@ fn declares_default(tag: &[u8]) -> bool {
 impl Message {
     /// Reads what a WebSocket has brought. What is not understood is for the stream to refuse.
     pub(super) fn read(text: &str) -> Self {
-        let text = without_declaration(text);
+        let text = std::str::from_utf8(root_element(text.as_bytes())).unwrap_or(text);
         let name = text.strip_prefix('<').unwrap_or_default();
         let is_end = |c: char| c.is_ascii_whitespace() || c == '/' || c == '>';
         let name = name.split(is_end).next().unwrap_or_default();
@@ -151,12 +151,16 @@ impl Message {
     }
 }
 
-/// §3.3.3: a declaration is not recommended, and allowed.
-pub(super) fn without_declaration(text: &str) -> &str {
-    let rest = text
-        .strip_prefix("<?xml")
-        .and_then(|it| it.split_once("?>"));
-    rest.map_or(text, |(_, rest)| rest.trim_start())
+/// Strips what an XML document may have around its root element: a byte order mark, a declaration and white space.
+///
+/// A WebSocket message (§3.3.3) and a BOSH request (XEP-0124 §6) are such documents.
+pub(super) fn root_element(document: &[u8]) -> &[u8] {
+    let document = document.strip_prefix(b"\xef\xbb\xbf").unwrap_or(document);
+    let document = document.trim_ascii();
+    let declaration = document.strip_prefix(b"<?xml");
+    let declaration = declaration.filter(|it| it.first().is_some_and(u8::is_ascii_whitespace));
+    let rest = declaration.and_then(|it| it.get(memchr::memmem::find(it, b"?>")? + 2..));
+    rest.map_or(document, <[u8]>::trim_ascii_start)
 }
 
 /// The header of a stream over TCP that says what this element says.
@@ -254,6 +258,27 @@ mod tests {
         assert_eq!(header.attribute("to"), Some("a.example"));
         assert_eq!(header.attribute_ns("lang", ns::XML), Some("de"));
         assert_eq!(header.namespace, ns::STREAM);
+    }
+
+    #[test]
+    fn a_declaration_and_surrounding_white_space_belong_to_a_document() {
+        let open = "<open xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
+        let close = "<close xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
+        for before in [
+            "",
+            "\u{feff}",
+            "\n",
+            "<?xml version=\"1.0\" encoding='UTF-8'?>\r\n",
+        ] {
+            for after in ["", "\n", " \r\n"] {
+                let document = |root: &str| format!("{before}{root}{after}");
+                assert_eq!(root_element(document("<a> </a>").as_bytes()), b"<a> </a>");
+                assert_eq!(Message::read(&document(open)), Message::read(open));
+                assert_eq!(Message::read(&document(close)), Message::Close);
+            }
+        }
+        let instruction = b"<?xml-stylesheet href='a'?><a/>";
+        assert_eq!(root_element(instruction), instruction);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use rookery_stream::Subprotocol;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::translation::{
-    END, FRAMING, FromServer, Message, Piece, without_declaration, write_attributes,
+    END, FRAMING, FromServer, Message, Piece, root_element, write_attributes,
 };
 
 /// The most bytes before the content of a frame (RFC 6455 §5.2).
@@ -95,7 +95,11 @@ impl WebSocket {
                 self.is_new = true;
                 stream.extend_from_slice(&header);
             }
-            Message::Element => stream.extend_from_slice(without_declaration(text).as_bytes()),
+            // Some clients send white space as a keepalive.
+            Message::Element if message.trim_ascii().is_empty() => {
+                stream.extend_from_slice(message);
+            }
+            Message::Element => stream.extend_from_slice(root_element(message)),
             Message::Close => stream.extend_from_slice(END),
         }
         Ok(())

@@ -77,18 +77,26 @@ impl Stage {
 #[tokio::test]
 async fn upload_that_breaks_off_leaves_nothing_behind() {
     let mut stage = Stage::set().await;
-    for size in [500_000, 900_000] {
+    for (size, is_reset) in [(500_000, false), (900_000, false), (700_000, true)] {
         let (put, get) = stage.slot("half.png", size).await;
         let mut socket = TcpStream::connect(stage.server.http).await.unwrap();
-        let head =
-            format!("PUT {put} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {size}\r\n\r\n");
+        let head = format!(
+            "PUT {put} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: {size}\r\n\r\n"
+        );
         socket.write_all(head.as_bytes()).await.unwrap();
+        socket
+            .read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()])
+            .await
+            .unwrap();
         socket.write_all(&vec![7; size / 2]).await.unwrap();
+        if is_reset {
+            socket.set_zero_linger().unwrap();
+        }
         drop(socket);
         assert_eq!(stage.get(&get, "").await.status, 404);
     }
     let refused = "rookery_uploads_total{outcome=\"refused\"}";
-    stage.server.until_metric(refused, 2.0).await.unwrap();
+    stage.server.until_metric(refused, 3.0).await.unwrap();
     assert_eq!(stage.files(), 0);
 }
 
@@ -226,6 +234,22 @@ async fn the_page_is_there_for_those_who_only_look() {
     let page = http::request(stage.server.http, ("HEAD", "/"), "", b"");
     let page = page.await.unwrap();
     assert_eq!((page.status, page.body.len()), (200, 0));
+}
+
+#[tokio::test]
+async fn a_websocket_opens_with_and_without_a_trailing_slash() {
+    let stage = Stage::set().await;
+    for path in ["/xmpp-websocket", "/xmpp-websocket/"] {
+        let request = format!(
+            "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+        );
+        let mut socket = TcpStream::connect(stage.server.http).await.unwrap();
+        socket.write_all(request.as_bytes()).await.unwrap();
+        let mut status = [0; 12];
+        socket.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 101", "{path}");
+    }
 }
 
 #[tokio::test]

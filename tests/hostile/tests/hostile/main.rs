@@ -9,6 +9,7 @@ mod acts;
 mod company;
 mod component;
 mod http;
+mod http_limits;
 mod judge;
 mod row;
 mod scram;

@@ -1,30 +1,35 @@
 //! XEP-0124: Bidirectional-streams Over Synchronous HTTP (BOSH), and XEP-0206: XMPP Over BOSH.
 
+mod body;
 mod session;
 #[cfg(test)]
 mod tests;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use actix_web::http::{StatusCode, header};
+use actix_web::http::{ConnectionType, StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::{Bytes, BytesMut};
 use data_encoding::BASE64URL_NOPAD;
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rookery_delivery::HttpSessions;
 use rookery_lifecycle::Settings;
 use rookery_xml::{Element, Limits, StreamNamespaces};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use self::body::BodyError;
 use self::session::{BODY, Condition, Effect, Session};
+use super::activity::Activity;
 use super::connection::Https;
-use super::translation::FromServer;
-use super::{Binding, Clients, Refused, plain};
+use super::translation::{FromServer, Piece};
+use super::{Binding, Clients, OtherNodes, Refused, WebLimits, plain};
 
 /// How many requests of one session wait to be looked at.
 const REQUESTS: usize = 8;
@@ -32,32 +37,45 @@ const REQUESTS: usize = 8;
 /// How many times larger than a stanza a request may be, which can hold several.
 const STANZAS: usize = 4;
 
-/// How long a request may take to come in.
-const REQUEST: std::time::Duration = std::time::Duration::from_secs(30);
+/// The largest request that is kept out of order before login. A parsed element takes many times its size.
+const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
+
+/// How long a request for another node is left running after its client has gone, counted from its arrival. It has to get
+/// there: it may carry stanzas, and the session waits for its `rid`.
+const FORWARD_GRACE: Duration = Duration::from_millis(500);
 
 /// The most bytes that are read for one answer, while there are more.
 const ANSWER: usize = 256 * 1024;
 
 /// How long the server may take to read the last words of a client.
-const LAST_WORDS: std::time::Duration = std::time::Duration::from_secs(5);
+const LAST_WORDS: Duration = Duration::from_secs(5);
 
 /// A request, and whom its answer is for.
 #[derive(Debug)]
 struct Asked {
-    request: Element,
+    request: Bytes,
     answer: oneshot::Sender<Vec<u8>>,
 }
 
 /// The sessions of this node, by their ids. Each has a connection, which is what bounds them.
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
-    by_id: Arc<Mutex<HashMap<String, mpsc::Sender<Asked>>>>,
-    longest_message: Settings<usize>,
+    by_id: Arc<Mutex<HashMap<String, Handle>>>,
+    limits: Settings<WebLimits>,
+}
+
+/// The entry of a session.
+#[derive(Clone, Debug)]
+struct Handle {
+    requests: mpsc::Sender<Asked>,
+    is_authenticated: Arc<AtomicBool>,
 }
 
 /// The task of a session.
 struct Carrier {
     session: Session,
+    sessions: Sessions,
+    is_authenticated: Arc<AtomicBool>,
     stream: DuplexStream,
     from_server: FromServer,
     answers: HashMap<u64, oneshot::Sender<Vec<u8>>>,
@@ -69,33 +87,66 @@ pub(super) async fn bind(
     request: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
-    let longest = clients.longest_message.get().saturating_mul(STANZAS);
-    let payload = timeout(REQUEST, payload.to_bytes_limited(longest)).await;
-    let Ok(Ok(Ok(payload))) = payload else {
-        return answer(Condition::BadRequest.body());
+    let body = match body::read(&clients, &request, payload).await {
+        Ok(body) => body,
+        Err(BodyError::Invalid) => return answer(Condition::BadRequest.body()),
+        Err(BodyError::Overloaded) => {
+            let mut response = answer(session::recoverable_error());
+            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            return response;
+        }
     };
-    let Some(body) = clients.bosh.read(&payload) else {
-        return answer(Condition::BadRequest.body());
-    };
-    let Some(sid) = body.attribute("sid") else {
-        let answered = match begin(&clients, &request, &body).await {
+    let Some(sid) = body::session_id(&body.bytes) else {
+        let answered = match begin(&clients, &request, &body.bytes).await {
             Ok(answered) => answered.await,
             Err(refused) => return refused,
         };
         return answer(answered.unwrap_or_else(|_| Condition::ItemNotFound.body()));
     };
-    if let Some(others) = &clients.others
-        && let Some(node) = node(sid).filter(|node| *node != others.own())
-    {
-        let answered = others.ask(node, payload).await;
-        return answer(answered.map_or_else(|| Condition::ItemNotFound.body(), Vec::from));
+    let activity = Activity::of(&request);
+    activity.authenticate();
+    let answered = route(&clients, &sid, body.bytes.clone(), &activity).await;
+    let answered = answered.unwrap_or_else(|| Condition::ItemNotFound.body());
+    let is_unknown = answered == Condition::ItemNotFound.body();
+    let mut response = answer(answered);
+    if is_unknown {
+        // An invented `sid` must not lift the limits of an unauthenticated connection.
+        let head = response.head_mut();
+        head.set_connection_type(ConnectionType::Close);
     }
-    answer(clients.bosh.ask(body).await)
+    response
 }
 
-/// The node that has the session with this id.
-fn node(sid: &str) -> Option<u64> {
-    u64::from_str_radix(sid.split_once('.')?.0, 16).ok()
+/// Passes a request to its session and waits for the answer. `None` if there is no session.
+///
+/// actix keeps a handler running after its client has closed the connection, as a browser does on a page reload. Returning
+/// drops the receiver of the answer, which tells the session to keep stanzas for the next request.
+async fn route(
+    clients: &Clients,
+    sid: &str,
+    request: Bytes,
+    activity: &Activity,
+) -> Option<Vec<u8>> {
+    let closed = activity.closed.cancelled();
+    if let Some((others, node)) = other_node(clients, sid) {
+        return tokio::select! {
+            answered = others.ask(node, request) => answered.map(Vec::from),
+            _ = futures_util::future::join(closed, sleep(FORWARD_GRACE)) => Some(session::recoverable_error()),
+        };
+    }
+    let answered = clients.bosh.pass(sid, request).await?;
+    tokio::select! {
+        biased;
+        answered = answered => answered.ok(),
+        () = closed => Some(session::recoverable_error()),
+    }
+}
+
+/// The node that has the session with this id, if that is not this one.
+fn other_node<'a>(clients: &'a Clients, sid: &str) -> Option<(&'a dyn OtherNodes, u64)> {
+    let others = clients.others.as_deref()?;
+    let node = u64::from_str_radix(sid.split_once('.')?.0, 16).ok()?;
+    (node != others.own()).then_some((others, node))
 }
 
 /// What a browser asks before it sends something to another origin.
@@ -121,7 +172,7 @@ fn answer(body: Vec<u8>) -> HttpResponse {
 async fn begin(
     clients: &web::Data<Clients>,
     request: &HttpRequest,
-    body: &Element,
+    body: &[u8],
 ) -> Result<oneshot::Receiver<Vec<u8>>, HttpResponse> {
     let mut random = [0; 18];
     if getrandom::fill(&mut random).is_err() {
@@ -132,25 +183,29 @@ async fn begin(
     if let Some(others) = &clients.others {
         sid = format!("{:x}.{sid}", others.own());
     }
-    let (session, effects) = match Session::begin(&sid, body, Instant::now()) {
-        Ok(begun) => begun,
-        Err(condition) => return Err(answer(condition.body())),
-    };
+    let body = clients.bosh.read(body).ok_or(Condition::BadRequest);
+    let begun = body.and_then(|body| Session::begin(&sid, &body, Instant::now()));
+    let (session, effects) = begun.map_err(|condition| answer(condition.body()))?;
     let is_https = request.conn_data::<Https>().is_some();
     let place = clients.admit(Binding::Bosh, request.head(), is_https).await;
     let stream = place.and_then(|place| Ok(place.pipe()?));
     let stream = stream.map_err(|Refused(status, text)| plain(status, text))?;
     let (asks, asked) = mpsc::channel(REQUESTS);
     let (done, answered) = oneshot::channel();
-    let first = body.attribute("rid").and_then(|rid| rid.parse().ok());
+    let handle = Handle {
+        requests: asks,
+        is_authenticated: Arc::default(),
+    };
     let carrier = Carrier {
+        answers: HashMap::from([(session.last_rid(), done)]),
         session,
+        sessions: clients.bosh.clone(),
+        is_authenticated: Arc::clone(&handle.is_authenticated),
         stream,
         from_server: FromServer::new(),
-        answers: first.map(|rid| (rid, done)).into_iter().collect(),
     };
     let sessions = clients.bosh.clone();
-    sessions.by_id.lock().insert(sid.clone(), asks);
+    sessions.by_id.lock().insert(sid.clone(), handle);
     actix_web::rt::spawn(async move {
         carrier.run(effects, asked).await;
         sessions.by_id.lock().remove(&sid);
@@ -161,48 +216,51 @@ async fn begin(
 // === impl Sessions ===
 
 impl Sessions {
-    pub(super) fn new(longest_message: Settings<usize>) -> Self {
+    pub(super) fn new(limits: Settings<WebLimits>) -> Self {
         Self {
             by_id: Arc::default(),
-            longest_message,
+            limits,
         }
+    }
+
+    fn max_request_bytes(&self) -> usize {
+        self.limits.get().max_stanza_bytes.saturating_mul(STANZAS)
+    }
+
+    fn is_authenticated(&self, sid: &str) -> bool {
+        let sessions = self.by_id.lock();
+        let session = sessions.get(sid);
+        session.is_some_and(|it| it.is_authenticated.load(Ordering::Relaxed))
     }
 
     /// The `<body/>` that a request is.
     fn read(&self, request: &[u8]) -> Option<Element> {
         let limits = Limits {
-            max_stanza_bytes: self.longest_message.get().saturating_mul(STANZAS),
+            max_stanza_bytes: self.max_request_bytes(),
             ..Limits::default()
         };
         let body = Element::parse(request, &StreamNamespaces::default(), &limits);
         body.ok().filter(|body| body.is("body", BODY))
     }
 
-    /// What the session of a request answers.
-    async fn ask(&self, request: Element) -> Vec<u8> {
-        let answered = self.pass(request).await;
-        answered.unwrap_or_else(|| Condition::ItemNotFound.body())
-    }
-
-    async fn pass(&self, request: Element) -> Option<Vec<u8>> {
-        let sid = request.attribute("sid")?;
-        let session = self.by_id.lock().get(sid).cloned()?;
+    /// Queues a request for its session. `None` if there is no such session.
+    async fn pass(&self, sid: &str, request: Bytes) -> Option<oneshot::Receiver<Vec<u8>>> {
+        let requests = self.by_id.lock().get(sid)?.requests.clone();
         let (answer, answered) = oneshot::channel();
-        session.send(Asked { request, answer }).await.ok()?;
-        answered.await.ok()
+        requests.send(Asked { request, answer }).await.ok()?;
+        Some(answered)
     }
 }
 
 impl HttpSessions for Sessions {
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes> {
         let sessions = self.clone();
-        async move {
-            let Some(request) = sessions.read(&request) else {
-                return Condition::BadRequest.body().into();
-            };
-            sessions.ask(request).await.into()
-        }
-        .boxed()
+        let answered = async move {
+            let sid = body::session_id(&request)?;
+            sessions.pass(&sid, request).await?.await.ok()
+        };
+        let or_unknown = |body: Option<_>| body.unwrap_or_else(|| Condition::ItemNotFound.body());
+        answered.map(or_unknown).map(Bytes::from).boxed()
     }
 }
 
@@ -215,15 +273,15 @@ impl Carrier {
         let mut buffer = BytesMut::with_capacity(16 * 1024);
         while self.carry_out(std::mem::take(&mut effects)).await {
             let now = Instant::now;
+            let held = self.session.oldest_held();
+            let held = held.and_then(|rid| self.answers.get_mut(&rid));
+            let abandoned = OptionFuture::from(held.map(oneshot::Sender::closed));
             tokio::select! {
-                Some(Asked { request, answer }) = asked.recv() => {
-                    let rid = request.attribute("rid").and_then(|rid| rid.parse().ok());
-                    if let Some(rid) = rid && let Some(earlier) = self.answers.insert(rid, answer) {
-                        // §14.3: the request came once more, and is answered there.
-                        drop(earlier.send(format!("<body xmlns='{BODY}' type='error'/>").into_bytes()));
-                    }
-                    self.session.request(request, now(), &mut effects);
-                }
+                // A closed request must be noticed before a stanza is put into its answer.
+                biased;
+                Some(()) = abandoned => self.session.abandon_oldest(now(), &mut effects),
+                () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
+                Some(asked) = asked.recv() => self.request(asked, &mut effects),
                 // What nobody can be told yet is left with the server.
                 read = self.stream.read_buf(&mut buffer), if self.session.is_listening() => {
                     if !matches!(read, Ok(1..)) {
@@ -237,16 +295,42 @@ impl Carrier {
                     buffer.clear();
                     self.session.flush(now(), &mut effects);
                 }
-                () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
             }
         }
+    }
+
+    fn request(&mut self, Asked { request, answer }: Asked, effects: &mut Vec<Effect>) {
+        let size = request.len();
+        let is_authenticated = self.is_authenticated.load(Ordering::Relaxed);
+        let is_allowed =
+            is_authenticated || size <= self.sessions.limits.get().max_bytes_before_auth;
+        let Some(request) = is_allowed.then(|| self.sessions.read(&request)).flatten() else {
+            return drop(answer.send(Condition::BadRequest.body()));
+        };
+        if let Some(rid) = request.attribute("rid").and_then(|rid| rid.parse().ok()) {
+            let is_early = rid > self.session.last_rid() + 1;
+            if is_early && !is_authenticated && size > MAX_EARLY_BYTES_BEFORE_AUTH {
+                return drop(answer.send(session::recoverable_error()));
+            }
+            if let Some(earlier) = self.answers.insert(rid, answer) {
+                // §14.3: the request came once more, and is answered there.
+                drop(earlier.send(session::recoverable_error()));
+            }
+        }
+        self.session.request(request, Instant::now(), effects);
     }
 
     fn hear(&mut self, bytes: &[u8]) {
         self.from_server.push(bytes);
         loop {
             match self.from_server.next() {
-                Ok(Some(piece)) => self.session.said(piece),
+                Ok(Some(piece)) => {
+                    // SASL and SASL2 both end with `<success/>`, and no stanza has that name.
+                    if matches!(&piece, Piece::Element(it) if it.starts_with(b"<success")) {
+                        self.is_authenticated.store(true, Ordering::Relaxed);
+                    }
+                    self.session.said(piece);
+                }
                 Ok(None) => return,
                 Err(error) => {
                     tracing::debug!(%error, "a client opened a stream before it was its turn");

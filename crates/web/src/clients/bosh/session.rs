@@ -163,6 +163,22 @@ impl Session {
         self.held.iter().any(|(held, _)| *held == rid)
     }
 
+    /// The `rid` of the last request that was processed.
+    pub(super) fn last_rid(&self) -> u64 {
+        self.next - 1
+    }
+
+    /// The `rid` of the request that gets the next answer.
+    pub(super) fn oldest_held(&self) -> Option<u64> {
+        self.held.front().map(|(rid, _)| *rid)
+    }
+
+    /// The client has closed the oldest held request. It gets an empty answer, so that stanzas wait for the next request
+    /// whether the client repeats this `rid` first (§14.3) or not.
+    pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+        self.answer(b"", effects, now);
+    }
+
     /// A further request.
     pub(super) fn request(&mut self, request: Element, now: Instant, effects: &mut Vec<Effect>) {
         let rid = request
@@ -356,6 +372,11 @@ impl Session {
         self.key = Some(next.to_owned());
         is_right
     }
+}
+
+/// The answer that makes a client repeat its request (§17.3).
+pub(super) fn recoverable_error() -> Vec<u8> {
+    body(&[], " type='error'", b"")
 }
 
 /// The version that both sides speak (§7.2).

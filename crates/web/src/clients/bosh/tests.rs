@@ -225,3 +225,19 @@ fn a_first_request_without_a_number_is_none_s14_1() {
     let begun = Session::begin("s1", &body("to='a.example'", ""), now);
     assert_eq!(begun.map(drop), Err(Condition::BadRequest));
 }
+
+#[test]
+fn stanzas_wait_for_the_next_request_after_the_client_closed_one_s14_3() {
+    let mut stage = Stage::set("");
+    stage.asks(11, "", "");
+    stage.session.abandon_oldest(stage.now, &mut Vec::new());
+    assert!(stage.hears("<a/>").is_empty());
+    assert_eq!(
+        stage.asks(11, "", ""),
+        ["11 <body xmlns='http://jabber.org/protocol/httpbind'/>"]
+    );
+    assert_eq!(
+        stage.asks(12, "", ""),
+        ["12 <body xmlns='http://jabber.org/protocol/httpbind'><a/></body>"]
+    );
+}

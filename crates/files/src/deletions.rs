@@ -1,0 +1,74 @@
+//! Queue of deleted accounts whose files could not be removed yet.
+//!
+//! Each entry is an empty file in a directory of this node, so it survives a restart and an outage of the bucket.
+
+use std::io;
+use std::path::PathBuf;
+
+use tokio::fs;
+
+use crate::address::is_id;
+
+/// With this many entries, an account deletion that cannot reach the files fails.
+const MAX_PENDING: usize = 10_000;
+
+/// The removal of one account's files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Deletion {
+    /// The account's folder.
+    pub(crate) folder: String,
+    /// When the account's last slot expires, in seconds since the Unix epoch.
+    pub(crate) until: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct PendingDeletions {
+    pub(crate) directory: PathBuf,
+}
+
+// === impl PendingDeletions ===
+
+impl PendingDeletions {
+    /// Adds an entry durably.
+    pub(crate) async fn add(&self, deletion: &Deletion) -> io::Result<()> {
+        if self.list().await?.len() >= MAX_PENDING {
+            return Err(io::Error::other("too many file deletions are pending"));
+        }
+        fs::create_dir_all(&self.directory).await?;
+        let path = self.path(deletion);
+        fs::write(&path, b"").await?;
+        // The entry, and the directories that may just have been created, up to the data directory.
+        for path in path.ancestors().take(4).filter(|path| path.exists()) {
+            fs::File::open(path).await?.sync_all().await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove(&self, deletion: &Deletion) -> io::Result<()> {
+        fs::remove_file(self.path(deletion)).await
+    }
+
+    pub(crate) async fn list(&self) -> io::Result<Vec<Deletion>> {
+        let mut entries = match fs::read_dir(&self.directory).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut deletions = Vec::new();
+        while let Some(entry) = entries.next_entry().await? {
+            deletions.extend(entry.file_name().to_str().and_then(parse));
+        }
+        Ok(deletions)
+    }
+
+    fn path(&self, Deletion { folder, until }: &Deletion) -> PathBuf {
+        self.directory.join(format!("v1.{folder}.{until}"))
+    }
+}
+
+fn parse(name: &str) -> Option<Deletion> {
+    let (folder, until) = name.strip_prefix("v1.")?.split_once('.')?;
+    Some(Deletion {
+        folder: is_id(folder).then(|| folder.to_owned())?,
+        until: until.parse().ok()?,
+    })
+}

@@ -1,0 +1,284 @@
+//! Certificates by ACME: when one is needed, and where it lies. It is taken into use as every changed certificate is.
+
+mod schedule;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_lifecycle::{Clock, ScopeClosed};
+use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_tls::{CertificateError, CertificateStore, Development, ascii};
+use rookery_web::{AcmeClient, AcmeConfig, AcmeError, Challenges, Issued, write_private};
+use tokio::time::sleep;
+
+use self::schedule::{Schedule, Step};
+use super::accounts;
+use super::context::NodeContext;
+use crate::config::Config;
+
+/// The longest sleep, after which a changed configuration or clock is noticed.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+label! {
+    /// How an order ended.
+    pub(super) enum Outcome("outcome") {
+        /// The certificate was issued and stored.
+        Issued = "issued",
+        /// The authority refused or did not answer, or a file could not be written.
+        Failed = "failed",
+    }
+}
+
+/// The task that orders and renews the certificate.
+struct Renewal {
+    config: AcmeConfig,
+    directory: PathBuf,
+    /// The names that `schedule` is for.
+    names: Vec<String>,
+    schedule: Schedule,
+    challenges: Challenges,
+    certificates: Arc<CertificateStore>,
+    clock: Clock,
+    orders: CounterFamily<Outcome>,
+}
+
+pub(super) fn register(registry: &Registry) -> CounterFamily<Outcome> {
+    registry.counters("acme_orders_total", "Certificate orders by ACME.")
+}
+
+/// Where the certificate and its key are, in one file.
+pub(super) fn path(directory: &Path) -> PathBuf {
+    directory.join("acme.pem")
+}
+
+/// Until there is a certificate, one for development is in its place.
+pub(super) fn stand_in(directory: &Path, made: &Development) -> Result<(), CertificateError> {
+    let path = path(directory);
+    if path.exists() {
+        return Ok(());
+    }
+    // When the last one has to be renewed does not count for this one.
+    match std::fs::remove_file(noted(directory)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            let path = noted(directory);
+            return Err(CertificateError::Unwritable {
+                path,
+                source: error,
+            });
+        }
+        _ => {}
+    }
+    let read = |path: &Path| std::fs::read(path);
+    let text = read(&made.key).and_then(|key| Ok([key, read(&made.certificate)?].concat()));
+    let written = text.and_then(|text| write_private(&path, &text));
+    written.map_err(|source| CertificateError::Unwritable { path, source })
+}
+
+/// The names for the certificate, in ASCII. There are none if no host would present it.
+fn names(config: &Config) -> Vec<String> {
+    let hosts = accounts::prepared(config).filter(|(_, host)| host.tls.certificate.is_none());
+    let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
+    let mut names = Vec::new();
+    if config.tls.certificate.is_none() && !hosts.is_empty() {
+        for name in hosts.iter().chain(&config.acme.names).map(|it| ascii(it)) {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    }
+    names
+}
+
+/// The warning for a configuration in which ACME is enabled and has no effect.
+pub fn warning(config: &Config) -> Option<&'static str> {
+    (config.acme.enabled && names(config).is_empty()).then_some(
+        "acme.enabled has no effect: every host has a configured certificate, so none is ordered, not even for acme.names",
+    )
+}
+
+/// Keeps a certificate there, as long as the node lives.
+pub(super) fn keep(
+    context: &NodeContext,
+    certificates: &Arc<CertificateStore>,
+    challenges: Challenges,
+    orders: CounterFamily<Outcome>,
+) -> Result<(), ScopeClosed> {
+    if !context.config.acme.enabled {
+        return Ok(());
+    }
+    if let Some(warning) = warning(&context.config) {
+        tracing::warn!("{warning}");
+    }
+    let mut renewal = Renewal {
+        config: context.config.acme.clone(),
+        directory: context.directory.tls(),
+        names: Vec::new(),
+        schedule: Schedule::default(),
+        challenges,
+        certificates: Arc::clone(certificates),
+        clock: context.clock.clone(),
+        orders,
+    };
+    let settings = context.settings.clone();
+    context.scopes.own.spawn("acme", async move {
+        loop {
+            let names = names(&settings.get());
+            renewal.step(names).await;
+        }
+    })
+}
+
+// === impl Renewal ===
+
+impl Renewal {
+    async fn step(&mut self, names: Vec<String>) {
+        if names != self.names {
+            self.names = names;
+            self.schedule.set_due(self.stored_due_time());
+        }
+        match self.schedule.next(self.now()) {
+            _ if self.names.is_empty() => sleep(POLL_INTERVAL).await,
+            Step::Wait { seconds } => sleep(Duration::from_secs(seconds).min(POLL_INTERVAL)).await,
+            Step::FetchInfo => self.fetch_info().await,
+            Step::Order => self.renew().await,
+        }
+    }
+
+    async fn renew(&mut self) {
+        let (names, directory) = (self.names.join(","), self.config.directory.clone());
+        tracing::info!(names, directory, "ordering a certificate");
+        let (result, retry_after) = match self.client() {
+            Ok(client) => (self.order(&client).await, client.retry_after()),
+            Err(error) => (Err(error), None),
+        };
+        match result {
+            Ok(Issued { lifetime, .. }) => {
+                self.certificates.reload();
+                self.schedule.issued(self.now(), lifetime.as_secs());
+                if let Err(error) = self.store_due_time() {
+                    tracing::error!(%error, "cannot save the renewal time; a restart will order again");
+                }
+                self.orders.of(Outcome::Issued).increment();
+                let days = lifetime.as_secs() / 86_400;
+                tracing::info!(names, directory, days, "there is a new certificate");
+            }
+            Err(error) => {
+                let retry_after = retry_after.map(|delay| delay.as_secs());
+                let retry_in_seconds = self.schedule.failed(self.now(), retry_after);
+                self.orders.of(Outcome::Failed).increment();
+                tracing::error!(%error, names, directory, retry_in_seconds, "there is no new certificate");
+            }
+        }
+    }
+
+    async fn order(&self, client: &AcmeClient) -> Result<Issued, AcmeError> {
+        // This finds an unwritable directory before an order uses up a rate limit. After a change of authority it also
+        // invalidates the old certificate's due time before the new account replaces the old one.
+        self.store_due_time()?;
+        let current = self.current();
+        let pem = client.order(&self.names, current.as_ref(), &self.challenges);
+        let pem = pem.await?;
+        let issued = Issued::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
+        let path = path(&self.directory);
+        write_private(&path, pem.as_bytes()).map_err(|error| AcmeError::File(path, error))?;
+        Ok(issued)
+    }
+
+    async fn fetch_info(&mut self) {
+        let window = match (self.client(), self.current()) {
+            (Ok(client), Some(current)) => client.renewal_window(&current).await,
+            (client, _) => client.map(|_| None),
+        };
+        let window = window.unwrap_or_else(|error| {
+            let directory = &self.config.directory;
+            tracing::warn!(%error, directory, "cannot fetch ACME renewal information");
+            None
+        });
+        tracing::debug!(?window, "ACME renewal information");
+        let random = getrandom::u64().unwrap_or_default();
+        self.schedule.informed(self.now(), window, random);
+    }
+
+    fn now(&self) -> u64 {
+        self.clock.unix_millis() / 1000
+    }
+
+    fn account_file(&self) -> PathBuf {
+        self.directory.join("acme-account.json")
+    }
+
+    fn client(&self) -> Result<AcmeClient, AcmeError> {
+        AcmeClient::new(&self.config, self.account_file(), self.clock.clone())
+    }
+
+    /// The stored certificate, if it is for these names and from this authority.
+    fn current(&self) -> Option<Issued> {
+        let pem = std::fs::read(path(&self.directory)).ok()?;
+        Issued::read(&pem).filter(|_| self.schedule.renew_at() > 0)
+    }
+
+    /// When the stored certificate is due; 0 if it is for other names or from another authority.
+    fn stored_due_time(&self) -> u64 {
+        let noted = std::fs::read_to_string(noted(&self.directory)).unwrap_or_default();
+        let (seconds, names) = noted.split_once(' ').unwrap_or_default();
+        if names != self.names.join(",") || self.config.is_foreign_account(&self.account_file()) {
+            return 0;
+        }
+        seconds.parse().unwrap_or_default()
+    }
+
+    fn store_due_time(&self) -> Result<(), AcmeError> {
+        let path = noted(&self.directory);
+        let note = format!("{} {}", self.schedule.renew_at(), self.names.join(","));
+        write_private(&path, note.as_bytes()).map_err(|error| AcmeError::File(path, error))
+    }
+}
+
+/// The file with the due time and the names of the certificate.
+fn noted(directory: &Path) -> PathBuf {
+    directory.join("acme-renewal")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Host;
+
+    fn config(hosts: &[&str], extra: &[&str]) -> Config {
+        let host = |name: &&str| Host {
+            name: (*name).to_owned(),
+            ..Host::default()
+        };
+        let mut config = Config {
+            host: hosts.iter().map(host).collect(),
+            ..Config::default()
+        };
+        config.acme.enabled = true;
+        config.acme.names = extra.iter().map(ToString::to_string).collect();
+        config
+    }
+
+    #[test]
+    fn names_are_ordered_in_ascii_and_once() {
+        let config = config(
+            &["xn--mller-kva.example", "a.example"],
+            &["Räume.example", "A.example"],
+        );
+        let expected = ["xn--mller-kva.example", "a.example", "xn--rume-loa.example"];
+        assert_eq!(names(&config), expected);
+        assert_eq!(warning(&config), None);
+    }
+
+    #[test]
+    fn no_certificate_is_ordered_that_no_host_would_present() {
+        let mut own = config(&["a.example"], &["conference.a.example"]);
+        let mut shared = own.clone();
+        own.host[0].tls.certificate = Some("a.pem".into());
+        shared.tls.certificate = Some("all.pem".into());
+        for config in [own, shared] {
+            assert!(names(&config).is_empty() && warning(&config).is_some());
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `[acme]`: certificates from an authority that speaks ACME (RFC 8555). It looks for a proof at the HTTP listener (§8.3).
+
+mod client;
+mod issued;
+mod transport;
+
+use std::collections::HashMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpResponse, web};
+use instant_acme::LetsEncrypt;
+use parking_lot::Mutex;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use self::client::AcmeClient;
+pub use self::issued::Issued;
+use super::plain;
+
+/// `[acme]`: certificates from an authority that speaks ACME (RFC 8555), such as Let's Encrypt, for hosts that have none in `[tls]` or of
+/// their own. The authority asks for a proof at port 80 of each name: `listener.http.address` has to be reachable there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct AcmeConfig {
+    /// Whether to get certificates. By that you agree to the terms of the authority.
+    pub enabled: bool,
+    /// Contact addresses for a new account at the authority, such as `mailto:admin@example.org`. Let's Encrypt sends no expiry warnings.
+    pub contact: Vec<String>,
+    /// The directory of the authority.
+    pub directory: String,
+    /// A file with the authority that signed the certificate of the directory, if it is not one that everybody knows.
+    pub ca: Option<PathBuf>,
+    /// Names in the certificate beside those of the hosts.
+    pub names: Vec<String>,
+}
+
+/// What the authority finds here: by the last part of the path.
+#[derive(Clone, Debug, Default)]
+pub struct Challenges(Arc<Mutex<HashMap<String, String>>>);
+
+/// Why there is no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum AcmeError {
+    /// The authority refuses a request, or cannot be reached.
+    #[error("{0}")]
+    Authority(#[from] instant_acme::Error),
+    /// The authority could not validate some names. Holds each name with the authority's reason.
+    #[error("validation failed: {0}")]
+    Validation(String),
+    /// The order did not finish in time.
+    #[error("the authority did not finish the order in time")]
+    Timeout,
+    /// The authority sent something other than what RFC 8555 or RFC 9773 prescribes.
+    #[error("the authority sent an invalid {0}")]
+    Invalid(&'static str),
+    /// A file cannot be read or written.
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, io::Error),
+}
+
+// === impl AcmeConfig ===
+
+impl Default for AcmeConfig {
+    fn default() -> Self {
+        Self {
+            enabled: false,
+            contact: Vec::new(),
+            directory: LetsEncrypt::Production.url().to_owned(),
+            ca: None,
+            names: Vec::new(),
+        }
+    }
+}
+
+/// Writes a file that only this user can read; it is there in full or not at all.
+///
+/// # Errors
+/// What the system says.
+pub fn write_private(path: &Path, text: &[u8]) -> io::Result<()> {
+    use std::io::Write;
+    use std::os::unix::fs::OpenOptionsExt;
+    let new = path.with_extension("new");
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    let mut file = options.open(&new)?;
+    file.write_all(text)?;
+    file.sync_all()?;
+    std::fs::rename(&new, path)
+}
+
+pub(super) async fn answer(
+    challenges: web::Data<Challenges>,
+    token: web::Path<String>,
+) -> HttpResponse {
+    let proof = challenges.0.lock().get(token.as_str()).cloned();
+    match proof {
+        Some(proof) => HttpResponse::Ok()
+            .content_type("application/octet-stream")
+            .body(proof),
+        None => plain(StatusCode::NOT_FOUND, "nobody has asked for a certificate"),
+    }
+}

@@ -1,0 +1,139 @@
+//! Per-connection state shared by the socket, the request handlers and the timeout.
+//!
+//! actix-http times only the first request head of a connection, and stops its keep-alive timer at the first byte of the next.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::admission::AddressPermit;
+
+/// How long after the last byte of a response was written the next request head must be complete.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The same for a connection that counts as unauthenticated.
+const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Debug)]
+pub(super) struct Activity {
+    /// Whether the peer is a trusted proxy. Its connection counts for the client of its latest request.
+    pub(super) is_proxy: bool,
+    permit: RefCell<Option<AddressPermit>>,
+    /// Whether a handler is running. Handlers have timeouts of their own.
+    is_handling: Cell<bool>,
+    last_progress: Cell<Instant>,
+    /// Cancelled when the client has closed its side.
+    pub(super) closed: CancellationToken,
+}
+
+// === impl Activity ===
+
+impl Activity {
+    /// The state of a new connection. A trusted proxy has no `permit`.
+    pub(super) fn new(permit: Option<AddressPermit>) -> Rc<Self> {
+        Rc::new(Self {
+            is_proxy: permit.is_none(),
+            permit: RefCell::new(permit),
+            is_handling: Cell::new(false),
+            last_progress: Cell::new(Instant::now()),
+            closed: CancellationToken::new(),
+        })
+    }
+
+    /// The state of the connection that carries a request.
+    pub(super) fn of(request: &HttpRequest) -> Rc<Self> {
+        let activity = request.conn_data::<Rc<Self>>();
+        activity.map_or_else(|| Self::new(None), Rc::clone)
+    }
+
+    pub(super) fn set_permit(&self, permit: Option<AddressPermit>) {
+        self.permit.replace(permit);
+    }
+
+    /// Notes that the client knows the id of a BOSH session or the URL of a file.
+    pub(super) fn authenticate(&self) {
+        if let Some(permit) = &mut *self.permit.borrow_mut() {
+            permit.unauthenticated = None;
+        }
+    }
+
+    /// Suspends the timeout while `handler` runs.
+    pub(super) async fn handle<T>(&self, handler: impl Future<Output = T>) -> T {
+        self.is_handling.set(true);
+        let response = handler.await;
+        self.is_handling.set(false);
+        self.progress();
+        response
+    }
+
+    /// Restarts the timeout.
+    pub(super) fn progress(&self) {
+        self.last_progress.set(Instant::now());
+    }
+
+    /// Completes when the connection has to be closed.
+    pub(super) async fn timed_out(&self) {
+        loop {
+            if self.is_handling.get() {
+                sleep(UNAUTHENTICATED_IDLE_TIMEOUT).await;
+                continue;
+            }
+            let deadline = self.last_progress.get() + self.timeout();
+            if deadline <= Instant::now() {
+                return;
+            }
+            sleep_until(deadline).await;
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        match &*self.permit.borrow() {
+            Some(permit) if permit.unauthenticated.is_some() && !self.is_proxy => {
+                UNAUTHENTICATED_IDLE_TIMEOUT
+            }
+            _ => IDLE_TIMEOUT,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::admission::tests::admission;
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// The seconds after which a connection is closed whose client behaves like this and then falls silent.
+    async fn lifetime(client: impl AsyncFnOnce(&Activity)) -> u64 {
+        let activity = Activity::new(admission(40).address([192, 0, 2, 1].into(), false));
+        let start = Instant::now();
+        let timed_out = async {
+            activity.timed_out().await;
+            start.elapsed().as_secs()
+        };
+        tokio::join!(timed_out, client(&activity)).0
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_timeout_starts_again_after_every_request_and_spares_handlers() {
+        assert_eq!(lifetime(async |_| ()).await, 15);
+        let held = async |activity: &Activity| activity.handle(sleep(100 * SECOND)).await;
+        assert_eq!(lifetime(held).await, 115);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_download_lasts_until_the_client_stops_reading() {
+        let download = async |activity: &Activity| {
+            activity.authenticate();
+            for _ in 0..10 {
+                sleep(60 * SECOND).await;
+                activity.progress();
+            }
+        };
+        assert_eq!(lifetime(download).await, 675);
+    }
+}

@@ -1,0 +1,236 @@
+//! Limits on HTTP connections and large request bodies, in total and for each address.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rookery_lifecycle::{Network, Settings};
+use rookery_telemetry::Gauge;
+
+use super::metrics::{Rejection, WebMetrics};
+
+/// One address may hold this fraction of the listener's connections, whatever the configuration allows.
+const ADDRESS_SHARE: usize = 4;
+
+/// Connections of an address while the node is short of memory: enough for logged-in BOSH clients to continue.
+const LOW_MEMORY_CONNECTIONS: usize = 16;
+
+/// BOSH requests larger than `stream.max_bytes_before_auth` that may be in progress at one time.
+const MAX_LARGE_BODIES: usize = 64;
+const MAX_LARGE_BODIES_PER_ADDRESS: usize = 8;
+
+/// The settings of `[limits]` and `[stream]` that also apply to HTTP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WebLimits {
+    /// `limits.connections_per_address`
+    pub connections_per_address: usize,
+    /// `limits.unauthenticated_per_address`
+    pub unauthenticated_per_address: usize,
+    /// `stream.max_stanza_bytes`
+    pub max_stanza_bytes: usize,
+    /// `stream.max_bytes_before_auth`
+    pub max_bytes_before_auth: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Admission {
+    limits: Settings<WebLimits>,
+    capacity: usize,
+    counts: Counts,
+    metrics: WebMetrics,
+}
+
+/// What is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    Connections,
+    ConnectionsOf(Network),
+    UnauthenticatedOf(Network),
+    LargeBodies,
+    LargeBodiesOf(Network),
+}
+
+/// Holds only keys that have permits, so the number of connections bounds it.
+#[derive(Clone, Debug, Default)]
+struct Counts(Arc<Mutex<HashMap<Key, usize>>>);
+
+/// One unit of a count, released on drop.
+#[derive(Debug)]
+pub(super) struct Permit {
+    counts: Counts,
+    key: Key,
+}
+
+/// A connection's share of the listener's capacity.
+#[derive(Debug)]
+pub(super) struct ConnectionPermit {
+    _total: Permit,
+    gauge: Gauge,
+}
+
+/// A connection's share of the limits of an address.
+#[derive(Debug)]
+pub(super) struct AddressPermit {
+    _connection: Permit,
+    /// Released once the connection has served a BOSH session or a file.
+    pub(super) unauthenticated: Option<Permit>,
+}
+
+// === impl Admission ===
+
+impl Admission {
+    pub(super) fn new(limits: Settings<WebLimits>, capacity: usize, metrics: WebMetrics) -> Self {
+        let reported = i64::try_from(capacity).unwrap_or(i64::MAX);
+        metrics.capacity.set(reported);
+        Self {
+            limits,
+            capacity,
+            counts: Counts::default(),
+            metrics,
+        }
+    }
+
+    /// Counts a rejection.
+    pub(super) fn count(&self, reason: Rejection) {
+        self.metrics.rejected.of(reason).increment();
+    }
+
+    pub(super) fn connection(&self) -> Option<ConnectionPermit> {
+        let total = self.acquire(Key::Connections, self.capacity, Rejection::MaxConnections)?;
+        let gauge = self.metrics.connections.clone();
+        gauge.add(1);
+        Some(ConnectionPermit {
+            _total: total,
+            gauge,
+        })
+    }
+
+    pub(super) fn address(
+        &self,
+        client: IpAddr,
+        is_short_of_memory: bool,
+    ) -> Option<AddressPermit> {
+        let (limits, network) = (self.limits.get(), Network::of(client));
+        let share = self.capacity.div_ceil(ADDRESS_SHARE);
+        let (max, reason) = match limits.connections_per_address.min(share) {
+            max if is_short_of_memory => (max.min(LOW_MEMORY_CONNECTIONS), Rejection::Memory),
+            max => (max, Rejection::AddressConnections),
+        };
+        let connection = self.acquire(Key::ConnectionsOf(network), max, reason)?;
+        let unauthenticated = self.acquire(
+            Key::UnauthenticatedOf(network),
+            limits.unauthenticated_per_address,
+            Rejection::AddressUnauthenticated,
+        )?;
+        Some(AddressPermit {
+            _connection: connection,
+            unauthenticated: Some(unauthenticated),
+        })
+    }
+
+    pub(super) fn large_body(&self, client: IpAddr) -> Option<[Permit; 2]> {
+        let (key, reason) = (
+            Key::LargeBodiesOf(Network::of(client)),
+            Rejection::LargeBodies,
+        );
+        Some([
+            self.acquire(key, MAX_LARGE_BODIES_PER_ADDRESS, reason)?,
+            self.acquire(Key::LargeBodies, MAX_LARGE_BODIES, reason)?,
+        ])
+    }
+
+    fn acquire(&self, key: Key, max: usize, reason: Rejection) -> Option<Permit> {
+        let mut counts = self.counts.0.lock();
+        if counts.get(&key).copied().unwrap_or(0) >= max {
+            self.count(reason);
+            return None;
+        }
+        *counts.entry(key).or_default() += 1;
+        let counts = self.counts.clone();
+        Some(Permit { counts, key })
+    }
+}
+
+// === impl Permit ===
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        if let Entry::Occupied(mut count) = self.counts.0.lock().entry(self.key) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.gauge.add(-1);
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::iter::from_fn;
+
+    use rookery_telemetry::Registry;
+
+    use super::*;
+
+    pub(crate) fn admission(capacity: usize) -> Admission {
+        let limits = Settings::new(WebLimits {
+            connections_per_address: 50,
+            unauthenticated_per_address: 3,
+            max_stanza_bytes: 1000,
+            max_bytes_before_auth: 100,
+        });
+        Admission::new(limits, capacity, WebMetrics::register(&Registry::new()))
+    }
+
+    fn address(last: u8) -> IpAddr {
+        IpAddr::from([192, 0, 2, last])
+    }
+
+    fn authenticated_connections(admission: &Admission, is_short_of_memory: bool) -> usize {
+        let permits = from_fn(|| {
+            let mut permit = admission.address(address(1), is_short_of_memory)?;
+            permit.unauthenticated = None;
+            Some(permit)
+        });
+        let permits: Vec<_> = permits.collect();
+        assert!(admission.address(address(2), is_short_of_memory).is_some());
+        permits.len()
+    }
+
+    #[test]
+    fn one_address_gets_its_limit_and_at_most_a_quarter_of_the_capacity() {
+        assert_eq!(authenticated_connections(&admission(1000), false), 50);
+        assert_eq!(authenticated_connections(&admission(40), false), 10);
+        assert_eq!(authenticated_connections(&admission(1000), true), 16);
+    }
+
+    #[test]
+    fn limits_are_counted_and_dropped_permits_leave_nothing() {
+        let admission = admission(40);
+        let connections: Vec<_> = from_fn(|| admission.connection()).collect();
+        let of_address: Vec<_> = from_fn(|| admission.address(address(1), false)).collect();
+        assert_eq!((connections.len(), of_address.len()), (40, 3));
+        let metrics = &admission.metrics;
+        assert_eq!(metrics.connections.get(), 40);
+        assert_eq!(metrics.rejected.of(Rejection::MaxConnections).get(), 1);
+        drop((connections, of_address));
+        assert_eq!(metrics.connections.get(), 0);
+        assert!(admission.counts.0.lock().is_empty());
+    }
+
+    #[test]
+    fn large_bodies_are_limited_by_address_and_in_total() {
+        let admission = &admission(40);
+        let of = |last| from_fn(move || admission.large_body(address(last)));
+        assert_eq!(of(1).collect::<Vec<_>>().len(), 8);
+        assert_eq!((0..100).flat_map(of).collect::<Vec<_>>().len(), 64);
+    }
+}

@@ -1,0 +1,55 @@
+//! Metrics of the HTTP listener.
+
+use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
+
+label! {
+    /// Why a connection or request was refused or closed.
+    pub(super) enum Rejection("reason") {
+        /// The listener has as many connections as it may have.
+        MaxConnections = "max_connections",
+        /// The address has too many connections.
+        AddressConnections = "address_connections",
+        /// The address has too many connections that have served neither a BOSH session nor a file.
+        AddressUnauthenticated = "address_unauthenticated",
+        /// The node is short of memory, and the address has several connections already.
+        Memory = "memory",
+        /// The client stayed idle, sent no complete request, or stopped reading.
+        Timeout = "timeout",
+        /// The request is not HTTP.
+        Malformed = "malformed",
+        /// A BOSH request is larger than its sender may send.
+        BodyTooLarge = "body_too_large",
+        /// Too many large BOSH requests are in progress.
+        LargeBodies = "large_bodies",
+    }
+}
+
+/// The metrics of the HTTP listener.
+#[derive(Clone, Debug)]
+pub struct WebMetrics {
+    pub(super) connections: Gauge,
+    pub(super) capacity: Gauge,
+    pub(super) rejected: CounterFamily<Rejection>,
+}
+
+// === impl WebMetrics ===
+
+impl WebMetrics {
+    /// Registers the metrics. They exist also where the listener is off.
+    pub fn register(registry: &Registry) -> Self {
+        Self {
+            connections: registry.gauge(
+                "http_connections",
+                "Open connections of the HTTP listener, without WebSockets.",
+            ),
+            capacity: registry.gauge(
+                "http_connection_capacity",
+                "The most connections that the HTTP listener accepts.",
+            ),
+            rejected: registry.counters(
+                "http_rejected_total",
+                "HTTP connections and requests refused or closed by a limit.",
+            ),
+        }
+    }
+}
