@@ -16,8 +16,9 @@ converse.initialize({
   discover_connection_methods: false,
   embed_3rd_party_media_players: false,
   muc_domain: `conference.${host}`,
-  // The search would go through the XMPP stream, where the policy does not apply.
-  muc_search_service: "",
+  // The default is a third party, reached through the XMPP stream where the policy does not apply. Our host refuses the search,
+  // which yields no suggestions. An empty value would remove the field for the room's address.
+  muc_search_service: host,
   show_client_info: false,
   theme: "classic",
   view_mode: "fullscreen",

@@ -40,6 +40,26 @@ async function open_chat(page, jid) {
   await page.waitForSelector(".chat-textarea", { visible: true });
 }
 
+/** Enters a room. Typing its name must not start a search at a public directory. */
+async function enter_room(page, jid) {
+  await page.evaluate(() => {
+    const send = WebSocket.prototype.send;
+    window.sent = [];
+    WebSocket.prototype.send = function (data) {
+      window.sent.push(data);
+      send.call(this, data);
+    };
+    document.querySelector(".show-add-muc-modal").click();
+  });
+  const input = await page.waitForSelector('.modal.show input[name="chatroom"]', { visible: true });
+  await new Promise((resolve) => setTimeout(resolve, 500)); // The dialog moves in.
+  await input.type(jid, { delay: 20 });
+  await page.keyboard.press("Enter");
+  const sent = () => page.evaluate(() => window.sent.join(""));
+  await until("the request to the room", async () => (await sent()).includes(jid));
+  assert.doesNotMatch(await sent(), /jabber\.network/);
+}
+
 /** Asserts that the page has tried to reach no third party, and that it could not. */
 async function stays_on_its_server(page) {
   assert.deepEqual(await page.evaluate(() => window.blocked), [], "the page needs nothing that the policy blocks");
@@ -74,6 +94,7 @@ async function picture(place) {
   const width = () => juliet.evaluate(() => document.querySelector(".chat-content img.chat-image")?.naturalWidth);
   await until("the picture", async () => (await width()) === 1);
   assert.deepEqual([...romeo.elsewhere, ...juliet.elsewhere], [], "nobody else hears of it");
+  await enter_room(romeo, "orchard@conference.localhost");
   await stays_on_its_server(romeo);
   await stays_on_its_server(juliet);
   await browser.close();
