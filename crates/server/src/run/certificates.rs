@@ -1,6 +1,5 @@
 //! The certificates: those of the configuration, or one for development.
 
-use std::io::{self, Write as _};
 use std::sync::Arc;
 
 use rookery_lifecycle::Clock;
@@ -112,15 +111,13 @@ pub fn check(config: &Config) -> Result<usize, StartError> {
 
 /// A command has no log.
 fn tell(findings: &[Finding]) {
-    let mut err = io::stderr().lock();
     for finding in findings {
         let kind = if finding.is_certain {
             "warning"
         } else {
             "note"
         };
-        // Where standard error cannot be written, there is nobody to tell.
-        writeln!(err, "rookery: {kind}: {finding}").unwrap_or_default();
+        crate::cli::output::complain(&format!("{kind}: {finding}"));
     }
 }
 
