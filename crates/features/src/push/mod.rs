@@ -392,9 +392,7 @@ impl Waiting for Caller {
         };
         let outcome = match answer {
             Ok(()) => Notified::Taken,
-            Err(error)
-                if error.error_type == ErrorType::Wait && !pending.missed(&target, account.now) =>
-            {
+            Err(error) if is_transient(error) && !pending.missed(&target, account.now) => {
                 Notified::Deferred
             }
             Err(_) => Notified::Disabled,
@@ -421,6 +419,20 @@ impl Waiting for Caller {
         self.notified.of(outcome).increment();
         orders
     }
+}
+
+/// Whether an error is about reaching the service, not about the registration (§7.1).
+///
+/// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes them too.
+fn is_transient(error: &StanzaError) -> bool {
+    error.error_type == ErrorType::Wait
+        || matches!(
+            error.condition,
+            Condition::RemoteServerNotFound
+                | Condition::RemoteServerTimeout
+                | Condition::ServiceUnavailable
+                | Condition::InternalServerError
+        )
 }
 
 fn pending(kept: &FeatureState) -> Pending {

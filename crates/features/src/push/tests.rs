@@ -179,6 +179,24 @@ fn an_error_disables_the_node_unless_it_passes_by_s7_1() {
 }
 
 #[test]
+fn an_unreachable_service_stays_enabled_by_s7_1() {
+    let scene = Scene::new();
+    told(&scene, ENABLE);
+    for condition in [
+        Condition::RemoteServerNotFound,
+        Condition::RemoteServerTimeout,
+        Condition::ServiceUnavailable,
+        Condition::InternalServerError,
+    ] {
+        scene.waits(MESSAGE, 1);
+        let id = sent(&scene).remove(0).id.unwrap();
+        let error = StanzaError::new(condition).with_type(ErrorType::Cancel);
+        scene.answered_from_outside(&service(), &id, Err(&error));
+        assert_eq!(called(&scene), ["n1"], "{condition:?}");
+    }
+}
+
+#[test]
 fn sender_and_body_are_told_where_the_operator_allows_it_by_s9() {
     let mut config = FeaturesConfig::default();
     (config.push.tell_sender, config.push.tell_body) = (true, true);
