@@ -75,6 +75,8 @@ pub struct HostConfig {
     pub plain: bool,
     /// Whether anybody may log in without an account (ANONYMOUS), under a name made up for the session.
     pub anonymous: bool,
+    /// Whether anonymous logins may send stanzas to other servers. If not, they get `not-allowed` (XEP-0175).
+    pub anonymous_federation: bool,
     /// Whether clients that use TLS can log in with tokens that the server gave them, in one round trip (XEP-0484).
     pub fast: bool,
     /// The strongest mechanism of SCRAM that is offered. Accounts that came from another server with keys for a weaker
@@ -203,6 +205,7 @@ impl Default for HostConfig {
         Self {
             plain: true,
             anonymous: false,
+            anonymous_federation: false,
             fast: true,
             strongest_scram: StrongestScram::Sha512,
         }

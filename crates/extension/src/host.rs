@@ -51,6 +51,8 @@ pub struct Host {
     pub contacts: Contacts,
     /// Whether anybody may log in without an account (RFC 4505).
     pub anonymous: bool,
+    /// Whether anonymous logins may send stanzas to other servers (XEP-0175).
+    pub anonymous_federation: bool,
     /// Whether anybody may make an account before logging in (XEP-0077).
     pub registration: bool,
     /// Whether somebody whom one of its accounts invited may (XEP-0445).
@@ -89,6 +91,7 @@ impl Host {
             jid,
             contacts: Contacts::default(),
             anonymous: false,
+            anonymous_federation: false,
             registration: false,
             invitations: false,
             user_search: false,

@@ -1,7 +1,7 @@
 //! What comes for the account (RFC 6121 §8.5).
 
 use rookery_extension::Verdict;
-use rookery_stanza::{Jid, Kind, PresenceType, Stanza};
+use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza};
 use rookery_storage::message_log::IngressId;
 
 use super::effect::Step;
@@ -39,6 +39,9 @@ impl Account {
         }
         if let Some(contact) = removed_contact(&stanza, cx) {
             return self.contact_removed(&contact, stanza, cx, step);
+        }
+        if self.is_unanswerable(&stanza, cx) {
+            return step.now().bounce(stanza, Condition::ServiceUnavailable);
         }
         if self.exists() {
             match cx.rules.features.inbound(&mut stanza, self.view(cx)) {

@@ -11,9 +11,11 @@
 //!   have not confirmed (XEP-0160), `backlog`: how it comes to them, `unlogged`: what is in no log and waits behind that;
 //! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
 //! * `bind` (RFC 6120 §7), `survey` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: who is looked at;
+//! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
 //! * `registration`: sessions that a new home learns of from their nodes;
 //! * `orders`: what features want done; `waiting`: what they are told of messages that wait.
 
+mod anonymous;
 mod answers;
 mod appending;
 mod attention;

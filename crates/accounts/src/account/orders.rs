@@ -26,6 +26,7 @@ impl Account {
     /// Sends a stanza of a feature. A request for a subscription is the account's own.
     fn send(&mut self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         match (stanza.kind, stanza.to.clone()) {
+            (_, Some(to)) if !self.may_send_to(&to, cx) => return,
             (Kind::Presence(kind @ PresenceType::Subscribe), Some(to)) => {
                 return self.subscription_sent(stanza, kind, &to, cx, step);
             }
@@ -99,7 +100,10 @@ impl Account {
                 Order::Show(to) => self.show_to(&to, cx, step.now()),
                 Order::Ask(question) => self.ask_client(question, step.now()),
                 Order::Send(stanza) => self.send(stanza, cx, step),
-                Order::SendToMany(stanza, to) => send_to_many(stanza, to, step.now()),
+                Order::SendToMany(stanza, mut to) => {
+                    to.retain(|to| self.may_send_to(to, cx));
+                    send_to_many(stanza, to, step.now());
+                }
                 Order::Learned(session, features) => {
                     let features = cx
                         .rules

@@ -44,7 +44,11 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
-        match cx.rules.features.outbound(&mut stanza, self.view(cx)) {
+        let verdict = match self.federation_error(&stanza, cx) {
+            Some(error) => Verdict::Refuse(error),
+            None => cx.rules.features.outbound(&mut stanza, self.view(cx)),
+        };
+        match verdict {
             Verdict::Pass => self.dispatch(session, stanza, cx, step),
             Verdict::Ignore => step.now().ignore(&stanza),
             Verdict::Refuse(error) => {

@@ -103,6 +103,7 @@ pub fn hosts(config: &Config) -> Hosts {
     Hosts::new(prepared(config).map(|(jid, host)| Host {
         contacts: contacts(&host.contact),
         anonymous: host.auth.anonymous,
+        anonymous_federation: host.auth.anonymous_federation,
         registration: host.registration,
         invitations: host.invitations,
         user_search: host.user_search,

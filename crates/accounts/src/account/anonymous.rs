@@ -1,0 +1,73 @@
+//! Keeps anonymous logins from reaching other servers (XEP-0175, recommendation 2).
+//!
+//! Three checks cover all routes: stanzas of the client, stanzas that features send for the account, and remote requests.
+//! Refusing the requests means that no remote entity can subscribe to the account's presence or PEP nodes.
+
+use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
+use rookery_xml::Element;
+
+use super::{Account, Context};
+
+const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
+
+impl Account {
+    /// Whether this is an anonymous login that may not federate.
+    ///
+    /// The last messages of a session can arrive after its account was unloaded, so any account of an anonymous host that is
+    /// not in the store counts.
+    fn is_confined(&self, cx: &Context<'_>) -> bool {
+        !self.is_stored()
+            && self.jid.local().is_some()
+            && (self.host(cx)).is_some_and(|host| host.anonymous && !host.anonymous_federation)
+    }
+
+    /// The error for a stanza of the client that would reach another server.
+    pub(super) fn federation_error(
+        &self,
+        stanza: &Stanza,
+        cx: &Context<'_>,
+    ) -> Option<StanzaError> {
+        let leaves = || {
+            stanza.to.as_ref().is_some_and(|to| is_remote(to, cx))
+                || is_mediated_to_remote(stanza, cx)
+        };
+        (self.is_confined(cx) && leaves()).then(|| {
+            StanzaError::new(Condition::NotAllowed)
+                .with_text("anonymous users cannot contact other servers")
+        })
+    }
+
+    /// Whether a feature may send a stanza to `to` on behalf of the account.
+    pub(super) fn may_send_to(&self, to: &Jid, cx: &Context<'_>) -> bool {
+        !(self.exists() && self.is_confined(cx) && is_remote(to, cx))
+    }
+
+    /// Whether `stanza` is a remote request that the account would not be allowed to answer.
+    pub(super) fn is_unanswerable(&self, stanza: &Stanza, cx: &Context<'_>) -> bool {
+        let is_request = match stanza.kind {
+            Kind::Iq(kind) => kind.is_request(),
+            Kind::Presence(kind) => kind == PresenceType::Subscribe,
+            Kind::Message(_) => false,
+        };
+        is_request && (stanza.from.as_ref()).is_some_and(|from| !self.may_send_to(from, cx))
+    }
+}
+
+/// Whether `jid` is on another server and federation is on.
+fn is_remote(jid: &Jid, cx: &Context<'_>) -> bool {
+    let hosts = &cx.rules.hosts;
+    !hosts.serve(jid.domain()) && hosts.is_component(jid.domain())
+}
+
+/// Whether `stanza` asks a room to forward an invitation or a decline to another server (XEP-0045 §7.8.2).
+fn is_mediated_to_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
+    if !stanza.has("x", MUC_USER) {
+        return false;
+    }
+    let children = stanza.children().unwrap_or_default();
+    let payloads = children.iter().filter(|child| child.is("x", MUC_USER));
+    payloads
+        .flat_map(Element::children)
+        .filter_map(|request| Jid::parse(request.attribute("to")?).ok())
+        .any(|to| is_remote(&to, cx))
+}
