@@ -27,7 +27,8 @@ pub struct Config {
     /// Bytes of all names and groups of one roster. A change that would exceed this is answered with
     /// `resource-constraint`, as one that exceeds `roster_items` is.
     pub roster_bytes: usize,
-    /// Subscription requests that may wait for an answer in one account (RFC 6121 §3.1.3).
+    /// Subscription requests that may wait for an answer in one account (RFC 6121 §3.1.3). At the limit, a new request
+    /// replaces those of blocked senders, or else one from the domain that has the most; otherwise it gets `resource-constraint`.
     pub subscription_requests: usize,
     /// Messages that wait for one account that is away, and are handed to the first client that comes
     /// (XEP-0160). Further ones are in the account's archive only, where clients find them that read archives;

@@ -130,6 +130,7 @@ impl Router {
             config: config.clone(),
             hosts: hosts.clone(),
             features,
+            services: shards.services.clone(),
         });
         let address = |(index, arbiter): (usize, &ArbiterHandle)| {
             let (rules, shards) = (Arc::clone(&rules), Arc::clone(&shards));

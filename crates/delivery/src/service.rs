@@ -105,6 +105,12 @@ pub trait Service: Send + Sync + fmt::Debug {
         true
     }
 
+    /// Whether the operator has blocked this sender, which is on one of the service's domains.
+    fn is_blocked(&self, sender: &Jid) -> bool {
+        let _ = sender;
+        false
+    }
+
     /// The nodes are others now: what has a home here may belong elsewhere, and sessions may be gone with their nodes.
     fn nodes_changed(&self) {}
 
@@ -306,6 +312,12 @@ impl Services {
         let from = message.from.as_ref();
         let service = from.and_then(|from| self.of(from.domain()));
         service.is_none_or(|service| service.is_told(message))
+    }
+
+    /// Whether the operator has blocked this sender.
+    pub fn is_blocked(&self, sender: &Jid) -> bool {
+        let service = self.of(sender.domain());
+        service.is_some_and(|service| service.is_blocked(sender))
     }
 
     /// The nodes are others now.

@@ -93,9 +93,12 @@ impl Policy {
 
     /// Whether what somebody sends is refused.
     pub(crate) fn blocks(&self, sender: &Jid) -> bool {
-        self.blocked.get().names(sender)
-            || self.published.names(sender)
-            || self.suspended.names(sender)
+        self.lists(sender) || self.suspended.names(sender)
+    }
+
+    /// Whether a block list names the sender.
+    pub(crate) fn lists(&self, sender: &Jid) -> bool {
+        self.blocked.get().names(sender) || self.published.names(sender)
     }
 }
 

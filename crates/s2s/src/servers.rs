@@ -177,6 +177,11 @@ impl Service for Servers {
         world.is_none_or(|world| suspended::is_told(world, message))
     }
 
+    fn is_blocked(&self, sender: &Jid) -> bool {
+        let policy = self.shared.running.get().map(|world| &world.reach.policy);
+        policy.is_some_and(|policy| !policy.talks_with(sender.domain()) || policy.lists(sender))
+    }
+
     fn nodes_changed(&self) {
         if let Some(world) = self.shared.running.get() {
             world.reach.policy.published.ask_anew();

@@ -90,6 +90,7 @@ pub(crate) struct Rules {
     pub(crate) config: Settings<Config>,
     pub(crate) hosts: Hosts,
     pub(crate) features: Features,
+    pub(crate) services: rookery_delivery::Services,
 }
 
 /// The rules, and the time.

@@ -83,7 +83,7 @@ impl Account {
             .collect();
         let requests = self.roster.requests();
         let requests: Vec<Stanza> = requests
-            .filter(|request| self.is_still_let_in(request, cx))
+            .filter(|request| self.is_request_allowed(request, cx))
             .collect();
         if let Some(session) = self.sessions.get_mut(key.id) {
             for stanza in others.into_iter().chain(requests) {

@@ -134,6 +134,11 @@ impl Roster {
         self.those(Contact::is_pending_out)
     }
 
+    /// Senders of pending subscription requests that are not in the user's roster.
+    pub(super) fn unlisted_requesters(&self) -> impl Iterator<Item = Jid> {
+        self.those(|contact| !contact.is_listed() && contact.request().is_some())
+    }
+
     fn those<'a>(&'a self, wanted: impl Fn(Contact<'a>) -> bool) -> impl Iterator<Item = Jid> {
         let wanted = self.contacts.iter().filter(move |contact| wanted(*contact));
         wanted.map(|contact| contact.to_bare_jid().into())

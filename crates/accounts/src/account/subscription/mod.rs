@@ -1,5 +1,6 @@
 //! Presence subscriptions (RFC 6121 §3): the states and tables of Appendix A, and what follows from them.
 
+mod eviction;
 mod received;
 mod removed;
 mod sent;

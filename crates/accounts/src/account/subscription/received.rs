@@ -2,12 +2,12 @@
 
 use rookery_delivery::Limit;
 use rookery_stanza::{BareJid, Condition, PresenceType, Stanza};
-use rookery_storage::RosterItem;
+use rookery_storage::{RosterItem, RosterWrite};
 
 use super::state::State;
 use super::{Action, is_visible, moved, table};
 use crate::account::durable;
-use crate::account::effect::{Change, Effects, Step, Write};
+use crate::account::effect::{Change, Effect, Effects, Step, Write};
 use crate::account::roster::blank;
 use crate::account::{Account, Context};
 use crate::metrics::Outcome;
@@ -57,16 +57,27 @@ impl Account {
         if action == Action::Subscribe && before.as_ref().is_some_and(|item| item.approved) {
             return self.approve(before, &stanza, &contact, cx, step);
         }
+        let mut evicted = Vec::new();
         if action == Action::Subscribe
             && self.roster.request_count() >= cx.rules.config.get().subscription_requests
         {
-            return step.now().over_limit(Limit::SubscriptionRequests, stanza);
+            evicted = self.requests_to_evict(&contact, cx);
+            if evicted.is_empty() {
+                return step.now().over_limit(Limit::SubscriptionRequests, stanza);
+            }
+            step.now()
+                .push(Effect::Limited(Limit::SubscriptionRequests));
         }
         let mut after = moved(before.clone().unwrap_or_else(|| blank(contact)), row.state);
         if action == Action::Subscribe {
             after.pending_in = Some(request(&stanza));
         }
-        step.write(self.change(before.as_ref(), after, &stanza, (action, row), cx));
+        let mut write = self.change(before.as_ref(), after, &stanza, (action, row), cx);
+        if let Change::Roster(update) = &mut write.change {
+            let evictions = evicted.into_iter().map(RosterWrite::Forget);
+            update.writes.extend(evictions);
+        }
+        step.write(write);
     }
 
     /// Nothing changes; a request of somebody who is subscribed already is granted again (§3.1.3, rule 2).

@@ -131,6 +131,7 @@ impl World {
                 config: Settings::new(config),
                 hosts: hosts(true),
                 features: features([]),
+                services: rookery_delivery::Services::default(),
             },
             store,
             log: MemoryLog::new(),
