@@ -20,7 +20,7 @@ pub mod stanza;
 pub use client_id::{ClientId, NotAClientId};
 pub use error::{Condition, ErrorType, StanzaError, StreamCondition, StreamError};
 pub use ingress_id::IngressId;
-pub use jid::{BareJid, Jid, JidError};
+pub use jid::{BareJid, Jid, JidError, JidFault};
 pub use row_id::{NotARowId, RowId};
 pub use stanza::{
     IqType, Kind, MessageType, ParseError, PayloadName, PresenceType, Stanza, StanzaFault,

@@ -1,7 +1,10 @@
 //! From the bytes of a connection to the frames of a stream (RFC 6120 §4.1).
 
 use bytes::{Buf, Bytes, BytesMut};
-use rookery_xml::{Limits, Scanner, XmlError};
+use rookery_xml::{Limits, Scanner, Skipper, XmlError};
+
+/// The most bytes of one element that are skipped. A longer one ends the stream.
+const MAX_SKIPPED_BYTES: usize = 16 * 1024 * 1024;
 
 /// One piece of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +19,29 @@ pub enum Frame {
     End,
 }
 
+/// The result of [`Framing::next_or_skip`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scanned {
+    /// A frame within the limits.
+    Frame(Frame),
+    /// A first-level element that exceeded a limit and was discarded.
+    Skipped {
+        /// Its first bytes, at most as many as a stanza may have.
+        head: Bytes,
+        /// The limit that it exceeded.
+        cause: XmlError,
+    },
+}
+
+/// An element that is being discarded.
+#[derive(Debug)]
+struct Skipping {
+    skipper: Skipper,
+    head: Bytes,
+    cause: XmlError,
+    skipped_bytes: usize,
+}
+
 /// Cuts what the network delivers into frames.
 ///
 /// A frame is a copy of its own, so that a stanza that is kept somewhere keeps no read buffer alive. Only
@@ -28,6 +54,7 @@ pub struct Framing {
     taken: usize,
     /// XML was refused, and with it all that follows.
     broken: bool,
+    skipping: Option<Box<Skipping>>,
 }
 
 // === impl Framing ===
@@ -40,6 +67,7 @@ impl Framing {
             buffer: BytesMut::new(),
             taken: 0,
             broken: false,
+            skipping: None,
         }
     }
 
@@ -61,12 +89,60 @@ impl Framing {
         }
         match self.scanner.scan(&self.buffer) {
             Ok(frame) => Ok(frame.map(|frame| self.take(frame))),
-            Err(error) => {
-                self.broken = true;
-                self.buffer = BytesMut::new();
-                Err(error)
-            }
+            Err(error) => Err(self.fail(error)),
         }
+    }
+
+    /// Like [`next_frame`](Self::next_frame), but discards an element that exceeds a limit and continues after it
+    /// (RFC 6120 §13.12, rule 4). Use it only after the stream header.
+    ///
+    /// # Errors
+    /// The XML is refused for another reason, or the element is too long even to skip.
+    pub fn next_or_skip(&mut self) -> Result<Option<Scanned>, XmlError> {
+        if let Some(skipping) = self.skipping.take() {
+            return self.skip(skipping);
+        }
+        if self.buffer.is_empty() {
+            self.buffer = BytesMut::new();
+            return Ok(None);
+        }
+        match self.scanner.scan(&self.buffer) {
+            Ok(frame) => Ok(frame.map(|frame| Scanned::Frame(self.take(frame)))),
+            Err(cause) if cause.is_over_limit() => {
+                self.scanner.abandon_frame();
+                let head = self.buffer.get(..self.limits().max_stanza_bytes);
+                self.skip(Box::new(Skipping {
+                    skipper: Skipper::default(),
+                    head: Bytes::copy_from_slice(head.unwrap_or(&self.buffer)),
+                    cause,
+                    skipped_bytes: 0,
+                }))
+            }
+            Err(error) => Err(self.fail(error)),
+        }
+    }
+
+    fn skip(&mut self, mut skipping: Box<Skipping>) -> Result<Option<Scanned>, XmlError> {
+        let end = skipping.skipper.skip(&self.buffer);
+        let end = end.map_err(|error| self.fail(error))?;
+        let consumed = end.unwrap_or(self.buffer.len());
+        self.buffer.advance(consumed);
+        skipping.skipped_bytes += consumed;
+        if skipping.skipped_bytes > MAX_SKIPPED_BYTES {
+            return Err(self.fail(XmlError::TooLarge));
+        }
+        if end.is_none() {
+            self.skipping = Some(skipping);
+            return Ok(None);
+        }
+        let Skipping { head, cause, .. } = *skipping;
+        Ok(Some(Scanned::Skipped { head, cause }))
+    }
+
+    fn fail(&mut self, error: XmlError) -> XmlError {
+        self.broken = true;
+        self.buffer = BytesMut::new();
+        error
     }
 
     /// Expects a new stream header from here on (RFC 6120 §4.3.3), and applies these limits.
@@ -163,6 +239,21 @@ mod tests {
             frames(&mut framing),
             [Frame::Element(Bytes::from_static(b"<b>x</b>"))]
         );
+    }
+
+    #[test]
+    fn skipping_buffers_nothing_and_has_a_bound() {
+        let mut framing = Framing::new(&Limits::default());
+        framing.push(HEADER.as_bytes());
+        frames(&mut framing);
+        framing.push(b"<a>");
+        let chunk = vec![b'x'; MAX_SKIPPED_BYTES / 4];
+        for _ in 0..3 {
+            framing.push(&chunk);
+            assert_eq!((framing.next_or_skip(), framing.buffered()), (Ok(None), 0));
+        }
+        framing.push(&chunk);
+        assert_eq!(framing.next_or_skip(), Err(XmlError::TooLarge));
     }
 
     #[test]

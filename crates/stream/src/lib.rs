@@ -35,7 +35,7 @@ mod subprotocol;
 pub use config::{Config, ConfigError, StartTls};
 pub use effect::{Bind2, BindWish, EarlyRequest, Effect, Ending, SaslRequest, TokenUse, Wishes};
 pub use features::{limits, write_features};
-pub use framing::{Frame, Framing};
+pub use framing::{Frame, Framing, Scanned};
 pub use input::{GrantedToken, Grants, Input, SaslReply};
 pub use limit::Limit;
 pub use negotiation::{Negotiation, Security};

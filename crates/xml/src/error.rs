@@ -45,3 +45,20 @@ pub enum XmlError {
     #[error("name too long")]
     NameTooLong,
 }
+
+impl XmlError {
+    /// An element or attribute name with characters that are not allowed.
+    pub const ILLEGAL_NAME: Self = Self::NotWellFormed("illegal name");
+
+    /// Whether the XML exceeds one of the [`Limits`](crate::Limits), and may be correct otherwise.
+    pub fn is_over_limit(self) -> bool {
+        matches!(
+            self,
+            Self::TooLarge
+                | Self::TooDeep
+                | Self::TooManyAttributes
+                | Self::TooManyNamespaces
+                | Self::NameTooLong
+        )
+    }
+}

@@ -113,6 +113,13 @@ impl Scanner {
         *self = Self::new(&self.limits);
     }
 
+    /// Forgets the frame under construction. The caller discards its bytes, with a [`Skipper`](crate::Skipper).
+    pub fn abandon_frame(&mut self) {
+        self.state = State::Text;
+        self.position = 0;
+        self.open = SmallVec::new();
+    }
+
     /// The limits that hold at present.
     pub fn limits(&self) -> &Limits {
         &self.limits
@@ -129,7 +136,8 @@ impl Scanner {
     ///
     /// # Errors
     /// What no frame can begin with, restricted XML, or a frame beyond the limits. The stream is
-    /// lost then; the scanner is not to be used again before [`restart`](Self::restart).
+    /// lost then; the scanner is not to be used again before [`restart`](Self::restart) or
+    /// [`abandon_frame`](Self::abandon_frame).
     pub fn scan(&mut self, buffered: &[u8]) -> Result<Option<Frame>, XmlError> {
         if self.position == 0 {
             let len = buffered.iter().take_while(|&&b| is_space(b)).count();

@@ -157,7 +157,7 @@ fn checked_name<'a>(name: &'a str, limits: &Limits) -> Result<(&'a str, &'a str)
     if name.len() > limits.max_name_bytes {
         return Err(XmlError::NameTooLong);
     }
-    split_qname(name).ok_or(XmlError::NotWellFormed("illegal name"))
+    split_qname(name).ok_or(XmlError::ILLEGAL_NAME)
 }
 
 // === impl Attributes ===

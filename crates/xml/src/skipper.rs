@@ -1,0 +1,109 @@
+//! Finds the end of an element that exceeds the limits, in constant memory.
+//!
+//! The skipper counts tags and does not compare their names. That is enough because the element is discarded.
+
+use crate::error::XmlError;
+
+/// Consumes one element, from its first `<`, across any number of reads.
+#[derive(Debug, Default)]
+pub struct Skipper {
+    state: State,
+    /// Number of open elements.
+    depth: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum State {
+    #[default]
+    Text,
+    /// After `<`.
+    Markup,
+    /// In a start tag, outside of quotes.
+    StartTag {
+        after_slash: bool,
+    },
+    /// In an attribute value with this quote.
+    Quoted(u8),
+    EndTag,
+    /// After `<!`, with the rest of `[CDATA[` still to come.
+    Section(&'static [u8]),
+    /// In a CDATA section, after this many `]`.
+    CData(u8),
+}
+
+impl Skipper {
+    /// Consumes `bytes`. Returns how many of them belong to the element if it ends there, and `None` if all do and more follow.
+    ///
+    /// # Errors
+    /// Restricted XML (RFC 6120 §11.1), or an end tag without a start tag.
+    pub fn skip(&mut self, bytes: &[u8]) -> Result<Option<usize>, XmlError> {
+        for (at, &byte) in bytes.iter().enumerate() {
+            self.state = self.next_state(byte)?;
+            if self.depth == 0 && matches!(self.state, State::Text) {
+                return Ok(Some(at + 1));
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_state(&mut self, byte: u8) -> Result<State, XmlError> {
+        Ok(match (self.state, byte) {
+            (State::Text, b'<') => State::Markup,
+            (State::Markup, b'/') => State::EndTag,
+            (State::Markup, b'!') => State::Section(b"[CDATA["),
+            (State::Markup, b'?') => return Err(XmlError::Restricted("processing instruction")),
+            (State::StartTag { after_slash }, b'>') => {
+                self.depth += usize::from(!after_slash);
+                State::Text
+            }
+            (State::StartTag { .. }, b'\'' | b'"') => State::Quoted(byte),
+            (State::Markup | State::StartTag { .. }, _) => State::StartTag {
+                after_slash: byte == b'/',
+            },
+            (State::Quoted(quote), _) if byte == quote => State::StartTag { after_slash: false },
+            (State::EndTag, b'>') => {
+                let unopened = XmlError::NotWellFormed("end tag of another element");
+                self.depth = self.depth.checked_sub(1).ok_or(unopened)?;
+                State::Text
+            }
+            (State::Section([last]), _) if byte == *last => State::CData(0),
+            (State::Section([next, rest @ ..]), _) if byte == *next => State::Section(rest),
+            (State::Section(_), _) => return Err(XmlError::Restricted("comment or document type")),
+            (State::CData(2), b'>') => State::Text,
+            (State::CData(brackets), b']') => State::CData(2.min(brackets + 1)),
+            (State::CData(_), _) => State::CData(0),
+            (state @ (State::Text | State::Quoted(_) | State::EndTag), _) => state,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_is_found_however_the_input_is_split() {
+        for element in [
+            "<a/>",
+            "<a b='/>' c=\"'>\"/>",
+            "<a b='/'><a><a /></a >x > y/></a>",
+            "<a><![CDATA[</a>]]]><![CDATA[]>]]></a>",
+        ] {
+            let input = format!("{element}<next/>");
+            for split in 0..element.len() {
+                let (first, second) = input.as_bytes().split_at(split);
+                let mut skipper = Skipper::default();
+                assert_eq!(skipper.skip(first), Ok(None), "{element}");
+                let rest = element.len() - split;
+                assert_eq!(skipper.skip(second), Ok(Some(rest)), "{element}");
+            }
+        }
+    }
+
+    #[test]
+    fn restricted_xml_and_stray_end_tags_are_refused() {
+        for input in ["<a><!-- --></a>", "<a><?b?></a>", "</a>"] {
+            assert!(Skipper::default().skip(input.as_bytes()).is_err());
+        }
+    }
+}
