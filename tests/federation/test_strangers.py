@@ -48,7 +48,7 @@ ROWS = {
     "a stanza without TLS": Row("greeted", MESSAGE, "not-authorized"),
     "a stanza of nobody": Row("secured", MESSAGE, "not-authorized"),
     "a huge stanza of nobody": Row("secured", message(f"romeo@{PROVEN}", f"juliet@{OURS}", "x" * 11_000), "policy-violation"),
-    "a huge stanza": Row("proven", message(f"romeo@{PROVEN}", f"juliet@{OURS}", "x" * 262_144), "policy-violation"),
+    "a stanza too long to skip": Row("proven", message(f"romeo@{PROVEN}", f"juliet@{OURS}", "x" * 2**24), "policy-violation"),
     # RFC 6120 §8.1.1.2, §8.1.2.2
     "a stanza from another domain": Row("proven", message(f"romeo@{OTHER}", f"juliet@{OURS}"), "invalid-from"),
     "a stanza from one of us": Row("proven", message(f"nurse@{OURS}", f"juliet@{OURS}"), "invalid-from"),
@@ -57,7 +57,7 @@ ROWS = {
     "a stanza without to": Row("proven", message(f"romeo@{PROVEN}", None), "improper-addressing"),
     "a stanza from what is no address": Row("proven", message(f"@{PROVEN}", f"juliet@{OURS}"), "improper-addressing"),
     "a stanza to what is no address": Row("proven", message(f"romeo@{PROVEN}", f"@{OURS}"), "improper-addressing"),
-    "a stanza to a domain that no key was for": Row("proven", message(f"romeo@{PROVEN}", f"room@conference.{OURS}"), "host-unknown"),
+    "a stanza to a subdomain that is not served": Row("proven", message(f"romeo@{PROVEN}", f"room@other.{OURS}"), "host-unknown"),
     # XEP-0220 §2.2, §2.5
     "a key without TLS": Row("greeted", dialback("result", PROVEN, OURS, KEY), "policy-violation", is_end=False),
     "a key for one of us": Row("secured", dialback("result", OURS, OURS, KEY), "policy-violation", is_end=False),

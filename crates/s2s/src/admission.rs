@@ -61,7 +61,7 @@ pub(crate) struct Visitor {
 pub(crate) struct Place {
     admission: Arc<Admission>,
     id: u64,
-    network: Network,
+    peer: SocketAddr,
 }
 
 /// A key that is being verified.
@@ -91,7 +91,6 @@ impl Admission {
                 .attempts
                 .of(Direction::In, Attempt::Limit)
                 .increment();
-            tracing::debug!(%peer, "a server has opened too many connections, or there are too many of all");
         }
         place
     }
@@ -122,7 +121,7 @@ impl Admission {
         Some(Place {
             admission: Arc::clone(self),
             id,
-            network,
+            peer,
         })
     }
 
@@ -161,6 +160,11 @@ impl Visitors {
 // === impl Place ===
 
 impl Place {
+    /// The peer's address; behind a proxy, the one from the PROXY header.
+    pub(crate) fn peer(&self) -> SocketAddr {
+        self.peer
+    }
+
     /// Stanzas of these are taken from now on.
     pub(crate) fn proved(&self, pair: Pair) {
         if let Some(visitor) = self.admission.visitors.lock().all.get_mut(&self.id) {
@@ -180,7 +184,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         let mut visitors = self.admission.visitors.lock();
         visitors.all.remove(&self.id);
-        visitors.change(self.network, |count| count.connections -= 1);
+        visitors.change(Network::of(self.peer.ip()), |count| count.connections -= 1);
         let connections = &self.admission.metrics.connections;
         connections.of(Direction::In).add(-1);
     }

@@ -21,7 +21,8 @@ use crate::opening::{Effect, Opening, Purpose, Refusal};
 use crate::pair::Pair;
 use crate::reading::Reading;
 use crate::resolver::{NotFound, Target};
-use crate::stream::Stream;
+use crate::stream::{Claim, Stream};
+use crate::targets::Targets;
 use crate::world::Reach;
 
 /// How long one address is waited for before the next one is tried as well (RFC 8305 §5), how many are at one time, and how long each.
@@ -33,11 +34,20 @@ const ONE_ADDRESS: Duration = Duration::from_secs(5);
 const ONE_SERVER: Duration = Duration::from_secs(10);
 
 /// What has come of talking with a server.
-struct Talked {
-    socket: TlsStream<TcpStream>,
+pub(crate) struct Talked {
+    pub(crate) socket: TlsStream<TcpStream>,
     identity: ServerIdentity,
-    opening: Opening,
-    step: Step,
+    pub(crate) opening: Opening,
+    pub(crate) step: Step,
+}
+
+/// A stream to open.
+struct Request<'a> {
+    pair: &'a Pair,
+    /// `pair` as it is written on the stream.
+    spelled: Pair,
+    purpose: Purpose,
+    tell: Tell<'a>,
 }
 
 /// Who is told how far a stream comes.
@@ -45,7 +55,7 @@ pub(crate) type Tell<'a> = &'a (dyn Fn(String) + Sync);
 
 /// How far the stream has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+pub(crate) enum Step {
     Tls,
     Ready,
     Verdict(Verdict),
@@ -89,111 +99,134 @@ pub(crate) async fn open(
     Ok((Line::new(socket), stream))
 }
 
-/// Makes one, tells how far it comes, and ends it.
-pub(crate) async fn check(reach: &Reach, pair: &Pair, tell: Tell<'_>) -> Result<(), Failure> {
-    let purpose = Purpose::Stanzas { both_ways: false };
-    let talked = begin(reach, pair, purpose, tell).await?;
-    let way = if talked.opening.has_authenticated() {
-        "our certificate"
-    } else {
-        "dialback"
-    };
-    let Pair { local, remote } = pair;
-    tell(format!("{remote} takes what {local} sends, by {way}"));
-    dismiss(talked.socket).await;
-    Ok(())
-}
-
 fn quietly(step: String) {
     tracing::debug!("{step}");
 }
 
-/// Asks the server of a domain whether a key is its own (XEP-0220 §2.1.2).
-pub(crate) async fn verify(reach: &Reach, pair: &Pair, id: String, key: String) -> Verdict {
-    let purpose = Purpose::Verify { id, key };
-    match begin(reach, pair, purpose, &quietly).await {
-        Ok(talked) => {
-            dismiss(talked.socket).await;
-            match talked.step {
-                Step::Verdict(verdict) => verdict,
-                Step::Tls | Step::Ready => Verdict::Error(Condition::UndefinedCondition),
-            }
-        }
-        Err(failure) => {
-            tracing::debug!(domain = pair.remote, %failure, "a key could not be verified");
-            Verdict::Error(failure.condition())
-        }
-    }
+/// Asks the authoritative server whether the key of a claim, sent on the stream `id`, is its own (XEP-0220 §2.1.2).
+pub(crate) async fn verify(reach: &Reach, claim: &Claim, id: String) -> Result<Verdict, Failure> {
+    let key = claim.key.clone();
+    let request = Request {
+        pair: &Pair::new(&claim.local, &claim.remote),
+        spelled: claim.spelled.clone(),
+        purpose: Purpose::Verify { id, key },
+        tell: &quietly,
+    };
+    let talked = resolve_and_negotiate(reach, &request).await?;
+    dismiss(talked.socket).await;
+    Ok(match talked.step {
+        Step::Verdict(verdict) => verdict,
+        Step::Tls | Step::Ready => Verdict::Error(Condition::UndefinedCondition),
+    })
 }
 
 /// Ends a stream that has served its purpose.
-async fn dismiss(mut socket: TlsStream<TcpStream>) {
+pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
     // Whoever does not hear of it sees it.
     drop(socket.write_all(b"</stream:stream>").await);
     drop(socket.shutdown().await);
 }
 
-async fn begin(
+/// Connects to the server of `pair.remote` and negotiates until `purpose` is served.
+///
+/// A server that does not know its internationalised domain in Unicode is asked again with A-labels: see
+/// [`spelled`](crate::header::spelled). That needs no memory of the peer, so it works on every node.
+pub(crate) async fn begin(
     reach: &Reach,
     pair: &Pair,
     purpose: Purpose,
     tell: Tell<'_>,
 ) -> Result<Talked, Failure> {
+    let mut request = Request {
+        pair,
+        spelled: pair.clone(),
+        purpose,
+        tell,
+    };
+    match resolve_and_negotiate(reach, &request).await {
+        Err(failure) if failure.is_host_unknown() && !pair.remote.is_ascii() => {
+            request.spelled.remote = rookery_tls::ascii(&pair.remote);
+            tell(format!("{failure}; trying {}", request.spelled.remote));
+            resolve_and_negotiate(reach, &request).await
+        }
+        result => result,
+    }
+}
+
+async fn resolve_and_negotiate(reach: &Reach, request: &Request<'_>) -> Result<Talked, Failure> {
     let mut patience = Duration::from_secs(reach.stream.get().negotiation_timeout_seconds);
-    if let Purpose::Verify { .. } = purpose {
+    if let Purpose::Verify { .. } = request.purpose {
         // Whoever waits for the verdict hears of it before his own time is over.
         patience = patience * 2 / 3;
     }
     let deadline = Instant::now() + patience;
-    let found = timeout_at(deadline, reach.resolver.find(&pair.remote)).await;
+    let found = timeout_at(deadline, reach.resolver.find(&request.pair.remote)).await;
     let targets = found.unwrap_or(Err(NotFound::Dns(NetError::Timeout)))?;
-    let negotiated = timeout_at(deadline, negotiate(reach, pair, purpose, targets, tell)).await;
+    // Boxed, because the future is large.
+    let negotiated = timeout_at(deadline, Box::pin(negotiate(reach, request, targets))).await;
     negotiated.map_err(|_| Failure::Late)?
 }
 
 async fn negotiate(
     reach: &Reach,
-    pair: &Pair,
-    purpose: Purpose,
-    mut targets: Vec<Target>,
-    tell: Tell<'_>,
+    request: &Request<'_>,
+    mut targets: Targets<'_>,
 ) -> Result<Talked, Failure> {
-    let named: Vec<String> = targets.iter().map(ToString::to_string).collect();
-    tell(format!("{} is at {}", pair.remote, named.join(", ")));
+    let tell = request.tell;
+    let named: Vec<String> = targets.ready.iter().map(ToString::to_string).collect();
+    tell(format!(
+        "{} is at {}",
+        request.pair.remote,
+        named.join(", ")
+    ));
     loop {
-        let (socket, target) = race(&mut targets).await.map_err(Failure::Unreachable)?;
-        tell(format!("{} answers", target.address));
-        let talking = talk(reach, pair, &purpose, tell, (socket, target));
-        if targets.is_empty() {
-            return talking.await;
-        }
-        // A load balancer without a server behind it answers, too.
-        let talked = timeout(ONE_SERVER, talking).await;
-        match talked.unwrap_or(Err(Failure::Late)) {
+        let failure = match try_next(reach, request, &mut targets).await {
             Err(
-                failure @ (Failure::Tls(_)
+                failure @ (Failure::Unreachable(_)
+                | Failure::Tls(_)
                 | Failure::Unpublished(_)
                 | Failure::Broken(_)
                 | Failure::Late),
-            ) => {
-                tell(format!("{failure}; there are other addresses"));
-            }
+            ) => failure,
             done => return done,
+        };
+        if targets.ready.is_empty() && targets.refill().await.is_err() {
+            return Err(failure);
         }
+        tell(format!("{failure}; there are other addresses"));
     }
+}
+
+/// Negotiates with the first of the known addresses that accepts a connection.
+async fn try_next(
+    reach: &Reach,
+    request: &Request<'_>,
+    targets: &mut Targets<'_>,
+) -> Result<Talked, Failure> {
+    let connected = race(&mut targets.ready).await;
+    let (socket, target) = connected.map_err(Failure::Unreachable)?;
+    (request.tell)(format!("{} answers", target.address));
+    let talking = talk(reach, request, socket, target);
+    if targets.is_exhausted() {
+        return talking.await;
+    }
+    // A load balancer without a server behind it answers, too.
+    let talked = timeout(ONE_SERVER, talking).await;
+    talked.unwrap_or(Err(Failure::Late))
 }
 
 /// Negotiates with one server.
 async fn talk(
     reach: &Reach,
-    pair: &Pair,
-    purpose: &Purpose,
-    tell: Tell<'_>,
-    (mut socket, target): (TcpStream, Target),
+    request: &Request<'_>,
+    mut socket: TcpStream,
+    target: Target,
 ) -> Result<Talked, Failure> {
+    let Request { pair, tell, .. } = *request;
     socket.set_nodelay(true)?;
     let (config, policy) = (reach.stream.keep(), reach.policy.clone());
-    let mut opening = Opening::new(config, policy, pair.clone(), purpose.clone());
+    let mut opening = Opening::new(config, policy, pair.clone(), request.purpose.clone())
+        .with_spelling(request.spelled.clone());
     let mut effects = Vec::new();
     if !target.is_direct {
         opening.begin(&mut effects);
@@ -322,11 +355,7 @@ impl Failure {
             Self::NotFound(NotFound::NoServer | NotFound::NoAddress(_) | NotFound::Private(_)) => {
                 Unreachable::NoServer
             }
-            Self::Refused(Refusal::Stream(error))
-                if error.condition == StreamCondition::HostUnknown =>
-            {
-                Unreachable::NoServer
-            }
+            _ if self.is_host_unknown() => Unreachable::NoServer,
             Self::Refused(Refusal::Disbelieved(Verdict::Invalid)) => Unreachable::Disbelieved,
             Self::Refused(_) | Self::Tls(_) | Self::Unpublished(_) => Unreachable::Refused,
             _ => Unreachable::NoAnswer,
@@ -345,7 +374,11 @@ impl Failure {
         }
     }
 
-    fn condition(&self) -> Condition {
+    fn is_host_unknown(&self) -> bool {
+        matches!(self, Self::Refused(Refusal::Stream(error)) if error.condition == StreamCondition::HostUnknown)
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
         self.unreachable().error().condition
     }
 }

@@ -19,6 +19,9 @@ pub(crate) struct Greeting {
     pub(crate) from: Option<String>,
     /// To whom, prepared.
     pub(crate) to: Option<String>,
+    /// `from` and `to` as they are sent back: see [`spelled`].
+    pub(crate) spelled_from: Option<String>,
+    pub(crate) spelled_to: Option<String>,
     pub(crate) id: Option<String>,
     /// Whether features follow (§4.7.5).
     pub(crate) has_features: bool,
@@ -51,6 +54,8 @@ impl Greeting {
         Ok(Self {
             from: domain("from").map_err(malformed)?,
             to: domain("to").map_err(malformed)?,
+            spelled_from: header.attribute("from").and_then(spelled),
+            spelled_to: header.attribute("to").and_then(spelled),
             id: header.attribute("id").map(str::to_owned),
             has_features: header.attribute("version").is_some_and(is_one),
             lang: header
@@ -116,6 +121,37 @@ pub(crate) fn most_bytes(said: &Element) -> Option<usize> {
 /// A domain as it is compared.
 pub(crate) fn prepared(domain: &str) -> Result<String, rookery_stanza::JidError> {
     BareJid::parse(domain).map(|jid| jid.domain().to_owned())
+}
+
+/// The prepared domain, but with A-labels if the peer wrote it in ASCII.
+///
+/// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only that name.
+pub(crate) fn spelled(domain: &str) -> Option<String> {
+    let prepared = prepared(domain).ok()?;
+    let has_a_labels = domain.is_ascii() && !prepared.is_ascii();
+    Some(if has_a_labels {
+        rookery_tls::ascii(&prepared)
+    } else {
+        prepared
+    })
+}
+
+/// Serialises a stanza. `to_domain` replaces the domain of its recipient: see [`spelled`].
+pub(crate) fn write_stanza(stanza: &Stanza, to_domain: Option<&str>, out: &mut Vec<u8>) {
+    let (Some(domain), Some(to)) = (to_domain, &stanza.to) else {
+        return stanza.write(out);
+    };
+    let local = to.local().map(|local| format!("{local}@"));
+    let resource = to.resource().map(|resource| format!("/{resource}"));
+    let (local, resource) = (local.unwrap_or_default(), resource.unwrap_or_default());
+    let mut attribute = b" to='".to_vec();
+    escape_attribute(&format!("{local}{domain}{resource}"), &mut attribute);
+    attribute.push(b'\'');
+    let mut unaddressed = stanza.clone();
+    unaddressed.to = None;
+    let after_name = out.len() + 1 + stanza.kind.name().len();
+    unaddressed.write(out);
+    out.splice(after_name..after_name, attribute);
 }
 
 /// Writes a header, as who begins the stream (without `id`) or who answers; without a version to who has none (§4.7.5).

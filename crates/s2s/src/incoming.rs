@@ -1,5 +1,6 @@
 //! Connections of other servers: who is let in, and TLS.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use rookery_lifecycle::{ScopeClosed, accepted};
 use rookery_stanza::StreamCondition;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Place;
 use crate::connection::Connection;
@@ -60,6 +61,8 @@ pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<Worl
 /// Starts to serve a connection from `peer`, unless a limit refuses it.
 fn admit(world: &Arc<World>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
     let Some(place) = world.admission.admit(peer) else {
+        let cause = "connection refused by a limit of [federation]";
+        world.failures.log(Some(peer), None, cause);
         return;
     };
     let for_connection = Arc::clone(world);
@@ -87,37 +90,54 @@ async fn serve(
     }
     let secret = URL_SAFE_NO_PAD.encode(random);
     let config = world.reach.stream.keep();
-    let patience = Duration::from_secs(config.negotiation_timeout_seconds);
+    let deadline = Instant::now() + Duration::from_secs(config.negotiation_timeout_seconds);
     let mut stream = Stream::new(config, world.reach.policy.clone(), secret);
-    let begun = Instant::now();
+    let peer = place.peer();
+    let log = |stream: &Stream, cause: &str| world.failures.log(Some(peer), stream.peer(), cause);
     if !is_direct {
-        match timeout(patience, begins_tls(&mut socket, &mut stream)).await {
+        match timeout_at(deadline, begins_tls(&mut socket, &mut stream, &log)).await {
             Ok(true) => {}
-            Ok(false) => return Attempt::Tls,
+            Ok(false) => {
+                if stream.is_abandoned() {
+                    log(&stream, "the peer disconnected without starting TLS");
+                }
+                return Attempt::Tls;
+            }
             Err(_) => {
                 let mut last = Vec::new();
                 stream.fail(&StreamCondition::ConnectionTimeout.into(), &mut last);
-                carry_out(&mut socket, last).await;
+                carry_out(&mut socket, &stream, last, &log).await;
                 return Attempt::Timeout;
             }
         }
     }
-    let secured = timeout_at(begun + patience, world.reach.tls.accept(socket, is_direct));
-    let (socket, identity) = match secured.await {
+    let handshake = world.reach.tls.accept(socket, stream.local(), is_direct);
+    let (socket, identity) = match timeout_at(deadline, handshake).await {
         Ok(Ok(secured)) => secured,
-        Ok(Err(error)) => {
-            tracing::debug!(%error, "there is no TLS with another server");
+        // Health checks of load balancers connect and close.
+        Ok(Err(error)) if is_direct && error.kind() == ErrorKind::UnexpectedEof => {
             return Attempt::Tls;
         }
-        Err(_) => return Attempt::Timeout,
+        Ok(Err(error)) => {
+            log(&stream, &format!("TLS handshake failed: {error}"));
+            return Attempt::Tls;
+        }
+        Err(_) => {
+            log(&stream, "TLS handshake timed out");
+            return Attempt::Timeout;
+        }
     };
-    stream.secured(Box::new(move |domain| identity.proves(domain).is_ok()));
-    let connection = Connection::accepted(world, Line::new(socket), stream, place);
+    let proof = identity.clone();
+    stream.secured(Box::new(move |domain| proof.proves(domain).is_ok()));
+    let connection = Connection::accepted(world, Line::new(socket), stream, place, identity);
     connection.run().await
 }
 
+/// Logs a failure of the stream.
+type Log<'a> = &'a (dyn Fn(&Stream, &str) + Sync);
+
 /// Talks without TLS until the other server begins it; false when it does not.
-async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream) -> bool {
+async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -> bool {
     let mut reading = Reading::default();
     loop {
         let received = match reading.next(socket).await {
@@ -126,14 +146,19 @@ async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream) -> bool {
         };
         let mut effects = Vec::new();
         stream.receive(&received, &mut effects);
-        if let Some(begins) = carry_out(socket, effects).await {
+        if let Some(begins) = carry_out(socket, stream, effects, log).await {
             return begins;
         }
     }
 }
 
 /// Whether TLS begins now. None while the other server has said neither.
-async fn carry_out(socket: &mut TcpStream, effects: Vec<Effect>) -> Option<bool> {
+async fn carry_out(
+    socket: &mut TcpStream,
+    stream: &Stream,
+    effects: Vec<Effect>,
+    log: Log<'_>,
+) -> Option<bool> {
     for effect in effects {
         match effect {
             Effect::Send(bytes) => {
@@ -141,6 +166,7 @@ async fn carry_out(socket: &mut TcpStream, effects: Vec<Effect>) -> Option<bool>
                     return Some(false);
                 }
             }
+            Effect::Failed(cause) => log(stream, &cause),
             Effect::StartTls => return Some(true),
             Effect::End(last) => {
                 // Whoever has gone does not hear it.

@@ -1,21 +1,26 @@
 //! Federation: streams between servers (RFC 6120), so that `juliet@capulet.example` writes to `romeo@montague.example`.
 //!
 //! * `stream`, `opening`: a stream, and how this server opens one, without I/O; `header`, `dialback`, `policy`: what they consist of.
-//! * `resolver`, `connect`: where the other server is, and how it is reached; `incoming`, `admission`: who comes from there.
+//! * `resolver`, `targets`, `connect`: where the other server is, and how it is reached; `incoming`, `admission`: who comes from there.
 //! * `connection`, `line`: an open stream; `taking`, `received`: what comes by it; `sending`: what goes by it.
 //! * `servers`, `queues`, `link`, `reaching`, `two_way`: what is for others, and by which stream it goes.
+//! * `large_stanzas`: the peer's size limit; `envelope`: the addresses of a rejected stanza; `failure_log`: why streams fail; `check`: `rookery s2s check`.
 //!
 //! This crate knows neither accounts nor rooms: the other servers are one [`Service`](rookery_delivery::Service) for every domain that
 //! is not ours.
 
 mod admission;
 mod block_list;
+mod check;
 mod config;
 mod connect;
 mod connection;
 mod dialback;
+mod envelope;
+mod failure_log;
 mod header;
 mod incoming;
+mod large_stanzas;
 mod line;
 mod link;
 mod metrics;
@@ -36,6 +41,7 @@ mod servers;
 mod stream;
 mod suspended;
 mod taking;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod two_way;
@@ -53,14 +59,15 @@ use rookery_telemetry::{FileKind, Registry, Reloads};
 use rookery_tls::ServerTls;
 
 pub use block_list::BlockListError;
+pub use check::check;
 pub use config::{ConfigError, Federation};
 pub use overview::StreamOverview;
 pub use servers::Servers;
 
 use admission::Admission;
 use block_list::{BlockList, BlockListFiles};
+use failure_log::FailureLog;
 use metrics::Metrics;
-use pair::Pair;
 use policy::Policy;
 use received::Streams;
 use repeats::Repeats;
@@ -113,36 +120,13 @@ pub enum OpenError {
     Dns(String),
 }
 
-/// Makes a stream from one of our domains to another server's, and tells how far it comes.
+/// The limits of `[stream]` as they apply to other servers.
 ///
-/// # Errors
-/// Why there is none.
-pub async fn check(
-    config: &Federation,
-    identity: Identity,
-    [local, remote]: [&str; 2],
-    tell: impl Fn(String) + Sync,
-) -> Result<(), String> {
-    let said = |error: &dyn std::error::Error| error.to_string();
-    let reach = Reach::new(config, identity, Settings::new(BlockList::default()))
-        .map_err(|error| said(&error))?;
-    let remote = header::prepared(remote).map_err(|error| said(&error))?;
-    if reach.policy.is_local(&remote) {
-        return Err(format!(
-            "{remote} is served here; name the domain of another server"
-        ));
-    }
-    if !reach.policy.talks_with(&remote) {
-        return Err(format!(
-            "federation.allow and federation.deny keep {remote} away"
-        ));
-    }
-    let pair = Pair {
-        local: local.to_owned(),
-        remote,
-    };
-    let checked = connect::check(&reach, &pair, &tell).await;
-    checked.map_err(|error| said(&error))
+/// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the size. Prosody
+/// and ejabberd have the same ratio.
+fn server_limits(mut stream: rookery_stream::Config) -> rookery_stream::Config {
+    stream.max_stanza_bytes = stream.max_stanza_bytes.saturating_mul(2);
+    stream
 }
 
 // === impl Reach ===
@@ -156,7 +140,7 @@ impl Reach {
         let resolver = Resolver::new(config).map_err(|error| OpenError::Dns(error.to_string()))?;
         let policy = Policy::new(config, identity.domains, &identity.secret).blocking(blocked);
         Ok(Self {
-            stream: Settings::new(identity.stream),
+            stream: Settings::new(server_limits(identity.stream)),
             policy: Arc::new(policy),
             resolver,
             tls: identity.tls,
@@ -192,7 +176,7 @@ impl Servers {
         self.shared().settings.set(config.clone());
         if let Some(world) = self.shared().running.get() {
             world.reach.policy.configure(config);
-            world.reach.stream.set(stream.clone());
+            world.reach.stream.set(server_limits(stream.clone()));
         }
     }
 
@@ -207,6 +191,7 @@ impl Servers {
             reach: Reach::new(config, running.identity, self.shared().block_lists.holds())?,
             inlet: running.inlet,
             nodes: running.nodes,
+            failures: FailureLog::new(running.clock.clone(), metrics.unlogged_failures.clone()),
             clock: running.clock,
             scope: running.scope,
             drain: self.shared().signal.clone(),

@@ -29,6 +29,8 @@ pub(crate) struct Line {
     /// What is to be written.
     out: BytesMut,
     is_flushed: bool,
+    /// A write has failed. Reading continues to the end, because the peer's last acks and its stream error may be unread.
+    is_write_closed: bool,
 }
 
 /// What has happened on a connection.
@@ -36,7 +38,7 @@ pub(crate) struct Line {
 pub(crate) enum Moved {
     /// This was read; nothing at the end.
     Read(BytesMut),
-    /// A piece was written.
+    /// A write has ended.
     Written,
 }
 
@@ -54,6 +56,7 @@ impl Line {
             writer,
             out: BytesMut::new(),
             is_flushed: true,
+            is_write_closed: false,
         }
     }
 
@@ -92,11 +95,14 @@ impl Line {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
             }
-            Ok(())
+            io::Result::Ok(())
         };
         tokio::select! {
-            read = read, if has_room => Ok(Moved::Read(read?)),
-            written = write, if has_more => written.map(|()| Moved::Written),
+            read = read, if has_room || self.is_write_closed => Ok(Moved::Read(read?)),
+            written = write, if has_more && !self.is_write_closed => {
+                self.is_write_closed = written.is_err();
+                Ok(Moved::Written)
+            }
         }
     }
 

@@ -11,6 +11,8 @@ use rookery_stanza::{IqType, Jid, Kind, MessageType, Stanza};
 use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
 
+use crate::header;
+use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzas};
 use crate::received::Received;
 use crate::said::Said;
 
@@ -19,6 +21,13 @@ const PIECE: usize = 64 * 1024;
 
 /// How often a server may end the stream over a stanza until that is given up.
 const OBJECTIONS: u32 = 2;
+
+/// The hold of a large stanza ends early when more stanzas than this were written, or more bytes are queued.
+const MAX_HELD_STANZAS: usize = 256;
+const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
+
+/// XEP-0198 §4.
+pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
 /// Who takes up a stream whose connection has broken, and its name.
 #[derive(Clone, Debug)]
@@ -74,6 +83,15 @@ pub(crate) struct Link {
     pub(crate) is_dismissed: bool,
     /// How often the server has ended the stream over the first stanza that it has not acknowledged.
     objections: u32,
+    /// How many of the next stanzas get an ack request each, to find the one that caused a stream error.
+    suspects: usize,
+    /// Whether the current stream has stream management.
+    pub(crate) is_managed: bool,
+    /// How many of `sent` the socket has taken, while they are held.
+    flushed: usize,
+    large: LargeStanzas,
+    /// The peer's domain with A-labels, if it names itself that way.
+    pub(crate) ascii_domain: Option<String>,
     said: Said,
 }
 
@@ -98,6 +116,11 @@ impl Link {
             used: now,
             is_dismissed: false,
             objections: 0,
+            suspects: 0,
+            is_managed: false,
+            flushed: 0,
+            large: LargeStanzas::default(),
+            ascii_domain: None,
             said: Said::default(),
         }
     }
@@ -149,26 +172,39 @@ impl Link {
         while piece.bytes.len() < PIECE
             && let Some(mut outward) = self.waiting.pop_front()
         {
-            let sender = sender(&outward);
-            if is_believed(sender) {
-                let before = piece.bytes.len();
-                outward.stanza.write(&mut piece.bytes);
-                if !takes(piece.bytes.len() - before) {
-                    piece.bytes.truncate(before);
-                    piece.refused.push(outward);
-                    continue;
-                }
-                if is_answer(&outward.stanza) {
-                    // Else two servers that ask each other much would wait for each other.
-                    outward.permit = None;
-                }
-                self.sent.push_back(outward);
-            } else {
+            let (sender, size) = (sender(&outward), outward.stanza.size());
+            if !is_believed(sender) {
                 if !piece.unbelieved.contains(sender) {
                     piece.unbelieved.insert(sender.to_owned());
                 }
                 left.push(outward);
+                continue;
             }
+            if self.large.must_wait(size) {
+                left.push(outward);
+                break;
+            }
+            let start = piece.bytes.len();
+            let is_suspect = size > ALWAYS_ACCEPTED_BYTES || self.suspects > 0;
+            if self.is_managed && is_suspect && start > 0 {
+                piece.bytes.extend_from_slice(ACK_REQUEST);
+            }
+            let before = piece.bytes.len();
+            let to_domain = self.ascii_domain.as_deref();
+            header::write_stanza(&outward.stanza, to_domain, &mut piece.bytes);
+            if !takes(piece.bytes.len() - before) || self.large.is_refused(size, self.used) {
+                piece.bytes.truncate(start);
+                piece.refused.push(outward);
+                continue;
+            }
+            if !self.is_managed {
+                self.large.written(size);
+            }
+            if is_answer(&outward.stanza) {
+                // Else two servers that ask each other much would wait for each other.
+                outward.permit = None;
+            }
+            self.sent.push_back(outward);
         }
         for outward in left.into_iter().rev() {
             self.waiting.push_front(outward);
@@ -242,6 +278,7 @@ impl Link {
             return None;
         }
         self.acknowledged = count;
+        self.suspects = self.suspects.saturating_sub(new);
         if new > 0 {
             self.objections = 0;
         }
@@ -252,9 +289,36 @@ impl Link {
 
     /// All that was written is through, where nobody acknowledges it.
     pub(crate) fn all_written(&mut self) -> Vec<ForService> {
-        let through: Vec<_> = self.sent.drain(..).collect();
+        self.flushed = self.sent.len();
+        self.release_flushed()
+    }
+
+    /// The socket has taken all that was written, on a stream without stream management. Returns the stanzas that count as
+    /// delivered: none while a large one is held.
+    pub(crate) fn flush(&mut self, now: Moment) -> Vec<ForService> {
+        let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
+        if !has_room || self.is_dismissed || !self.large.holds(now) {
+            return self.all_written();
+        }
+        for outward in self.sent.iter_mut().skip(self.flushed) {
+            // Holding a stanza must not slow its sender down.
+            outward.permit = None;
+        }
+        self.flushed = self.sent.len();
+        Vec::new()
+    }
+
+    /// Ends the hold. Returns the stanzas that the socket has taken.
+    pub(crate) fn release_flushed(&mut self) -> Vec<ForService> {
+        self.large.end_hold();
+        let flushed = std::mem::take(&mut self.flushed).min(self.sent.len());
+        let through: Vec<_> = self.sent.drain(..flushed).collect();
         self.forget(&through);
         through
+    }
+
+    pub(crate) fn held_until(&self) -> Option<Moment> {
+        self.large.held_until()
     }
 
     /// A stream begins to carry this, on which the server has read so many stanzas before. What the last one did not bring over is sent again.
@@ -267,23 +331,47 @@ impl Link {
 
     /// What is not acknowledged waits again, before the rest.
     pub(crate) fn send_again(&mut self) {
+        self.flushed = 0;
+        self.large.end_hold();
         for outward in std::mem::take(&mut self.sent).into_iter().rev() {
             self.waiting.push_front(outward);
         }
     }
 
-    /// The server has ended the stream with an error. When that goes on, the stanza that it objects to goes back: no other would
-    /// ever get through.
+    /// The peer has closed the stream because a stanza was too large. `None` if it is not certain which.
+    ///
+    /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
+    pub(crate) fn take_too_large(&mut self, now: Moment) -> Option<(ForService, Vec<ForService>)> {
+        let sizes = self.sent.iter().map(|outward| outward.stanza.size());
+        let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
+        // With stream management, the peer has acknowledged everything before it.
+        if size <= ALWAYS_ACCEPTED_BYTES || self.is_managed && at > 0 {
+            return None;
+        }
+        self.large.refuse(size, now);
+        self.flushed = at;
+        let through = self.release_flushed();
+        Some((self.take_first()?, through))
+    }
+
+    /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that stanza if
+    /// it happens again, because no later one would ever get through.
     pub(crate) fn objected(&mut self) -> Option<ForService> {
-        self.send_again();
+        self.suspects = self.sent.len();
         self.objections += 1;
         if self.objections < OBJECTIONS {
             return None;
         }
-        self.objections = 0;
-        let refused = self.waiting.pop_front();
-        self.forget(refused.as_slice());
-        refused
+        self.take_first()
+    }
+
+    /// Removes the first unacknowledged stanza. The stream cannot be resumed then, because its count no longer fits.
+    fn take_first(&mut self) -> Option<ForService> {
+        self.send_again();
+        (self.objections, self.resumable) = (0, None);
+        let first = self.waiting.pop_front();
+        self.forget(first.as_slice());
+        first
     }
 
     /// Everything goes back.
@@ -399,6 +487,84 @@ mod tests {
         link.write(|_| true, |_| true);
         assert_eq!(ids(&link.acknowledge(1).unwrap()), ["3"]);
         assert_eq!((link.stanzas(), link.bytes()), (0, 0));
+    }
+
+    /// A link with messages whose bodies have these sizes. Their ids are their positions.
+    fn link_with_sizes(sizes: &[usize], is_managed: bool) -> Link {
+        let mut link = link(&[]);
+        link.is_managed = is_managed;
+        for (id, size) in sizes.iter().enumerate() {
+            let body =
+                rookery_xml::Element::new("body", "jabber:client").with_text("x".repeat(*size));
+            let stanza = Stanza::message(MessageType::Chat).with_id(id.to_string());
+            let outward = ForService {
+                stanza: stanza.with_payload(body),
+                permit: None,
+                ingress: None,
+            };
+            link.push(outward, Moment::now());
+        }
+        link
+    }
+
+    /// Writes all that may be written. Returns the number of ack requests in it, and the ids of the refused stanzas.
+    fn write_all(link: &mut Link) -> (usize, Vec<String>) {
+        let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
+        let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());
+        let text = String::from_utf8(bytes.collect()).unwrap();
+        let refused = pieces.iter().flat_map(|piece| ids(&piece.refused));
+        (text.matches("<r ").count(), refused.collect())
+    }
+
+    #[test]
+    fn an_ack_before_a_large_stanza_identifies_it_and_its_size_is_remembered() {
+        let mut link = link_with_sizes(&[1, 1, 200_000, 1, 200_000, 1], true);
+        assert_eq!(write_all(&mut link), (2, vec![]));
+        assert!(link.take_too_large(Moment::now()).is_none());
+        link.acknowledge(2);
+        let (refused, through) = link.take_too_large(Moment::now()).unwrap();
+        assert_eq!((ids(&[refused]), through.len()), (vec!["2".to_owned()], 0));
+        link.begin(None, 0);
+        assert_eq!(write_all(&mut link).1, ["4"]);
+        assert_eq!(ids(&link.acknowledge(2).unwrap()), ["3", "5"]);
+        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn without_acks_a_large_stanza_is_held_for_a_stream_error() {
+        let mut link = link_with_sizes(&[1, 20_000, 150_000, 1, 200_000, 1], false);
+        write_all(&mut link);
+        assert!(link.flush(Moment::now()).is_empty());
+        let (refused, through) = link.take_too_large(Moment::now()).unwrap();
+        assert_eq!(
+            [ids(&[refused]), ids(&through)],
+            [vec!["2"], vec!["0", "1"]]
+        );
+        assert_eq!(write_all(&mut link), (0, vec!["4".to_owned()]));
+        assert_eq!(ids(&link.flush(Moment::now())), ["3", "5"]);
+        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn a_hold_ends_after_its_time_or_when_too_much_is_held() {
+        let mut link = link_with_sizes(&[150_000, 1, 200_000], false);
+        write_all(&mut link);
+        assert!(link.flush(Moment::now()).is_empty());
+        assert_eq!(ids(&link.flush(link.held_until().unwrap())), ["0", "1"]);
+        let mut sizes = vec![1; MAX_HELD_STANZAS + 1];
+        sizes[0] = 20_000;
+        let mut link = link_with_sizes(&sizes, false);
+        write_all(&mut link);
+        assert_eq!(link.flush(Moment::now()).len(), sizes.len());
+    }
+
+    #[test]
+    fn after_a_stream_error_each_unacknowledged_stanza_gets_an_ack_request() {
+        let mut link = link_with_sizes(&[1, 1, 1, 1], true);
+        assert_eq!(write_all(&mut link).0, 0);
+        assert!(link.objected().is_none());
+        link.begin(None, 0);
+        assert_eq!(write_all(&mut link).0, 3);
     }
 
     #[test]

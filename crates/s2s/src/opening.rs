@@ -74,6 +74,8 @@ pub(crate) struct Opening {
     config: Arc<Config>,
     policy: Arc<Policy>,
     pair: Pair,
+    /// `pair` as it is written on this stream: see [`header::spelled`].
+    spelled: Pair,
     purpose: Purpose,
     framing: Framing,
     greeting: Option<Greeting>,
@@ -104,6 +106,7 @@ impl Opening {
             framing: Framing::new(&config.limits(true)),
             config,
             policy,
+            spelled: pair.clone(),
             pair,
             purpose,
             greeting: None,
@@ -116,6 +119,16 @@ impl Opening {
             is_two_way: false,
             most_bytes: None,
         }
+    }
+
+    /// Writes the domains this way.
+    pub(crate) fn with_spelling(self, spelled: Pair) -> Self {
+        Self { spelled, ..self }
+    }
+
+    /// Whether the peer's certificate is valid for its domain.
+    pub(crate) fn is_peer_proven(&self) -> bool {
+        self.is_proven == Some(true)
     }
 
     /// Whether the other server believes our certificate.
@@ -131,6 +144,7 @@ impl Opening {
             policy: self.policy,
             framing: self.framing,
             pair: self.pair,
+            spelled_remote: self.spelled.remote,
             is_two_way: self.is_two_way,
             takes_keys: self.takes_more_keys,
             acknowledges: self.acknowledges,
@@ -144,7 +158,7 @@ impl Opening {
         self.framing = Framing::new(&self.config.limits(true));
         self.greeting = None;
         self.state = State::Header;
-        let Pair { local, remote } = &self.pair;
+        let Pair { local, remote } = &self.spelled;
         effects.push(Effect::Send(header::write(
             Some(local),
             Some(remote),
@@ -290,8 +304,8 @@ impl Opening {
 
     fn addresses<'a>(&'a self, id: Option<&'a str>) -> Addresses<'a> {
         Addresses {
-            from: &self.pair.local,
-            to: &self.pair.remote,
+            from: &self.spelled.local,
+            to: &self.spelled.remote,
             id,
         }
     }

@@ -58,11 +58,16 @@ impl Servers {
         streams
     }
 
-    /// Ends all streams with a domain as soon as nothing is left to say, and forgets that it could not be reached: how many there were.
+    /// Ends all streams with a domain as soon as nothing is left to say, and forgets that it could not be reached and all DNS
+    /// answers. Returns the number of streams.
     pub fn end_streams(&self, domain: &str) -> usize {
         let Ok(domain) = header::prepared(domain) else {
             return 0;
         };
+        if let Some(world) = self.shared().running.get() {
+            // The cache cannot be searched for the SRV targets of one domain.
+            world.reach.resolver.clear_cache();
+        }
         let mut queues = self.shared().queues.lock();
         let ended = queues.each(|way, link| {
             let is_meant = way.remote == domain;

@@ -44,8 +44,8 @@ impl Pairs {
         remotes.is_some_and(|remotes| remotes.contains(remote))
     }
 
-    pub(crate) fn has_local(&self, local: &str) -> bool {
-        self.0.contains_key(local)
+    pub(crate) fn has_remote(&self, remote: &str) -> bool {
+        self.0.values().any(|remotes| remotes.contains(remote))
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -42,11 +42,6 @@ impl Servers {
             let why = match self.carry(&world, &way).await {
                 Ok(End::Over) if self.shared().queues.lock().let_go(&way) => return,
                 Ok(end) => {
-                    if end == End::Refused {
-                        let refused = self.shared().with(&way, Link::objected).flatten();
-                        let refused = refused.into_iter().collect();
-                        self.give_back(&world, refused, Unreachable::Refused).await;
-                    }
                     if !self.shared().has_more(&way, &wake).await {
                         return;
                     }

@@ -7,17 +7,22 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use hickory_resolver::TokioResolver;
 use hickory_resolver::config::{ConnectionConfig, NameServerConfig, ResolverConfig};
 use hickory_resolver::lookup::Lookup;
+use hickory_resolver::lookup_ip::LookupIp;
 use hickory_resolver::net::runtime::TokioRuntimeProvider;
 use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::dnssec::TrustAnchors;
 use hickory_resolver::proto::rr::{RData, Record, RecordType};
 use rookery_lifecycle::AddressRange;
 use rookery_tls::Association;
+use tokio::time::timeout;
 
 use crate::config::Federation;
+use crate::targets::{PREFERRED_LOOKUP_WAIT, Rank, Targets};
 
 /// Where servers listen that say nothing else (RFC 6120 §14.7).
 const PORT: u16 = 5269;
@@ -26,9 +31,11 @@ const PORT: u16 = 5269;
 const ONE_SERVER: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 3;
 
-/// The most records of one domain that are followed, and the most addresses that are tried.
+/// The most SRV records of one domain that are followed.
 const RECORDS: usize = 8;
-const TARGETS: usize = 16;
+
+/// How long a negative answer is cached at most, whatever the zone says. It expires before a failed domain is tried again.
+const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 
 /// Networks that no server of the public is in: of this machine, private, of links, for documents and tests, for many at once, and
 /// those that stand for others (RFC 6890).
@@ -135,6 +142,15 @@ impl fmt::Display for Target {
     }
 }
 
+// === impl Service ===
+
+impl Service {
+    /// False for the target `.`, which says that the service is not offered (RFC 6120 §3.2.1).
+    fn has_target(&self) -> bool {
+        self.host != "."
+    }
+}
+
 // === impl Resolver ===
 
 impl Resolver {
@@ -157,6 +173,7 @@ impl Resolver {
         let options = builder.options_mut();
         options.num_concurrent_reqs = 1;
         (options.timeout, options.attempts) = (ONE_SERVER, ATTEMPTS);
+        options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
         options.validate = config.dnssec;
         if config.dnssec {
             // What is remembered of an alias does not say who has made it.
@@ -175,33 +192,27 @@ impl Resolver {
         })
     }
 
-    /// Where the server of a domain may be, in the order in which it is to be tried.
-    pub(crate) async fn find(&self, domain: &str) -> Result<Vec<Target>, NotFound> {
+    /// Drops all cached answers.
+    pub(crate) fn clear_cache(&self) {
+        self.dns.clear_cache();
+    }
+
+    /// Looks up the servers of a domain. Returns as soon as there is an address to try.
+    pub(crate) async fn find(&self, domain: &str) -> Result<Targets<'_>, NotFound> {
+        let mut targets = Targets::default();
         let literal = domain.trim_matches(['[', ']']).parse::<IpAddr>();
         if let Ok(address) = literal {
-            let address = SocketAddr::new(address, PORT);
-            return self.reachable(vec![Target {
-                address,
+            targets.ready = self.reachable(vec![Target {
+                address: SocketAddr::new(address, PORT),
                 is_direct: false,
                 host: None,
                 published: Arc::default(),
-            }]);
+            }])?;
+            return Ok(targets);
         }
         let name = rookery_tls::ascii(domain);
-        let (direct, plain) = tokio::join!(
-            self.services(format!("_xmpps-server._tcp.{name}."), true),
-            self.services(format!("_xmpp-server._tcp.{name}."), false),
-        );
-        let mut services = Vec::new();
-        for found in [direct, plain] {
-            match found {
-                Ok(found) => services.extend(found),
-                // RFC 7673 §3.1: somebody may want this server to look elsewhere.
-                Err(error) if self.is_validating => return Err(NotFound::Dns(error)),
-                // §3.2.1, rule 9: the domain itself may have an address all the same.
-                Err(error) => tracing::debug!(domain, %error, "the DNS does not tell a service"),
-            }
-        }
+        let (mut services, srv_failure) = self.all_services(&name).await?;
+        // RFC 6120 §3.2.1, rule 9: the fallback also applies when the SRV lookup gets no answer.
         if services.is_empty() {
             services.push(Service {
                 priority: 0,
@@ -212,35 +223,76 @@ impl Resolver {
                 is_secure: false,
             });
         }
-        // §3.2.1: a record without a target says that there is no such service.
-        services.retain(|service| service.host != ".");
-        if services.is_empty() {
-            return Err(NotFound::NoServer);
-        }
-        let mut targets = Vec::new();
-        let mut failed = NotFound::NoServer;
-        for service in ordered(services, random).into_iter().take(RECORDS) {
-            match self.targets(&service).await {
-                Ok(found) => targets.extend(found),
-                Err(error) if is_nothing(&error) => {
-                    if matches!(failed, NotFound::NoServer) {
-                        failed = NotFound::NoAddress(service.host);
-                    }
-                }
-                Err(error) => failed = NotFound::Dns(error),
+        services.retain(Service::has_target);
+        let services = ordered(services, random).into_iter().take(RECORDS);
+        for (record, service) in services.enumerate() {
+            for is_ipv4 in [false, true] {
+                let lookup = self.addresses(service.clone(), is_ipv4);
+                targets.add(Rank { record, is_ipv4 }, lookup);
             }
         }
-        if targets.is_empty() {
-            return Err(failed);
+        match (targets.refill().await, srv_failure) {
+            (Ok(()), _) => Ok(targets),
+            // The records that could not be read may name a server.
+            (Err(_), Some(error)) => Err(NotFound::Dns(error)),
+            (Err(failure), None) => Err(failure),
         }
-        targets.truncate(TARGETS);
-        self.reachable(targets)
+    }
+
+    /// The SRV records for STARTTLS and for direct TLS, and the error if one of the two lookups failed.
+    async fn all_services(&self, name: &str) -> Result<(Vec<Service>, Option<NetError>), NotFound> {
+        let mut lookups = FuturesUnordered::new();
+        lookups.push(self.services(format!("_xmpps-server._tcp.{name}."), true));
+        lookups.push(self.services(format!("_xmpp-server._tcp.{name}."), false));
+        let (mut services, mut failure) = (Vec::new(), None);
+        loop {
+            let next = if !self.is_validating && services.iter().any(Service::has_target) {
+                let next = timeout(PREFERRED_LOOKUP_WAIT, lookups.next()).await;
+                next.unwrap_or(Some(Err(NetError::Timeout)))
+            } else {
+                lookups.next().await
+            };
+            match next {
+                Some(Ok(found)) => services.extend(found),
+                // RFC 7673 §3.1: an attacker may be suppressing the records.
+                Some(Err(error)) if self.is_validating => return Err(NotFound::Dns(error)),
+                Some(Err(error)) => {
+                    tracing::debug!(domain = name, %error, "SRV lookup failed");
+                    failure = Some(error);
+                    if services.iter().any(Service::has_target) {
+                        break;
+                    }
+                }
+                None => break,
+            }
+        }
+        // The order of equal records must not depend on which answer came first.
+        services.sort_by_key(|service| !service.is_direct);
+        Ok((services, failure))
+    }
+
+    /// The IPv4 or IPv6 addresses of a service that may be connected to.
+    async fn addresses(&self, service: Service, is_ipv4: bool) -> Result<Vec<Target>, NotFound> {
+        let record_type = if is_ipv4 {
+            RecordType::A
+        } else {
+            RecordType::AAAA
+        };
+        match self.targets(&service, record_type).await {
+            Ok(targets) if !targets.is_empty() => self.reachable(targets),
+            Err(error) if !is_nothing(&error) => Err(NotFound::Dns(error)),
+            _ => Err(NotFound::NoAddress(service.host)),
+        }
     }
 
     /// The addresses of a service, and which certificates it may show.
-    async fn targets(&self, service: &Service) -> Result<Vec<Target>, NetError> {
-        let found = self.dns.lookup_ip(service.host.as_str()).await?;
-        let is_secure = service.is_secure && about(found.as_lookup()).1;
+    async fn targets(
+        &self,
+        service: &Service,
+        record_type: RecordType,
+    ) -> Result<Vec<Target>, NetError> {
+        let found = self.dns.lookup(service.host.as_str(), record_type).await?;
+        let is_secure = service.is_secure && about(&found).1;
         let published = if is_secure {
             self.published(service).await?
         } else {
@@ -253,7 +305,7 @@ impl Resolver {
             host: host.clone(),
             published: Arc::clone(&published),
         };
-        Ok(found.iter().map(target).collect())
+        Ok(LookupIp::from(found).iter().map(target).collect())
     }
 
     /// Records of type TLSA (RFC 7673 §3.3). Whoever cannot be asked for them is not connected to.
@@ -434,7 +486,7 @@ mod tests {
             let found = resolver.find(address).await;
             assert!(matches!(found, Err(NotFound::Private(_))), "{address}");
         }
-        assert_eq!(resolver.find("8.8.8.8").await.unwrap().len(), 1);
+        assert_eq!(resolver.find("8.8.8.8").await.unwrap().ready.len(), 1);
         config.private_networks = vec!["10.0.0.0/8".parse().unwrap()];
         let resolver = Resolver::new(&config).unwrap();
         assert!(resolver.find("10.1.2.3").await.is_ok());

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ForService, Unreachable};
-use rookery_stanza::ns;
+use rookery_delivery::{ForService, Routed, Stanzas, Unreachable};
+use rookery_stanza::{Condition, IqType, Kind, StreamCondition, StreamError, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::envelope::error_in_place_of;
+use crate::large_stanzas::is_about_size;
 use crate::line::Line;
-use crate::link::{Link, Piece, Resumable};
+use crate::link::{ACK_REQUEST, Link, Piece, Resumable};
 use crate::metrics::Direction;
 use crate::pair::{Pair, Way};
 use crate::servers::{Servers, count};
@@ -41,8 +43,6 @@ pub(crate) enum End {
     Progress,
     /// It has got nothing.
     Nothing,
-    /// It has got nothing, and has ended the stream with an error.
-    Refused,
 }
 
 /// One way, carried by a stream.
@@ -66,9 +66,10 @@ pub(crate) struct Sending {
 // === impl Sending ===
 
 impl Sending {
-    pub(crate) fn new(world: &Arc<World>, order: Order, line: &Line) -> Self {
+    pub(crate) fn new(world: &Arc<World>, order: Order, line: &Line, stream: &Stream) -> Self {
         let wake = order.servers.shared().with(&order.way, |link| {
             (link.peer, link.is_there) = (line.peer, true);
+            link.ascii_domain = stream.ascii_peer().map(str::to_owned);
             Arc::clone(&link.wake)
         });
         Self {
@@ -198,14 +199,20 @@ impl Sending {
             return;
         }
         if !self.is_managed && line.is_quiet() {
-            let through = self.link(Link::all_written).unwrap_or_default();
-            self.through(&through);
+            let now = self.world.clock.now();
+            let through = if leaves {
+                self.link(Link::all_written)
+            } else {
+                self.link(|link| link.flush(now))
+            };
+            self.through(&through.unwrap_or_default());
         }
         if leaves {
             return;
         }
         let remote = self.order.way.remote.clone();
         let piece = self.link(|link| {
+            link.is_managed = self.is_managed;
             let has_to_go = link.is_separate && !stream.is_ours();
             let is_believed = |local: &str| stream.speaks_for(local, &remote);
             let write = |link: &mut Link| link.write(is_believed, |bytes| stream.takes(bytes));
@@ -220,12 +227,12 @@ impl Sending {
         if !bytes.is_empty() {
             self.wrote = self.world.clock.now();
             if self.is_managed {
-                bytes.extend(format!("<r xmlns='{}'/>", ns::STREAM_MANAGEMENT).into_bytes());
+                bytes.extend_from_slice(ACK_REQUEST);
                 self.asked.get_or_insert(self.wrote);
             }
         }
         if !refused.is_empty() {
-            self.give_back(refused);
+            self.give_back(refused, Unreachable::TooLarge);
         }
         self.claimed = self.claimed.filter(|_| stream.is_asked());
         for local in unbelieved {
@@ -234,16 +241,50 @@ impl Sending {
         line.say(&bytes);
     }
 
-    /// Tells the senders of these that they are too large.
-    fn give_back(&self, refused: Vec<ForService>) {
+    /// Bounces stanzas that the peer does not accept.
+    fn give_back(&self, refused: Vec<ForService>, why: Unreachable) {
         let (servers, world) = (self.order.servers.clone(), Arc::clone(&self.world));
+        let stanzas = refused.iter().map(|outward| &outward.stanza);
+        let results = stanzas.filter(|stanza| stanza.kind == Kind::Iq(IqType::Result));
+        let errors = results.map(|result| Routed {
+            content: Stanzas::One(error_in_place_of(result, Condition::PolicyViolation), None),
+            permit: None,
+        });
+        let errors: Vec<_> = errors.collect();
         let giving = async move {
-            let why = Unreachable::TooLarge;
             servers.give_back(&world, refused, why).await;
+            if let Some(passing) = world.inlet.pass(errors) {
+                passing.await;
+            }
         };
-        if self.world.scope.spawn("s2s-too-large", giving).is_err() {
-            tracing::debug!("the node ends, and nobody is told that something is too large");
+        if self.world.scope.spawn("s2s-refused", giving).is_err() {
+            tracing::debug!("refused stanzas not bounced: the node is stopping");
         }
+    }
+
+    /// The peer has closed the stream with an error. Bounces the stanza that caused it, if that is known.
+    pub(crate) fn rejected(&mut self, error: &StreamError) {
+        let now = self.world.clock.now();
+        let too_large = |link: &mut Link| is_about_size(error).then(|| link.take_too_large(now))?;
+        let objected = |link: &mut Link| link.has_unread().then(|| link.objected())?;
+        if let Some((refused, through)) = self.link(too_large).flatten() {
+            self.through(&through);
+            self.give_back(vec![refused], Unreachable::TooLarge);
+        } else if self.is_managed
+            && may_be_about_a_stanza(error.condition)
+            && let Some(refused) = self.link(objected).flatten()
+        {
+            self.give_back(vec![refused], Unreachable::Refused);
+        } else {
+            return;
+        }
+        // The queue has moved, so this stream does not use up a retry.
+        self.end = End::Progress;
+    }
+
+    /// When the hold of a large stanza ends.
+    pub(crate) fn held_until(&self) -> Option<Instant> {
+        self.link(|link| link.held_until()).flatten()
     }
 
     /// Has the other server believe us for one more domain, or has that go by another stream.
@@ -348,15 +389,13 @@ impl Sending {
         }
     }
 
-    /// The stream carries this way no more. `how`: `Over` if this server has ended it; `Refused` if the other one has, with an error.
+    /// The stream carries this way no more. `how` is `Over` if this server has ended it.
     pub(crate) fn finish(mut self, how: End) {
         self.link(|link| (link.peer, link.is_two_way) = (None, false));
-        if how == End::Over
-            || how == End::Refused && self.end == End::Nothing && self.asked.is_some()
-        {
-            self.end = how;
-        }
+        let through = self.link(Link::release_flushed).unwrap_or_default();
+        self.through(&through);
         if how == End::Over {
+            self.end = how;
             self.link(|link| link.resumable = None);
         }
         if self.order.ended.send(self.end).is_err() {
@@ -379,4 +418,16 @@ impl Sending {
     fn link<T>(&self, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
         self.order.servers.shared().with(&self.order.way, act)
     }
+}
+
+/// False for stream errors that are about the peer or the connection.
+fn may_be_about_a_stanza(condition: StreamCondition) -> bool {
+    !matches!(
+        condition,
+        StreamCondition::SystemShutdown
+            | StreamCondition::ConnectionTimeout
+            | StreamCondition::Conflict
+            | StreamCondition::Reset
+            | StreamCondition::SeeOtherHost
+    )
 }

@@ -96,6 +96,8 @@ impl Streams {
                 stream::Effect::Verify(claim) => self.claims.push(claim),
                 stream::Effect::Stanza(_) => self.stanzas += 1,
                 stream::Effect::Fault(_)
+                | stream::Effect::Rejected(_)
+                | stream::Effect::Failed(_)
                 | stream::Effect::Management(_)
                 | stream::Effect::Disbelieved(..)
                 | stream::Effect::Proved(_) => {}
@@ -140,7 +142,9 @@ fn a_certificate_proves_a_domain_xep0178_s3() {
 fn whoever_has_no_certificate_proves_himself_by_a_key_xep0220_s2() {
     let mut streams = Streams::begin([false, false], true, STANZAS);
     assert!(streams.outcome.is_empty());
-    let Claim { local, remote, key } = streams.claims[0].clone();
+    let Claim {
+        local, remote, key, ..
+    } = streams.claims[0].clone();
     assert_eq!([&*remote, &*local], [CAPULET, MONTAGUE]);
     let keys = &policy(CAPULET, true).keys;
     assert_eq!(
@@ -281,4 +285,170 @@ fn several_domains_share_a_stream_xep0220_s2_6() {
     }
     assert!(ours.speaks_for(rooms, MONTAGUE));
     assert_eq!(hear(&mut theirs, message(rooms, MONTAGUE).as_bytes()).1, 1);
+}
+
+/// An authenticated stream from capulet.example to montague.example, at the receiving server.
+fn authenticated() -> Stream {
+    Streams::begin([true, true], true, STANZAS).stream
+}
+
+/// Feeds `input` in pieces. Describes each stanza as the peer or a local user would see the outcome.
+fn outcomes(stream: &mut Stream, input: &str) -> Vec<String> {
+    let mut effects = Vec::new();
+    for piece in input.as_bytes().chunks(1000) {
+        stream.receive(piece, &mut effects);
+    }
+    let describe = |effect| match effect {
+        stream::Effect::Stanza(stanza) if stanza.is_error() => Some("local error".to_owned()),
+        stream::Effect::Stanza(_) => Some("delivered".to_owned()),
+        stream::Effect::Fault(fault) => Some(match fault.reply() {
+            Some(_) => fault.error.condition.as_str().to_owned(),
+            None => "dropped".to_owned(),
+        }),
+        stream::Effect::End(_) => Some("closed".to_owned()),
+        _ => None,
+    };
+    effects.into_iter().filter_map(describe).collect()
+}
+
+#[test]
+fn an_unusual_payload_costs_only_its_stanza_rfc6120_s13_12() {
+    let attributes = |name: &str| -> String {
+        let all: Vec<_> = (0..70).map(|n| format!(" {name}{n}='urn:{n}'")).collect();
+        all.concat()
+    };
+    let nested = |depth| "<a>".repeat(depth) + &"</a>".repeat(depth);
+    let (limit, name) = ("policy-violation", "not-acceptable");
+    let mut stream = authenticated();
+    for (attributes, payload, condition) in [
+        (String::new(), "&quot;".repeat(300_000), limit),
+        (String::new(), nested(70), limit),
+        (String::new(), nested(5000), limit),
+        (String::new(), format!("<a{}/>", attributes("b")), limit),
+        (
+            String::new(),
+            format!("<a{}/>", attributes("xmlns:b")),
+            limit,
+        ),
+        (String::new(), format!("<{}/>", "a".repeat(300)), limit),
+        (attributes("b"), String::new(), limit),
+        (String::new(), "<b:a/>".to_owned(), name),
+        (String::new(), "<a xmlns:b=''/>".to_owned(), name),
+        (String::new(), "<a\u{1F600}/>".to_owned(), name),
+    ] {
+        for (tag, kind, outcome) in [
+            ("message", "chat", condition),
+            ("iq", "get", condition),
+            ("iq", "result", "local error"),
+            ("message", "error", "dropped"),
+            ("presence", "unavailable", "dropped"),
+        ] {
+            let input = format!(
+                "<{tag}{attributes} type='{kind}' id='1' from='a@{CAPULET}' to='b@{MONTAGUE}'>{payload}</{tag}>{}",
+                message(CAPULET, MONTAGUE)
+            );
+            let outcomes = outcomes(&mut stream, &input);
+            assert_eq!(outcomes, [outcome, "delivered"], "{input:.200}");
+        }
+    }
+}
+
+#[test]
+fn an_unusual_address_costs_only_its_stanza() {
+    let (long, huge) = ("x".repeat(1100), "x".repeat(300_000));
+    for (attributes, outcome) in [
+        (
+            format!("from='a@{CAPULET}/\u{E000}' to='b@{MONTAGUE}'"),
+            "dropped",
+        ),
+        (
+            format!("from='{long}@{CAPULET}' to='b@{MONTAGUE}'"),
+            "dropped",
+        ),
+        (
+            format!("from='a@{CAPULET}' to='b c@{MONTAGUE}'"),
+            "jid-malformed",
+        ),
+        (
+            format!("id='{huge}' from='a@{CAPULET}' to='b@{MONTAGUE}'"),
+            "dropped",
+        ),
+    ] {
+        let input = format!("<message {attributes}/>{}", message(CAPULET, MONTAGUE));
+        let outcomes = outcomes(&mut authenticated(), &input);
+        assert_eq!(outcomes, [outcome, "delivered"], "{input:.200}");
+    }
+}
+
+#[test]
+fn a_rejected_stanza_cannot_speak_for_another_domain_or_be_ill_formed() {
+    let deep = "<a>".repeat(70) + &"</a>".repeat(70);
+    for input in [
+        format!("<iq type='result' id='1' from='verona.example' to='{MONTAGUE}'>{deep}</iq>"),
+        format!("<message from='a b@verona.example' to='{MONTAGUE}'/>"),
+        format!("<message from='{CAPULET}' to='{MONTAGUE}'><a></b></message>"),
+        format!("<other>{deep}</other>"),
+    ] {
+        assert_eq!(
+            outcomes(&mut authenticated(), &input),
+            ["closed"],
+            "{input}"
+        );
+    }
+}
+
+/// A stream after TLS at a server for `local`, whose peer has a certificate for every domain or for none.
+fn secured(local: &[&str], is_proven: bool) -> Stream {
+    let local = local.iter().map(|&domain| domain.to_owned()).collect();
+    let policy = Policy::new(&Federation::default(), local, b"");
+    let mut stream = Stream::new(Arc::default(), Arc::new(policy), "secret".to_owned());
+    stream.secured(Box::new(move |_| is_proven));
+    stream
+}
+
+/// A stream header followed by a dialback key.
+fn header_and_key(from: &str, to: &str) -> Vec<u8> {
+    let mut input = crate::header::write(Some(from), Some(to), None, true);
+    input.extend(format!("<db:result from='{from}' to='{to}'>x</db:result>").bytes());
+    input
+}
+
+#[test]
+fn an_authenticated_peer_may_address_every_local_domain() {
+    let mut stream = secured(&[MONTAGUE, "rooms.example"], true);
+    hear(&mut stream, &header_and_key(CAPULET, "rooms.example"));
+    assert_eq!(
+        outcomes(&mut stream, &message(CAPULET, MONTAGUE)),
+        ["delivered"]
+    );
+}
+
+#[test]
+fn only_a_bidirectional_stream_is_shared_by_our_domains() {
+    let streams = Streams::begin([true, true], true, Purpose::Stanzas { both_ways: false });
+    let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
+    assert!(!ours.claim(&Pair::new("rooms.example", MONTAGUE), &mut Vec::new()));
+}
+
+#[test]
+fn domains_are_sent_back_as_the_peer_spells_them() {
+    for (remote, local) in [
+        ("xn--mller-kva.example", "xn--bcher-kva.example"),
+        ("müller.example", "bücher.example"),
+    ] {
+        let mut stream = secured(&["bücher.example"], true);
+        let input = String::from_utf8(header_and_key(remote, local)).unwrap();
+        let input = input.replace("<db:", "<bidi xmlns='urn:xmpp:bidi'/><db:");
+        let (answer, _) = hear(&mut stream, input.as_bytes());
+        assert_eq!(stream.is_two_way(), !local.is_ascii());
+        let answer = String::from_utf8(answer).unwrap();
+        let addresses = format!("from='{local}' to='{remote}'");
+        assert_eq!(answer.matches(&addresses).count(), 2, "{answer}");
+        let stanza = "<message to='a@müller.example/it&apos;s'/>";
+        let stanza = rookery_stanza::Stanza::parse_again(stanza.into()).unwrap();
+        let mut written = b" ".to_vec();
+        crate::header::write_stanza(&stanza, stream.ascii_peer(), &mut written);
+        let expected = format!(" <message to='a@{remote}/it&apos;s'/>");
+        assert_eq!(String::from_utf8(written).unwrap(), expected);
+    }
 }

@@ -42,6 +42,8 @@ pub(crate) struct Facts {
     pub(crate) is_version_1: bool,
     /// Whether it says where on the web its issuer's certificate is.
     pub(crate) has_issuer_on_web: bool,
+    /// False if it has an extended key usage without `clientAuth`.
+    pub(crate) allows_client_auth: bool,
     key_id: Option<Vec<u8>>,
     issuer_key_id: Option<Vec<u8>>,
     public_key: Vec<u8>,
@@ -102,6 +104,7 @@ impl Facts {
             issuer: certificate.issuer().to_string(),
             is_version_1: certificate.version() == X509Version::V1,
             has_issuer_on_web: false,
+            allows_client_auth: true,
             key_id: None,
             issuer_key_id: None,
             public_key: certificate.public_key().raw.to_owned(),
@@ -117,6 +120,7 @@ impl Facts {
             ParsedExtension::SubjectAlternativeName(names) => {
                 self.names = names.general_names.iter().filter_map(name).collect();
             }
+            ParsedExtension::ExtendedKeyUsage(usage) => self.allows_client_auth = usage.client_auth,
             ParsedExtension::SubjectKeyIdentifier(id) => self.key_id = Some(id.0.to_vec()),
             ParsedExtension::AuthorityKeyIdentifier(id) => {
                 self.issuer_key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());

@@ -163,6 +163,7 @@ mod tests {
         let judge = WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
         ServerIdentity {
             chain: vec![own.der().clone(), root.der().clone()],
+            unsupported: None,
             judge: judge.build().unwrap(),
             provider,
         }

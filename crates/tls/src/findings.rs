@@ -30,8 +30,49 @@ pub fn findings(
     hosts: &[(String, HostConfig)],
     clock: &Clock,
 ) -> Result<Vec<Finding>, CertificateError> {
-    let provider = rustls::crypto::aws_lc_rs::default_provider();
     let now = i64::try_from(clock.unix_millis() / 1000).unwrap_or(i64::MAX);
+    Ok(load_sources(default, hosts)?
+        .iter()
+        .flat_map(|source| source.findings(now))
+        .collect())
+}
+
+/// One finding for each of the service `domains` that no configured certificate names.
+///
+/// # Errors
+/// When a certificate cannot be used.
+pub fn uncovered_services(
+    default: &Config,
+    hosts: &[(String, HostConfig)],
+    domains: &[String],
+) -> Result<Vec<Finding>, CertificateError> {
+    let sources = load_sources(default, hosts)?;
+    let finding = |domain: String| {
+        let covers = |source: &Source| source.pair.value.facts.cover(&domain);
+        if sources.iter().any(covers) {
+            return None;
+        }
+        let is_parent = |host: &String| domain.ends_with(&format!(".{host}"));
+        let of_host = sources.iter().find(|it| it.hosts.iter().any(is_parent));
+        Some(Finding {
+            is_certain: true,
+            path: of_host.or(sources.last())?.info().path,
+            text: format!(
+                "does not name {domain}, so servers that require certificates cannot reach that \
+                 service: have one issued that names {domain}"
+            ),
+        })
+    };
+    let domains = domains.iter().map(|domain| ascii(domain));
+    Ok(domains.filter_map(finding).collect())
+}
+
+/// Loads the configured certificates. The one of `[tls]` is the last.
+fn load_sources(
+    default: &Config,
+    hosts: &[(String, HostConfig)],
+) -> Result<Vec<Source>, CertificateError> {
+    let provider = rustls::crypto::aws_lc_rs::default_provider();
     let (mut sources, mut others) = (Vec::new(), Vec::new());
     for (host, config) in hosts {
         let (table, host) = (format!("host[{host}].tls"), ascii(host));
@@ -43,10 +84,7 @@ pub fn findings(
     if let Some(paths) = pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
         sources.push(Source::load("tls".to_owned(), others, paths, &provider)?);
     }
-    Ok(sources
-        .iter()
-        .flat_map(|source| source.findings(now))
-        .collect())
+    Ok(sources)
 }
 
 /// Warns of what is certain.

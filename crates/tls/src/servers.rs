@@ -8,21 +8,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::NoServerSessionStorage;
 use rustls::sign::CertifiedKey;
-use rustls::{
-    ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
-};
+use rustls::{ClientConfig, Error, RootCertStore, ServerConfig, SignatureScheme};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use crate::client_trust::{distrusted, roots};
 use crate::error::CertificateError;
+use crate::peer_verifier::PeerVerifier;
 use crate::source::ascii;
 use crate::store::CertificateStore;
 
@@ -35,14 +33,15 @@ pub struct ServerTls {
     store: Arc<CertificateStore>,
     provider: Arc<CryptoProvider>,
     judge: Arc<WebPkiServerVerifier>,
-    called: Arc<ServerConfig>,
-    called_directly: Arc<ServerConfig>,
 }
 
 /// The certificate that another server has shown.
 #[derive(Clone)]
 pub struct ServerIdentity {
+    /// Empty unless the peer has proved that it holds the key.
     pub(crate) chain: Vec<CertificateDer<'static>>,
+    /// Why the peer's handshake signature could not be checked.
+    pub(crate) unsupported: Option<Error>,
     pub(crate) judge: Arc<WebPkiServerVerifier>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
@@ -53,6 +52,9 @@ pub enum Unproven {
     /// There is none.
     #[error("it shows no certificate")]
     Absent,
+    /// Its format or key is not supported.
+    #[error("it is too old or unusual to be checked: {0}")]
+    Unsupported(Error),
     /// No certificate can be for such a name.
     #[error("the domain is no name for a certificate")]
     Name,
@@ -79,10 +81,6 @@ fn plainly(error: &Error) -> String {
     }
 }
 
-/// Takes any certificate whose key the other side has.
-#[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
-
 /// Shows the certificate of the domain that speaks.
 #[derive(Debug)]
 struct Own(Arc<CertifiedKey>);
@@ -105,20 +103,10 @@ impl ServerTls {
         let judge =
             WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
         let judge = judge.build().map_err(|error| distrusted(path, &error))?;
-        let mut called = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(store.versions())?
-            .with_client_cert_verifier(Arc::new(Anybody(Arc::clone(&provider))))
-            .with_cert_resolver(store.https()?.cert_resolver);
-        // Who is there is asked anew each time.
-        called.send_tls13_tickets = 0;
-        let mut called_directly = called.clone();
-        called_directly.alpn_protocols = vec![ALPN.to_vec()];
         Ok(Self {
             store: Arc::clone(store),
             provider,
             judge,
-            called: Arc::new(called),
-            called_directly: Arc::new(called_directly),
         })
     }
 
@@ -130,23 +118,45 @@ impl ServerTls {
         trusted(authorities).map(drop)
     }
 
-    /// Takes the connection of another server. `is_direct`: TLS was there from the start (XEP-0368).
+    /// Accepts TLS from another server. `is_direct`: the connection begins with TLS (XEP-0368).
+    ///
+    /// `domain` is the `to` of the stream header before STARTTLS. It selects the certificate for a peer that sends no SNI, as
+    /// Prosody 0.12 does (RFC 6120 §5.4.3.1).
     ///
     /// # Errors
-    /// When there is no TLS with it.
+    /// The handshake fails.
     pub async fn accept(
         &self,
         socket: TcpStream,
+        domain: Option<&str>,
         is_direct: bool,
     ) -> io::Result<(server::TlsStream<TcpStream>, ServerIdentity)> {
-        let config = if is_direct {
-            &self.called_directly
-        } else {
-            &self.called
+        let loaded = self.store.loaded();
+        let certificates = match domain {
+            Some(domain) => Arc::new(loaded.for_clients_of(domain)),
+            None => loaded,
         };
-        let stream = TlsAcceptor::from(Arc::clone(config)).accept(socket).await?;
-        let identity = self.identity(stream.get_ref().1.peer_certificates());
+        let verifier = PeerVerifier::new(&self.provider);
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(&self.provider))
+            .with_protocol_versions(self.store.versions())
+            .map_err(io::Error::other)?
+            .with_client_cert_verifier(verifier.clone())
+            .with_cert_resolver(certificates);
+        // A resumed session has no handshake signature, so it could not authenticate the peer.
+        config.send_tls13_tickets = 0;
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        if is_direct {
+            config.alpn_protocols = vec![ALPN.to_vec()];
+        }
+        let stream = TlsAcceptor::from(Arc::new(config)).accept(socket).await?;
+        let identity = self.identity(stream.get_ref().1.peer_certificates(), &verifier);
         Ok((stream, identity))
+    }
+
+    /// Whether the certificate of the local `domain` may be used as a TLS client certificate (RFC 5280 §4.2.1.12).
+    pub fn allows_client_auth(&self, domain: &str) -> bool {
+        let loaded = self.store.loaded();
+        loaded.pair(Some(&ascii(domain))).facts.allows_client_auth
     }
 
     /// Begins TLS with the server of `remote`, and shows the certificate of `local`.
@@ -163,23 +173,31 @@ impl ServerTls {
         let name = ServerName::try_from(ascii(remote)).map_err(io::Error::other)?;
         let pair = Arc::clone(self.store.loaded().pair(Some(&ascii(local))));
         let own: Arc<dyn ResolvesClientCert> = Arc::new(Own(Arc::clone(&pair.certified)));
+        let verifier = PeerVerifier::new(&self.provider);
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.store.versions())
             .map_err(io::Error::other)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anybody(Arc::clone(&self.provider))))
+            .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(own);
         if is_direct {
             config.alpn_protocols = vec![ALPN.to_vec()];
         }
         let connector = TlsConnector::from(Arc::new(config));
         let stream = connector.connect(name, socket).await?;
-        let identity = self.identity(stream.get_ref().1.peer_certificates());
+        let identity = self.identity(stream.get_ref().1.peer_certificates(), &verifier);
         Ok((stream, identity))
     }
 
-    fn identity(&self, chain: Option<&[CertificateDer<'static>]>) -> ServerIdentity {
+    fn identity(
+        &self,
+        chain: Option<&[CertificateDer<'static>]>,
+        verifier: &PeerVerifier,
+    ) -> ServerIdentity {
+        let signature = verifier.signature();
+        let chain = chain.filter(|_| signature == Some(Ok(())));
         ServerIdentity {
+            unsupported: signature.and_then(Result::err),
             chain: chain.unwrap_or_default().to_vec(),
             judge: Arc::clone(&self.judge),
             provider: Arc::clone(&self.provider),
@@ -222,6 +240,9 @@ impl ServerIdentity {
     /// # Errors
     /// Why it proves nothing.
     pub fn proves(&self, domain: &str) -> Result<(), Unproven> {
+        if let Some(error) = &self.unsupported {
+            return Err(Unproven::Unsupported(error.clone()));
+        }
         let (own, others) = self.chain.split_first().ok_or(Unproven::Absent)?;
         let name = ServerName::try_from(ascii(domain)).map_err(|_| Unproven::Name)?;
         let verified = self
@@ -236,118 +257,6 @@ impl fmt::Debug for ServerIdentity {
         f.debug_struct("ServerIdentity")
             .field("certificates", &self.chain.len())
             .finish_non_exhaustive()
-    }
-}
-
-// === impl Anybody ===
-
-impl Anybody {
-    fn tls12(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(
-            message,
-            cert,
-            dss,
-            &self.0.signature_verification_algorithms,
-        )
-    }
-
-    fn tls13(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            cert,
-            dss,
-            &self.0.signature_verification_algorithms,
-        )
-    }
-
-    fn schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
-}
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.tls12(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.tls13(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes()
-    }
-}
-
-impl ClientCertVerifier for Anybody {
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn verify_client_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.tls12(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.tls13(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes()
     }
 }
 

@@ -84,7 +84,9 @@ impl Connection {
         }
         let keepalive = Duration::from_secs(self.config.keepalive_seconds.max(1));
         let sending = self.sending.as_ref().and_then(Sending::due);
+        let hold = self.sending.as_ref().filter(|_| self.line.is_quiet());
         let due = [
+            hold.and_then(Sending::held_until),
             self.deadline,
             self.leaves.filter(|_| !self.has_left),
             sending,
@@ -103,7 +105,7 @@ impl Connection {
             sending.give_up(&mut self.stream);
         }
         if is_stuck || self.sending.as_ref().is_some_and(|it| it.is_late(now)) {
-            tracing::debug!("another server takes nothing more");
+            self.log_failure("the peer stopped reading or acknowledging");
             self.has_ended = true;
         } else if self.deadline.is_some_and(|deadline| deadline <= now) {
             let late = StreamCondition::ConnectionTimeout.into();
@@ -128,8 +130,13 @@ impl Connection {
             sending.give_up(&mut self.stream);
             let is_missed = self.stream.is_ours() && self.stream.is_two_way() && !is_over;
             sending.broken(is_over, is_missed && self.taking.expects());
-            let refused = self.stream.was_refused().then_some(End::Refused);
-            sending.finish(refused.unwrap_or(End::Nothing));
+            if let Some(error) = self.stream.peer_error() {
+                sending.rejected(error);
+            }
+            sending.finish(End::Nothing);
+        }
+        if self.stream.is_abandoned() && !self.has_left {
+            self.log_failure("the peer disconnected without authenticating");
         }
         let outcome = if self.stream.is_open() {
             Attempt::Open

@@ -3,10 +3,12 @@
 mod ending;
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::{Condition, StreamCondition, StreamError, ns};
+use rookery_tls::ServerIdentity;
 use rookery_xml::Element;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +18,6 @@ use crate::connect;
 use crate::dialback::Verdict;
 use crate::line::{Line, Moved};
 use crate::metrics::Attempt;
-use crate::pair::Pair;
 use crate::sending::{Order, Sending};
 use crate::stream::{Claim, Effect, Management, Stream};
 use crate::taking::Taking;
@@ -38,6 +39,8 @@ pub(crate) struct Connection {
     nothing: Arc<Notify>,
     /// Its place among those of other servers, if it is one.
     place: Option<Place>,
+    /// The certificate of an incoming peer until it has authenticated, to explain a failure.
+    identity: Option<ServerIdentity>,
     /// Ways that a stream of the other server is to carry, and how many stanzas of ours that one has read on it.
     orders: Channel<Order>,
     is_offered: bool,
@@ -61,18 +64,25 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Of another server.
-    pub(crate) fn accepted(world: &Arc<World>, line: Line, stream: Stream, place: Place) -> Self {
+    pub(crate) fn accepted(
+        world: &Arc<World>,
+        line: Line,
+        stream: Stream,
+        place: Place,
+        identity: ServerIdentity,
+    ) -> Self {
         let mut connection = Self::new(world, line, stream);
         let patience = Duration::from_secs(connection.config.negotiation_timeout_seconds);
         connection.deadline = Some(connection.took + patience);
         connection.place = Some(place);
+        connection.identity = Some(identity);
         connection
     }
 
     /// Of this one, for what the order says.
     pub(crate) fn opened(world: &Arc<World>, line: Line, stream: Stream, order: Order) -> Self {
         let mut connection = Self::new(world, line, stream);
-        let mut sending = Sending::new(world, order, &connection.line);
+        let mut sending = Sending::new(world, order, &connection.line, &connection.stream);
         let Self {
             taking,
             line,
@@ -94,6 +104,7 @@ impl Connection {
             sending: None,
             nothing: Arc::default(),
             place: None,
+            identity: None,
             orders: None,
             is_offered: false,
             read: 0,
@@ -181,8 +192,13 @@ impl Connection {
                 Effect::Stanza(stanza) => self.taking.take(Ok(stanza)),
                 Effect::Fault(fault) => self.taking.take(Err(fault)),
                 Effect::Verify(claim) => self.verify(claim),
+                Effect::Failed(cause) => self.log_failure(&cause),
+                Effect::Rejected(cause) => {
+                    self.world.metrics.rejected.increment();
+                    self.log_failure(&format!("stanza rejected: {cause}"));
+                }
                 Effect::Proved(pair) => {
-                    self.deadline = None;
+                    (self.deadline, self.identity) = (None, None);
                     self.withdraw();
                     if let Some(place) = &self.place {
                         place.proved(pair);
@@ -209,6 +225,20 @@ impl Connection {
                 Effect::StartTls => {}
             }
         }
+    }
+
+    fn peer_address(&self) -> Option<SocketAddr> {
+        self.place.as_ref().map(Place::peer).or(self.line.peer)
+    }
+
+    /// Logs a failure, with what is wrong with the certificate of a peer that has not authenticated.
+    fn log_failure(&self, cause: &str) {
+        let domain = self.stream.peer();
+        let unproven = self.identity.as_ref().zip(domain);
+        let unproven = unproven.and_then(|(identity, domain)| identity.proves(domain).err());
+        let detail = unproven.map(|reason| format!("; its certificate: {reason}"));
+        let cause = format_args!("{cause}{}", detail.as_deref().unwrap_or_default());
+        self.world.failures.log(self.peer_address(), domain, cause);
     }
 
     /// Carries out what is said about acknowledgements (XEP-0198).
@@ -301,7 +331,7 @@ impl Connection {
     }
 
     fn join(&mut self, order: Order) {
-        let mut sending = Sending::new(&self.world, order, &self.line);
+        let mut sending = Sending::new(&self.world, order, &self.line, &self.stream);
         sending.join(&self.taking, self.read);
         self.sending = Some(sending);
         self.is_offered = false;
@@ -316,20 +346,19 @@ impl Connection {
             self.stream.id(),
             peer.and_then(|it| world.admission.verification(it)),
         );
+        let address = self.peer_address();
         let verifying = async move {
             let verdict = if turn.is_some() {
-                let pair = Pair::new(&claim.local, &claim.remote);
-                connect::verify(&world.reach, &pair, id, claim.key.clone()).await
+                let verified = connect::verify(&world.reach, &claim, id).await;
+                verified.unwrap_or_else(|failure| {
+                    let cause = format_args!("dialback key cannot be verified: {failure}");
+                    world.failures.log(address, Some(&claim.remote), cause);
+                    Verdict::Error(failure.condition())
+                })
             } else {
                 Verdict::Error(Condition::ResourceConstraint)
             };
             drop(turn);
-            if verdict == Verdict::Invalid {
-                tracing::debug!(
-                    domain = claim.remote,
-                    "a server says to be one that it is not"
-                );
-            }
             // The connection may have ended.
             drop(verdicts.send((claim, verdict)).await);
         };

@@ -1,7 +1,7 @@
 //! A stream with another server, without I/O (RFC 6120 §4 to §6): what the other one says on it.
 //!
-//! Stanzas are taken for pairs of domains: that of the sender, which the other server has proved to be, by its certificate
-//! (XEP-0178) or by dialback (XEP-0220), and one of ours. Where both servers want it, they also go the other way (XEP-0288).
+//! Stanzas are accepted from the domains that the peer has authenticated, by certificate (XEP-0178) or by dialback (XEP-0220).
+//! On a bidirectional stream they also go the other way (XEP-0288).
 
 mod management;
 mod proof;
@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError, ns};
-use rookery_stream::{Config, Frame, Framing, limits, stream_error};
+use rookery_stream::{Config, Frame, Framing, Scanned, limits, stream_error};
 
 use crate::dialback::{self, Verdict};
 use crate::header::{self, Greeting};
@@ -41,6 +41,10 @@ pub(crate) enum Effect {
     Stanza(Stanza),
     /// A stanza that is refused by itself.
     Fault(Box<StanzaFault>),
+    /// The next effect stands for a stanza that was rejected for this reason.
+    Rejected(String),
+    /// The stream or an authentication attempt failed for this reason, which the operator should see.
+    Failed(String),
     /// Stanzas of this pair are taken from now on.
     Proved(Pair),
     /// The other server does not believe that this one speaks for a domain of ours.
@@ -59,6 +63,8 @@ pub(crate) struct Opened {
     pub(crate) greeting: Greeting,
     /// For which domains stanzas may be sent.
     pub(crate) pair: Pair,
+    /// The remote domain as the peer spells it.
+    pub(crate) spelled_remote: String,
     pub(crate) is_two_way: bool,
     pub(crate) takes_keys: bool,
     pub(crate) acknowledges: bool,
@@ -95,8 +101,12 @@ pub(crate) struct Stream {
     /// This side has said its last word, and hears what the other one had sent before.
     is_closing: bool,
     has_ended: bool,
-    /// The other server has ended the stream with an error.
-    was_refused: bool,
+    /// The stream error that the peer sent.
+    peer_error: Option<StreamError>,
+    /// The peer's domain with A-labels, if it names itself that way.
+    ascii_peer: Option<String>,
+    /// Whether a disconnect needs no log line: a failure was reported, or the peer came only to verify a dialback key.
+    is_end_explained: bool,
 }
 
 // === impl Stream ===
@@ -124,7 +134,9 @@ impl Stream {
             most_bytes: None,
             is_closing: false,
             has_ended: false,
-            was_refused: false,
+            peer_error: None,
+            ascii_peer: None,
+            is_end_explained: false,
         }
     }
 
@@ -137,6 +149,7 @@ impl Stream {
         (stream.is_ours, stream.is_two_way) = (true, opened.is_two_way);
         (stream.takes_keys, stream.acknowledges) = (opened.takes_keys, opened.acknowledges);
         stream.most_bytes = opened.most_bytes;
+        stream.ascii_peer = Some(opened.spelled_remote).filter(|it| *it != opened.pair.remote);
         if opened.is_two_way {
             // XEP-0288 §2.2: whom this server has connected to speaks for its domain.
             stream.pairs.insert(opened.pair.clone());
@@ -183,7 +196,26 @@ impl Stream {
     }
 
     pub(crate) fn was_refused(&self) -> bool {
-        self.was_refused
+        self.peer_error.is_some()
+    }
+
+    pub(crate) fn peer_error(&self) -> Option<&StreamError> {
+        self.peer_error.as_ref()
+    }
+
+    /// The peer's domain with A-labels, if it names itself that way.
+    pub(crate) fn ascii_peer(&self) -> Option<&str> {
+        self.ascii_peer.as_deref()
+    }
+
+    /// Whether the peer has named itself and not authenticated, and no cause was reported.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        !self.is_open() && !self.is_end_explained && self.peer().is_some()
+    }
+
+    /// The local domain that the peer's header names.
+    pub(crate) fn local(&self) -> Option<&str> {
+        self.greeting.as_ref()?.to.as_deref()
     }
 
     /// Whose stanzas are taken.
@@ -192,7 +224,7 @@ impl Stream {
     }
 
     /// Who it says it is.
-    fn peer(&self) -> Option<&str> {
+    pub(crate) fn peer(&self) -> Option<&str> {
         self.greeting.as_ref()?.from.as_deref()
     }
 
@@ -206,9 +238,19 @@ impl Stream {
     pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) {
         self.framing.push(bytes);
         while !self.has_ended {
-            match self.framing.next_frame() {
-                Ok(Some(frame)) => {
-                    if let Err(error) = self.frame(frame, effects) {
+            let next = if self.receives_stanzas() {
+                self.framing.next_or_skip()
+            } else {
+                let frame = self.framing.next_frame();
+                frame.map(|frame| frame.map(Scanned::Frame))
+            };
+            match next {
+                Ok(Some(scanned)) => {
+                    let handled = match scanned {
+                        Scanned::Frame(frame) => self.frame(frame, effects),
+                        Scanned::Skipped { head, cause } => self.reject_xml(&head, cause, effects),
+                    };
+                    if let Err(error) = handled {
                         self.fail(&error, effects);
                     }
                     if let Some(Effect::StartTls) = effects.last() {
@@ -225,7 +267,11 @@ impl Stream {
         }
         let bytes = self.framing.taken().saturating_add(self.framing.buffered());
         if !self.is_open() && !self.has_ended && bytes > self.config.max_bytes_before_auth {
-            self.fail(&StreamCondition::PolicyViolation.into(), effects);
+            let error = StreamError::new(StreamCondition::PolicyViolation);
+            self.fail(
+                &error.with_text("too many bytes before authentication"),
+                effects,
+            );
         }
     }
 
@@ -233,6 +279,9 @@ impl Stream {
     pub(crate) fn fail(&mut self, error: &StreamError, effects: &mut Vec<Effect>) {
         if self.has_ended {
             return;
+        }
+        if error.condition != StreamCondition::SystemShutdown && !self.is_closing {
+            self.report(format!("sent stream error {error}"), effects);
         }
         let mut out = Vec::new();
         if self.greeting.is_none() {
@@ -259,6 +308,11 @@ impl Stream {
         if !self.has_ended {
             self.end(END.to_vec(), effects);
         }
+    }
+
+    fn report(&mut self, cause: String, effects: &mut Vec<Effect>) {
+        self.is_end_explained = true;
+        effects.push(Effect::Failed(cause));
     }
 
     fn end(&mut self, last: Vec<u8>, effects: &mut Vec<Effect>) {
@@ -290,23 +344,27 @@ impl Stream {
         let has_features = greeting.has_features;
         let is_known = to.as_ref().is_none_or(|to| self.policy.is_local(to));
         // §4.9.1.3: who is not here does not answer.
-        let name = to.as_deref().filter(|_| is_known);
+        let name = greeting.spelled_to.as_deref().filter(|_| is_known);
         let name = name.unwrap_or(self.policy.name());
-        let out = header::write(Some(name), from.as_deref(), Some(&self.id()), has_features);
+        let peer = greeting.spelled_from.as_deref();
+        let out = header::write(Some(name), peer, Some(&self.id()), has_features);
         effects.push(Effect::Send(out));
+        self.ascii_peer = greeting
+            .spelled_from
+            .clone()
+            .filter(|_| peer != from.as_deref());
         self.greeting = Some(greeting);
         if !is_known {
-            return Err(StreamCondition::HostUnknown.into());
+            let text = format!("{} is not served here", to.unwrap_or_default());
+            return Err(StreamError::new(StreamCondition::HostUnknown).with_text(text));
         }
         if !has_features && self.proof.is_none() {
             // §4.7.5: it does not know how to begin TLS.
             return Err(StreamCondition::UnsupportedVersion.into());
         }
-        if from
-            .as_ref()
-            .is_some_and(|from| !self.policy.talks_with(from))
-        {
-            return Err(StreamCondition::PolicyViolation.into());
+        if let Some(from) = from.as_ref().filter(|from| !self.policy.talks_with(from)) {
+            let error = StreamError::new(StreamCondition::PolicyViolation);
+            return Err(error.with_text(not_allowed(from)));
         }
         if has_features {
             effects.push(Effect::Send(self.features(from.as_deref())));
@@ -355,7 +413,8 @@ impl Stream {
             }
             // XEP-0288 §2.1: it counts behind TLS.
             ("bidi", two_way::NAMESPACE) if !self.is_open() => {
-                self.is_two_way = self.proof.is_some();
+                // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in Unicode.
+                self.is_two_way = self.proof.is_some() && greeting.spelled_to == greeting.to;
                 self.most_bytes = header::most_bytes(&element);
             }
             ("auth", ns::SASL) if !self.is_ours && !self.has_authenticated => {
@@ -367,9 +426,11 @@ impl Stream {
             ("result", dialback::NAMESPACE) => self.claimed(&element, effects)?,
             ("verify", dialback::NAMESPACE) => self.verify(&element, effects)?,
             ("error", ns::STREAM) => {
-                let condition = StreamError::parse(&element).condition.as_str();
-                tracing::debug!(condition, "another server ends its stream");
-                self.was_refused = true;
+                let error = StreamError::parse(&element);
+                if error.condition != StreamCondition::SystemShutdown {
+                    self.report(format!("received stream error {error}"), effects);
+                }
+                self.peer_error = Some(error);
                 self.end(END.to_vec(), effects);
             }
             _ if !self.is_open() => return Err(StreamCondition::NotAuthorized.into()),
@@ -386,6 +447,10 @@ impl Stream {
         }
         Ok(())
     }
+}
+
+fn not_allowed(remote: &str) -> String {
+    format!("federation with {remote} is not allowed")
 }
 
 /// Whether it can be a stanza, by its first letters.

@@ -20,6 +20,8 @@ pub(crate) struct Claim {
     pub(crate) remote: String,
     pub(crate) local: String,
     pub(crate) key: String,
+    /// Both domains as the peer spells them. Its key is computed over these.
+    pub(crate) spelled: Pair,
 }
 
 // === impl Stream ===
@@ -56,6 +58,7 @@ impl Stream {
             }
             _ => "invalid-authzid",
         };
+        self.report(format!("SASL EXTERNAL refused: {failure}"), effects);
         let failure = format!("<failure xmlns='{}'><{failure}/></failure>", ns::SASL);
         effects.push(Effect::Send(failure.into()));
     }
@@ -89,6 +92,7 @@ impl Stream {
             remote,
             local,
             key: result.text().trim().to_owned(),
+            spelled: spelled_addresses(result),
         };
         self.verifying += 1;
         match refusal {
@@ -113,6 +117,12 @@ impl Stream {
             return;
         }
         let is_alone = self.pairs.is_empty();
+        if verdict != Verdict::Valid {
+            let Claim { remote, local, .. } = claim;
+            let reason = self.dialback_refusal(claim, verdict);
+            let cause = format!("dialback from {remote} to {local} refused: {reason}");
+            self.report(cause, effects);
+        }
         let verdict = match verdict {
             // §2.2.1: the other pairs stay.
             Verdict::Invalid if !is_alone => Verdict::Error(Condition::Forbidden),
@@ -122,14 +132,28 @@ impl Stream {
             self.take_from(claim.remote.clone(), claim.local.clone(), effects);
         }
         let addresses = Addresses {
-            from: &claim.local,
-            to: &claim.remote,
+            from: &claim.spelled.local,
+            to: &claim.spelled.remote,
             id: None,
         };
         let answer = dialback::answer("result", addresses, verdict);
         effects.push(Effect::Send(answer));
         if verdict == Verdict::Invalid {
             self.end(END.to_vec(), effects);
+        }
+    }
+
+    fn dialback_refusal(&self, claim: &Claim, verdict: Verdict) -> String {
+        if !self.policy.is_local(&claim.local) {
+            "the domain is not served here".to_owned()
+        } else if self.proof.is_none() {
+            "TLS is required".to_owned()
+        } else if !self.policy.talks_with(&claim.remote) {
+            super::not_allowed(&claim.remote)
+        } else if verdict == Verdict::Error(Condition::NotAuthorized) {
+            "a valid certificate is required".to_owned()
+        } else {
+            verdict.to_string()
         }
     }
 
@@ -148,14 +172,29 @@ impl Stream {
         } else {
             Verdict::Error(Condition::ItemNotFound)
         };
+        self.is_end_explained = true;
+        if verdict != Verdict::Valid {
+            let cause = format!("{remote} asked to verify a dialback key of {local}: {verdict}");
+            self.report(cause, effects);
+        }
+        let spelled = spelled_addresses(verify);
         let addresses = Addresses {
-            from: &local,
-            to: &remote,
+            from: &spelled.local,
+            to: &spelled.remote,
             id: Some(id),
         };
         let answer = dialback::answer("verify", addresses, verdict);
         effects.push(Effect::Send(answer));
         Ok(())
+    }
+}
+
+/// The domains of a dialback request as the peer spells them.
+fn spelled_addresses(request: &Element) -> Pair {
+    let domain = |name| request.attribute(name).and_then(header::spelled);
+    Pair {
+        local: domain("to").unwrap_or_default(),
+        remote: domain("from").unwrap_or_default(),
     }
 }
 

@@ -17,9 +17,12 @@ impl Stream {
             || self.is_two_way && self.pairs.contains(local, remote)
     }
 
-    /// Has this server speak for one more pair of domains, for which the other one is sent a key. False if it takes none.
+    /// Piggybacks another local domain by sending a dialback key. False if the domain needs a stream of its own.
+    ///
+    /// Only bidirectional streams are shared. Otherwise Prosody sends all replies to the domain that opened the stream, and they
+    /// are lost if that one has no DNS records.
     pub(crate) fn claim(&mut self, pair: &Pair, effects: &mut Vec<Effect>) -> bool {
-        if !self.takes_keys || !self.policy.has_dialback() {
+        if !self.is_two_way || !self.takes_keys || !self.policy.has_dialback() {
             return false;
         }
         if self.claimed.insert(pair.clone()) {
@@ -27,7 +30,7 @@ impl Stream {
             let key = self.policy.keys.key(remote, local, &self.id());
             let addresses = Addresses {
                 from: local,
-                to: remote,
+                to: self.ascii_peer.as_ref().unwrap_or(remote),
                 id: None,
             };
             effects.push(Effect::Send(dialback::ask("result", addresses, &key)));

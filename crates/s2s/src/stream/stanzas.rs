@@ -1,12 +1,18 @@
-//! The stanzas of another server: which are taken, and for whom it speaks (RFC 6120 §8.1).
+//! Incoming stanzas: address checks (RFC 6120 §8.1) and the rejection of single stanzas.
+//!
+//! One stream carries the stanzas of all users of a server. Whatever a user can cause therefore costs only that stanza. The stream
+//! ends for faults of the server: XML that is not well-formed, a missing address, a domain that it has not authenticated.
 
 use bytes::Bytes;
 use rookery_stanza::{
-    Condition, ParseError, Stanza, StanzaError, StanzaFault, StreamCondition, StreamError,
+    Condition, MessageType, ParseError, Stanza, StanzaError, StanzaFault, StreamCondition,
+    StreamError,
 };
 use rookery_stream::stream_error;
+use rookery_xml::XmlError;
 
-use super::{Effect, Stream};
+use super::{Effect, Stream, is_stanza};
+use crate::envelope::{Envelope, error_in_place_of};
 
 // === impl Stream ===
 
@@ -19,58 +25,118 @@ impl Stream {
         let Some(greeting) = &self.greeting else {
             return Err(StreamCondition::BadFormat.into());
         };
-        if self.is_ours && !self.is_two_way {
-            tracing::debug!("another server sends a stanza where only this one may");
+        if !self.receives_stanzas() {
+            tracing::debug!("stanza on a unidirectional outgoing stream ignored");
             return Ok(());
         }
-        match greeting.stanza(bytes, self.framing.limits()) {
+        match greeting.stanza(bytes.clone(), self.framing.limits()) {
             Ok(stanza) => {
                 self.check(&stanza)?;
-                let is_blocked = stanza
-                    .from
-                    .as_ref()
-                    .is_some_and(|it| self.policy.blocks(it));
-                effects.push(if is_blocked {
-                    let error = StanzaError::new(Condition::PolicyViolation);
-                    Effect::Fault(Box::new(StanzaFault { stanza, error }))
-                } else {
-                    Effect::Stanza(stanza)
-                });
+                effects.push(self.unless_blocked(stanza));
+                Ok(())
             }
-            Err(ParseError::Stanza(fault)) => {
-                // One whose recipient is malformed has none here.
+            Err(ParseError::Stanza(fault)) if fault.stanza.to.is_some() => {
                 self.check(&fault.stanza)?;
                 effects.push(Effect::Fault(fault));
+                Ok(())
             }
-            Err(ParseError::Xml(refused)) => return Err(stream_error(refused)),
-            Err(ParseError::InvalidNamespace) => {
-                return Err(StreamCondition::InvalidNamespace.into());
+            Err(ParseError::Stanza(_) | ParseError::InvalidFrom) => {
+                let error = StanzaError::new(Condition::JidMalformed);
+                self.reject(&bytes, error, effects)
             }
-            Err(ParseError::InvalidFrom) => return Err(StreamCondition::ImproperAddressing.into()),
+            Err(ParseError::Xml(cause)) => self.reject_xml(&bytes, cause, effects),
+            Err(ParseError::InvalidNamespace) => Err(StreamCondition::InvalidNamespace.into()),
             Err(ParseError::UnsupportedStanzaType) => {
-                return Err(StreamCondition::UnsupportedStanzaType.into());
+                Err(StreamCondition::UnsupportedStanzaType.into())
             }
         }
+    }
+
+    /// Whether the peer may send stanzas on this stream.
+    pub(super) fn receives_stanzas(&self) -> bool {
+        self.greeting.is_some() && !self.pairs.is_empty()
+    }
+
+    /// Rejects the stanza that begins with `head` and continues, where RFC 6120 allows that.
+    pub(super) fn reject_xml(
+        &self,
+        head: &[u8],
+        cause: XmlError,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), StreamError> {
+        let condition = match cause {
+            _ if !is_stanza(head) => return Err(stream_error(cause)),
+            // §13.12, rule 4.
+            _ if cause.is_over_limit() => Condition::PolicyViolation,
+            // §11.3, rule 4. The fifth edition of XML 1.0 allows names that we refuse because the parsers of clients do.
+            XmlError::UnboundPrefix | XmlError::BadNamespace(_) | XmlError::ILLEGAL_NAME => {
+                Condition::NotAcceptable
+            }
+            _ => return Err(stream_error(cause)),
+        };
+        let error = StanzaError::new(condition).with_text(cause.to_string());
+        self.reject(head, error, effects)
+    }
+
+    /// Pushes exactly one stanza effect, because the peer counts the stanza (XEP-0198 §4).
+    fn reject(
+        &self,
+        head: &[u8],
+        error: StanzaError,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), StreamError> {
+        let envelope = Envelope::read(head).ok_or(StreamCondition::BadFormat)?;
+        // A huge attribute may have pushed the addresses out of the head of a skipped stanza.
+        let is_cut_off = head.len() >= self.framing.limits().max_stanza_bytes
+            && (envelope.stanza.from.is_none() || envelope.stanza.to.is_none());
+        if !is_cut_off {
+            self.check(&envelope.stanza)?;
+        }
+        effects.push(Effect::Rejected(error.to_string()));
+        effects.push(if !is_cut_off && envelope.is_awaited() {
+            self.unless_blocked(error_in_place_of(&envelope.stanza, error.condition))
+        } else {
+            let stanza = if !is_cut_off && envelope.is_answered() {
+                envelope.stanza
+            } else {
+                // An error stanza is never answered.
+                Stanza::message(MessageType::Error)
+            };
+            Effect::Fault(Box::new(StanzaFault { stanza, error }))
+        });
         Ok(())
     }
 
-    /// Nobody speaks for a domain that he has not proved to be (§8.1.1.2, §8.1.2.2).
+    fn unless_blocked(&self, stanza: Stanza) -> Effect {
+        let from = stanza.from.as_ref();
+        if from.is_some_and(|from| self.policy.blocks(from)) {
+            let error = StanzaError::new(Condition::PolicyViolation);
+            Effect::Fault(Box::new(StanzaFault { stanza, error }))
+        } else {
+            Effect::Stanza(stanza)
+        }
+    }
+
+    /// Checks that the sender's domain is authenticated on this stream and the recipient's is local (§8.1.1.2, §8.1.2.2).
+    ///
+    /// Any local domain is accepted, as in Prosody and ejabberd. Prosody sends the replies for a piggybacked domain on its stream
+    /// to the domain that opened ours.
     fn check(&self, stanza: &Stanza) -> Result<(), StreamError> {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return Err(StreamCondition::ImproperAddressing.into());
         };
         let (local, remote) = (to.domain(), from.domain());
-        if !self.pairs.contains(local, remote) {
-            return Err(if self.pairs.has_local(local) {
-                StreamCondition::InvalidFrom.into()
-            } else {
-                StreamCondition::HostUnknown.into()
-            });
-        }
-        // It may have been denied meanwhile.
-        let is_welcome = self.policy.talks_with(remote);
-        is_welcome
-            .then_some(())
-            .ok_or_else(|| StreamCondition::PolicyViolation.into())
+        let (condition, text) = if !self.policy.is_local(local) {
+            let text = format!("{local} is not served here");
+            (StreamCondition::HostUnknown, text)
+        } else if !self.pairs.contains(local, remote) && !self.pairs.has_remote(remote) {
+            let text = format!("{remote} is not authenticated on this stream");
+            (StreamCondition::InvalidFrom, text)
+        } else if !self.policy.talks_with(remote) {
+            (StreamCondition::PolicyViolation, super::not_allowed(remote))
+        } else {
+            return Ok(());
+        };
+        Err(StreamError::new(condition).with_text(text))
     }
 }

@@ -21,13 +21,13 @@ pub(super) enum S2sCommand {
         #[command(flatten)]
         form: Form,
     },
-    /// Make a stream to the server of another domain, as the running server does, and say how far it comes
+    /// Test federation with another domain: the stream to its server, and the way back to this one
     ///
-    /// Where our certificate does not prove who we are, the other server asks this one back, which therefore has to run.
+    /// The way back covers our DNS records, port and certificate, so the server has to be running.
     Check {
         /// The domain, such as example.org
         domain: String,
-        /// The host or domain of rooms that the stream is for; else the first host
+        /// The local host or service domain to test; the first host by default
         #[arg(long, value_name = "DOMAIN")]
         from: Option<String>,
     },

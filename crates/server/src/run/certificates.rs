@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use rookery_lifecycle::Clock;
 use rookery_telemetry::Registry;
-use rookery_tls::{CertificateStore, Finding, HostConfig, NodeTls, ensure_development_certificate};
+use rookery_tls::{
+    CertificateStore, Finding, HostConfig, NodeTls, ascii, ensure_development_certificate,
+    uncovered_services,
+};
 
 use super::accounts::prepared;
-use super::acme;
 use super::directory::DataDirectory;
 use super::error::StartError;
+use super::{acme, federation};
 use crate::config::Config;
 
 /// Loads the certificates of all hosts. A host for which none is configured gets one for development.
@@ -101,12 +104,41 @@ pub(super) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, Sta
 pub fn check(config: &Config) -> Result<usize, StartError> {
     let hosts = load_all(config)?;
     let mut findings = rookery_tls::findings(&config.tls, &hosts, &Clock::system())?;
+    if config.federation.is_on() {
+        findings.extend(service_findings(config, &hosts)?);
+    }
     if config.cluster.listen.is_some() {
         let nodes = NodeTls::load(&config.cluster.tls)?;
         findings.extend(nodes.iter().flat_map(NodeTls::findings));
     }
     tell(&findings);
     Ok(findings.iter().filter(|finding| finding.is_certain).count())
+}
+
+/// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the configuration.
+fn service_findings(
+    config: &Config,
+    configured: &[(String, HostConfig)],
+) -> Result<Vec<Finding>, StartError> {
+    let mut domains = federation::service_domains(config);
+    let uses_acme = config.acme.enabled && config.tls.certificate.is_none();
+    if !uses_acme {
+        return Ok(uncovered_services(&config.tls, configured, &domains)?);
+    }
+    let ordered: Vec<String> = acme::names(config).iter().map(|it| ascii(it)).collect();
+    domains.retain(|domain| !ordered.contains(&ascii(domain)));
+    if !configured.is_empty() {
+        return Ok(uncovered_services(&config.tls, configured, &domains)?);
+    }
+    let finding = |domain: String| Finding {
+        is_certain: true,
+        path: acme::path(&config.data_dir.join("tls")),
+        text: format!(
+            "will not name {domain}, so servers that require certificates cannot reach that service: \
+             add it to acme.names"
+        ),
+    };
+    Ok(domains.into_iter().map(finding).collect())
 }
 
 /// A command has no log.

@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::context::NodeContext;
 use super::directory::DataDirectory;
 use super::error::StartError;
-use super::{accounts, certificates as own};
+use super::{accounts, beside, certificates as own};
 use crate::config::Config;
 
 /// Has stanzas go to other servers, if `[federation]` says so.
@@ -73,8 +73,19 @@ pub fn check_files(config: &Config) -> Result<(), StartError> {
     Ok(Servers::check_files(federation)?)
 }
 
-/// Makes a stream to the server of a domain, as the running server would, and tells how far it comes. The first host makes it if none
-/// is named.
+/// The domains besides the hosts that other servers exchange stanzas with: rooms, pubsub and components.
+pub(super) fn service_domains(config: &Config) -> Vec<String> {
+    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+    let hosts: Vec<String> = hosts.collect();
+    let components = config.component.iter();
+    let components = components.filter_map(|component| BareJid::parse(&component.name).ok());
+    let mut domains = beside::rooms(config, &hosts);
+    domains.extend(beside::pubsub(config, &hosts));
+    domains.extend(components.map(|jid| jid.domain().to_owned()));
+    domains
+}
+
+/// Tests both directions between `host` and the server of `domain`, and reports each step. The default is the first host.
 ///
 /// # Errors
 /// Why this server cannot make any.
@@ -88,7 +99,7 @@ pub async fn check(
     let (clock, registry) = (Clock::system(), Registry::new());
     let store = own::load(config, &directory, &clock, &registry)?;
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
-    let domains: Vec<String> = hosts.collect();
+    let domains: Vec<String> = hosts.chain(service_domains(config)).collect();
     let host = host
         .or_else(|| domains.first().cloned())
         .unwrap_or_default();

@@ -77,7 +77,7 @@ pub(super) fn stand_in(directory: &Path, made: &Development) -> Result<(), Certi
 }
 
 /// The names for the certificate, in ASCII. There are none if no host would present it.
-fn names(config: &Config) -> Vec<String> {
+pub(super) fn names(config: &Config) -> Vec<String> {
     let hosts = accounts::prepared(config).filter(|(_, host)| host.tls.certificate.is_none());
     let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
     let mut names = Vec::new();

@@ -1,0 +1,110 @@
+//! Reads the routing attributes of a stanza that cannot be parsed as a whole, so that it can be answered with an error.
+
+use rookery_stanza::{Condition, IqType, Jid, JidFault, Kind, ParseError, Stanza, ns};
+use rookery_xml::{Element, Limits, StreamNamespaces};
+
+use crate::header;
+
+const ROUTING_ATTRIBUTES: [&[u8]; 4] = [b"from", b"to", b"id", b"type"];
+
+/// Longer attributes are left out. A JID has at most 3071 bytes, and escaping can make it six times as long.
+const MAX_ATTRIBUTE_BYTES: usize = 20 * 1024;
+
+/// A stanza without its payload.
+#[derive(Debug)]
+pub(crate) struct Envelope {
+    /// An address whose localpart or resourcepart is refused here is reduced to its domain.
+    pub(crate) stanza: Stanza,
+    pub(crate) is_from_malformed: bool,
+    pub(crate) is_to_malformed: bool,
+}
+
+impl Envelope {
+    /// Reads the start tag at the beginning of `bytes`. `None` if that is not the tag of a stanza.
+    pub(crate) fn read(bytes: &[u8]) -> Option<Self> {
+        let namespaces = StreamNamespaces::with_default(ns::CLIENT);
+        let tag = routing_tag(bytes)?;
+        let mut element = Element::parse(&tag, &namespaces, &Limits::default()).ok()?;
+        let mut address = |name| element.remove_attribute(name).and_then(|it| address(&it));
+        let (from, to) = (address("from"), address("to"));
+        let mut stanza = match Stanza::parse_again(element.to_bytes(ns::CLIENT)) {
+            Ok(stanza) => stanza,
+            Err(ParseError::Stanza(fault)) => fault.stanza,
+            Err(_) => return None,
+        };
+        let is_from_malformed = matches!(from, Some(Err(_)));
+        let is_to_malformed = matches!(to, Some(Err(_)));
+        stanza.from = from.map(|(Ok(jid) | Err(jid))| jid);
+        stanza.to = to.map(|(Ok(jid) | Err(jid))| jid);
+        Some(Self {
+            stanza,
+            is_from_malformed,
+            is_to_malformed,
+        })
+    }
+
+    /// Whether the sender gets a stanza error.
+    ///
+    /// Presence gets none, because a room removes an occupant who answers another occupant's presence with an error.
+    pub(crate) fn is_answered(&self) -> bool {
+        !self.is_from_malformed && !matches!(self.stanza.kind, Kind::Presence(_))
+    }
+
+    /// Whether a local requester waits for this stanza.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let is_response = matches!(self.stanza.kind, Kind::Iq(IqType::Result | IqType::Error));
+        is_response && !self.is_from_malformed && !self.is_to_malformed
+    }
+}
+
+/// An IQ error that takes the place of a response which cannot be delivered, so that the request is answered (RFC 6120 §8.2.3).
+pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stanza {
+    let error = rookery_stanza::StanzaError::new(condition)
+        .with_text("the response cannot be passed between the servers");
+    let id = response.id.as_deref().unwrap_or_default();
+    let mut stanza = Stanza::iq(IqType::Error, id).with_payload(error.to_element());
+    stanza.from.clone_from(&response.from);
+    stanza.to.clone_from(&response.to);
+    stanza
+}
+
+/// Parses an address. `Err` holds the domain of an address that another server may consider valid: servers differ in the
+/// characters they allow, and users choose their nicknames and resources. `None` is not an address by any rules.
+fn address(text: &str) -> Option<Result<Jid, Jid>> {
+    let fault = match Jid::parse(text) {
+        Ok(jid) => return Some(Ok(jid)),
+        Err(error) => error.fault,
+    };
+    let bare = text.split_once('/').map_or(text, |(bare, _)| bare);
+    let domain = bare.split_once('@').map_or(bare, |(_, domain)| domain);
+    let domain = Jid::parse(&header::prepared(domain).ok()?).ok()?;
+    (fault != JidFault::Empty).then_some(Err(domain))
+}
+
+/// The start tag at the beginning of `bytes` as an empty element with only the routing attributes. `bytes` may end inside the tag.
+fn routing_tag(bytes: &[u8]) -> Option<Vec<u8>> {
+    let is_name_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>');
+    let (name, mut rest) = bytes.split_at_checked(bytes.iter().position(is_name_end)?)?;
+    let mut tag = name.to_vec();
+    while let Some((attribute, after)) = split_attribute(rest) {
+        let key = attribute.split(|byte| *byte == b'=').next()?.trim_ascii();
+        if ROUTING_ATTRIBUTES.contains(&key) && attribute.len() <= MAX_ATTRIBUTE_BYTES {
+            tag.extend_from_slice(attribute);
+        }
+        rest = after;
+    }
+    tag.extend_from_slice(b"/>");
+    Some(tag)
+}
+
+/// Splits off the next attribute with the white space before it. `None` at the end of the tag.
+fn split_attribute(rest: &[u8]) -> Option<(&[u8], &[u8])> {
+    let is_delimiter = |byte: &u8| matches!(byte, b'\'' | b'"' | b'>');
+    let open = rest.iter().position(is_delimiter)?;
+    let (quote, value) = rest.get(open..)?.split_first()?;
+    if *quote == b'>' {
+        return None;
+    }
+    let length = value.iter().position(|byte| byte == quote)?;
+    rest.split_at_checked(open + length + 2)
+}

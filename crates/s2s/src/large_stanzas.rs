@@ -1,0 +1,86 @@
+//! Tracks large outgoing stanzas, for peers that have a size limit and do not advertise it (XEP-0478).
+//!
+//! Such a peer closes the stream when it meets a stanza that is too large, after processing the earlier ones. To bounce only that
+//! stanza and to send the later ones exactly once, the link has to know which one it was. With stream management, an ack request
+//! goes before each large stanza. Without it, the link holds a large stanza and its successors for a while after writing them.
+
+use std::time::Duration;
+
+use rookery_stanza::{StreamCondition, StreamError};
+use tokio::time::Instant;
+
+/// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
+pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
+
+/// Limits in use are at least this, so a held stanza up to this size never makes a larger one wait.
+const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
+
+/// A stanza is held for this long, plus the time that a peer needs to read it at 100 kB per second, as ejabberd's shaper does.
+const BASE_HOLD: Duration = Duration::from_secs(2);
+const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
+
+/// How long a size that the peer has refused is remembered.
+const REFUSAL_TTL: Duration = Duration::from_secs(600);
+
+/// What is known about the peer's size limit.
+#[derive(Debug, Default)]
+pub(crate) struct LargeStanzas {
+    /// The largest size that was held without an error.
+    accepted: usize,
+    /// The largest size that is being held; 0 if none is.
+    held: usize,
+    held_until: Option<Instant>,
+    /// The smallest size that the peer has refused, and when that is forgotten.
+    refused: Option<(usize, Instant)>,
+}
+
+impl LargeStanzas {
+    /// Whether the peer has recently refused a stanza no larger than this.
+    pub(crate) fn is_refused(&self, size: usize, now: Instant) -> bool {
+        (self.refused).is_some_and(|(refused, until)| size >= refused && now < until)
+    }
+
+    pub(crate) fn refuse(&mut self, size: usize, now: Instant) {
+        self.refused = Some((size, now + REFUSAL_TTL));
+        self.accepted = 0;
+    }
+
+    /// Whether a stanza has to wait, because an error could not be told from one about the stanza that is being held.
+    pub(crate) fn must_wait(&self, size: usize) -> bool {
+        self.held > USUALLY_ACCEPTED_BYTES && size > self.held
+    }
+
+    /// Notes a stanza that is written without stream management.
+    pub(crate) fn written(&mut self, size: usize) {
+        if size > ALWAYS_ACCEPTED_BYTES.max(self.accepted).max(self.held) {
+            (self.held, self.held_until) = (size, None);
+        }
+    }
+
+    /// Whether the flushed stanzas are still held. The first call after a large stanza starts the timer.
+    pub(crate) fn holds(&mut self, now: Instant) -> bool {
+        let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
+        let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);
+        if !holds {
+            self.accepted = self.accepted.max(self.held);
+        }
+        holds
+    }
+
+    pub(crate) fn held_until(&self) -> Option<Instant> {
+        self.held_until
+    }
+
+    pub(crate) fn end_hold(&mut self) {
+        (self.held, self.held_until) = (0, None);
+    }
+}
+
+/// Whether a stream error says that a stanza was too large. Prosody adds the condition of RFC 6120 §4.9.3.14, ejabberd only a text.
+pub(crate) fn is_about_size(error: &StreamError) -> bool {
+    let application = error.application.as_ref();
+    let text = error.text.as_deref().unwrap_or_default().to_lowercase();
+    application.is_some_and(|it| it.name() == "stanza-too-big")
+        || error.condition == StreamCondition::PolicyViolation
+            && ["too big", "too large"].iter().any(|it| text.contains(it))
+}
