@@ -30,6 +30,16 @@ auth = {{ anonymous = true }}
 name = "{open_guests}"
 auth = {{ anonymous = true, anonymous_federation = true }}
 """
+ACME = """
+data_dir = "{folder}/acme"
+[[host]]
+name = "{host}"
+[acme]
+enabled = true
+names = ["conference.{host}"]
+[federation]
+address = ["127.0.0.1:5269"]
+"""
 
 
 def stream_error(condition: str, text: str = "") -> str:
@@ -258,7 +268,7 @@ class Interop(Meeting):
         nurse, senders = Person("nurse", self.server), set()
         nurse.auto_authorize = None
         nurse.add_event_handler("presence_subscribe", lambda request: senders.add(request["from"].bare))
-        await nurse.enter()
+        self.people.append(await nurse.enter())
         await nurse.disconnect()
         return senders
 
@@ -353,6 +363,14 @@ class Interop(Meeting):
         self.assertIn(f"does not name pubsub.{OURS}", warnings)
         self.assertIn(f"{SECOND}.pem does not name conference.{SECOND}", warnings)
         self.assertNotIn(f"does not name conference.{OURS}", warnings)
+
+    async def test_check_config_names_the_services_that_acme_does_not_order(self):
+        config = self.folder / "acme.toml"
+        config.write_text(ACME.format(folder=self.folder, host=OURS))
+        command = [self.server.command[0], "check-config", str(config)]
+        warnings = (await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)).stderr
+        self.assertIn(f"will not name pubsub.{OURS}", warnings)
+        self.assertNotIn(f"conference.{OURS}", warnings)
 
     async def test_s2s_check_tests_the_way_back(self):
         stranger = await self.serve("checked.example")

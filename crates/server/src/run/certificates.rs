@@ -1,5 +1,6 @@
 //! The certificates: those of the configuration, or one for development.
 
+use std::slice;
 use std::sync::Arc;
 
 use rookery_lifecycle::Clock;
@@ -127,18 +128,21 @@ fn service_findings(
     }
     let ordered: Vec<String> = acme::names(config).iter().map(|it| ascii(it)).collect();
     domains.retain(|domain| !ordered.contains(&ascii(domain)));
-    if !configured.is_empty() {
-        return Ok(uncovered_services(&config.tls, configured, &domains)?);
+    let mut findings = Vec::new();
+    for domain in domains {
+        let uncovered = || uncovered_services(&config.tls, configured, slice::from_ref(&domain));
+        if configured.is_empty() || !uncovered()?.is_empty() {
+            findings.push(Finding {
+                is_certain: true,
+                path: acme::path(&config.data_dir.join("tls")),
+                text: format!(
+                    "will not name {domain}, so servers that require certificates cannot reach that \
+                     service: add it to acme.names"
+                ),
+            });
+        }
     }
-    let finding = |domain: String| Finding {
-        is_certain: true,
-        path: acme::path(&config.data_dir.join("tls")),
-        text: format!(
-            "will not name {domain}, so servers that require certificates cannot reach that service: \
-             add it to acme.names"
-        ),
-    };
-    Ok(domains.into_iter().map(finding).collect())
+    Ok(findings)
 }
 
 /// A command has no log.
