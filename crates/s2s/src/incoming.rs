@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::Place;
 use crate::connection::Connection;
+use crate::failure_log;
 use crate::line::Line;
 use crate::metrics::{Attempt, Direction};
 use crate::reading::{Reading, wait_for_end};
@@ -61,8 +62,7 @@ pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<Worl
 /// Starts to serve a connection from `peer`, unless a limit refuses it.
 fn admit(world: &Arc<World>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
     let Some(place) = world.admission.admit(peer) else {
-        let cause = "connection refused by a limit of [federation]";
-        world.failures.log(Some(peer), None, cause);
+        tracing::info!(%peer, "s2s connection refused by a connection limit");
         return;
     };
     let for_connection = Arc::clone(world);
@@ -93,7 +93,7 @@ async fn serve(
     let deadline = Instant::now() + Duration::from_secs(config.negotiation_timeout_seconds);
     let mut stream = Stream::new(config, world.reach.policy.clone(), secret);
     let peer = place.peer();
-    let log = |stream: &Stream, cause: &str| world.failures.log(Some(peer), stream.peer(), cause);
+    let log = |stream: &Stream, cause: &str| failure_log::log(Some(peer), stream.peer(), cause);
     if !is_direct {
         match timeout_at(deadline, begins_tls(&mut socket, &mut stream, &log)).await {
             Ok(true) => {}

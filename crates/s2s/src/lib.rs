@@ -66,7 +66,6 @@ pub use servers::Servers;
 
 use admission::Admission;
 use block_list::{BlockList, BlockListFiles};
-use failure_log::FailureLog;
 use metrics::Metrics;
 use policy::Policy;
 use received::Streams;
@@ -191,7 +190,6 @@ impl Servers {
             reach: Reach::new(config, running.identity, self.shared().block_lists.holds())?,
             inlet: running.inlet,
             nodes: running.nodes,
-            failures: FailureLog::new(running.clock.clone(), metrics.unlogged_failures.clone()),
             clock: running.clock,
             scope: running.scope,
             drain: self.shared().signal.clone(),

@@ -50,7 +50,6 @@ pub(crate) struct Metrics {
     pub(crate) listed: Gauge,
     pub(crate) suspended: Counter,
     pub(crate) rejected: Counter,
-    pub(crate) unlogged_failures: Counter,
 }
 
 // === impl Metrics ===
@@ -89,10 +88,6 @@ impl Metrics {
             rejected: registry.counter(
                 "s2s_rejected_stanzas_total",
                 "Incoming stanzas rejected for an XML limit, a bad name or a malformed address. The stream continues.",
-            ),
-            unlogged_failures: registry.counter(
-                "s2s_unlogged_failures_total",
-                "Stream failures logged only at level debug because of the log's rate limit.",
             ),
             listed: registry.gauge(
                 "s2s_block_list_entries",

@@ -10,7 +10,6 @@ use rookery_tls::ServerTls;
 
 use crate::admission::Admission;
 use crate::config::Federation;
-use crate::failure_log::FailureLog;
 use crate::metrics::Metrics;
 use crate::policy::Policy;
 use crate::received::Streams;
@@ -37,7 +36,6 @@ pub(crate) struct World {
     pub(crate) scope: TaskScope,
     pub(crate) drain: DrainSignal,
     pub(crate) metrics: Metrics,
-    pub(crate) failures: FailureLog,
     pub(crate) settings: Settings<Federation>,
     pub(crate) admission: Arc<Admission>,
     /// Those of others that can be taken up again.

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::admission::Place;
 use crate::connect;
 use crate::dialback::Verdict;
+use crate::failure_log;
 use crate::line::{Line, Moved};
 use crate::metrics::Attempt;
 use crate::sending::{Order, Sending};
@@ -195,7 +196,7 @@ impl Connection {
                 Effect::Failed(cause) => self.log_failure(&cause),
                 Effect::Rejected(cause) => {
                     self.world.metrics.rejected.increment();
-                    self.log_failure(&format!("stanza rejected: {cause}"));
+                    tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected");
                 }
                 Effect::Proved(pair) => {
                     (self.deadline, self.identity) = (None, None);
@@ -238,7 +239,7 @@ impl Connection {
         let unproven = unproven.and_then(|(identity, domain)| identity.proves(domain).err());
         let detail = unproven.map(|reason| format!("; its certificate: {reason}"));
         let cause = format_args!("{cause}{}", detail.as_deref().unwrap_or_default());
-        self.world.failures.log(self.peer_address(), domain, cause);
+        failure_log::log(self.peer_address(), domain, cause);
     }
 
     /// Carries out what is said about acknowledgements (XEP-0198).
@@ -352,7 +353,7 @@ impl Connection {
                 let verified = connect::verify(&world.reach, &claim, id).await;
                 verified.unwrap_or_else(|failure| {
                     let cause = format_args!("dialback key cannot be verified: {failure}");
-                    world.failures.log(address, Some(&claim.remote), cause);
+                    failure_log::log(address, Some(&claim.remote), cause);
                     Verdict::Error(failure.condition())
                 })
             } else {

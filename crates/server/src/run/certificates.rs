@@ -122,11 +122,10 @@ fn service_findings(
     configured: &[(String, HostConfig)],
 ) -> Result<Vec<Finding>, StartError> {
     let mut domains = federation::service_domains(config);
-    let uses_acme = config.acme.enabled && config.tls.certificate.is_none();
-    if !uses_acme {
+    let ordered = acme::names(config);
+    if !config.acme.enabled || ordered.is_empty() {
         return Ok(uncovered_services(&config.tls, configured, &domains)?);
     }
-    let ordered: Vec<String> = acme::names(config).iter().map(|it| ascii(it)).collect();
     domains.retain(|domain| !ordered.contains(&ascii(domain)));
     let mut findings = Vec::new();
     for domain in domains {
