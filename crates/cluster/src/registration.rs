@@ -28,6 +28,12 @@ const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 /// How long followers that do not answer may delay the start.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A run in the log, and when its registration was proposed.
+struct Registered {
+    run: RunId,
+    proposed_at: Instant,
+}
+
 /// The start of a run.
 pub(crate) struct Registration<'a> {
     pub(crate) member: &'a Arc<Member>,
@@ -45,18 +51,27 @@ impl Registration<'_> {
             self.found().await?;
         }
         lease::detect_failures(self.member, scope)?;
-        let mut run = self.register().await?;
+        let mut registered = self.register().await?;
         let deadline = Instant::now() + self.settings.join_timeout;
         loop {
+            let Registered { run, proposed_at } = registered;
             let acquired = lease::acquire(self.member, run, &self.settings.wait, scope);
             let Ok(acquired) = timeout_at(deadline, acquired).await else {
                 return Err(self.timed_out());
             };
-            if let Some(lease) = acquired? {
-                return Ok((run, lease));
+            match acquired? {
+                Some(lease) if proposed_at.elapsed() < lease::UNREACHABLE => {
+                    return Ok((run, lease));
+                }
+                // Peers may have reported this run as unreachable, and the leader may already be ending it.
+                Some(_) => {
+                    tracing::info!(%run, "this run was slow to connect to its peers; starting a new run");
+                }
+                None => {
+                    tracing::warn!(%run, "this run was declared dead before it served; starting a new run");
+                }
             }
-            tracing::warn!(%run, "this run was declared dead before it served; starting a new run");
-            run = self.register().await?;
+            registered = self.register().await?;
         }
     }
 
@@ -75,24 +90,25 @@ impl Registration<'_> {
             address: address.into(),
             versions: VERSIONS,
         };
-        match self.commit(&found).await? {
+        match self.commit(&found).await?.0 {
             Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             _ => Ok(()),
         }
     }
 
     /// Registers a new run, which ends the previous one of this member.
-    async fn register(&self) -> Result<RunId, ClusterError> {
+    async fn register(&self) -> Result<Registered, ClusterError> {
         let register = Command::Register {
             member: MemberId(self.member.identity.member),
             nonce: random()?,
             address: self.settings.address.as_str().into(),
             versions: VERSIONS,
         };
-        match self.commit(&register).await? {
+        let (answer, proposed_at) = self.commit(&register).await?;
+        match answer {
             Answer::Registered(run) => {
                 self.introduce(&register).await;
-                Ok(run)
+                Ok(Registered { run, proposed_at })
             }
             Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
             other => Err(ClusterError::Stopped(format!("registered with {other:?}"))),
@@ -114,8 +130,9 @@ impl Registration<'_> {
         drop(timeout(INTRODUCTION_TIMEOUT, join_all(calls)).await);
     }
 
-    /// Commits a command, and returns once this node has applied it. All nodes may have restarted at other addresses.
-    async fn commit(&self, command: &Command) -> Result<Answer, ClusterError> {
+    /// Commits a command, and returns once this node has applied it, with the start of the attempt that succeeded. All nodes may
+    /// have restarted at other addresses.
+    async fn commit(&self, command: &Command) -> Result<(Answer, Instant), ClusterError> {
         let member = self.member;
         let command = Bytes::from(command.encode());
         let cluster = &member.identity.cluster;
@@ -129,6 +146,7 @@ impl Registration<'_> {
                 return Err(ClusterError::Stopped(why));
             }
             let (mut done, mut heard) = (None, Heard::default());
+            let attempt = Instant::now();
             // A former leader restarts as a leader without a quorum, whose log would hold the command for seconds.
             if member.is_led() {
                 done = member.try_once(&command).await?;
@@ -145,8 +163,10 @@ impl Registration<'_> {
             }
             match done {
                 // The leader does not replicate to a node that it refuses.
-                Some((_, refused @ Answer::Refused(_))) => return Ok(refused),
-                Some((index, answer)) => return self.catch_up(index).await.map(|()| answer),
+                Some((_, refused @ Answer::Refused(_))) => return Ok((refused, attempt)),
+                Some((index, answer)) => {
+                    return self.catch_up(index).await.map(|()| (answer, attempt));
+                }
                 None => retry.pause(self.missing_voters(&heard)).await,
             }
         }

@@ -13,13 +13,10 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
-use super::{ANSWER, LEASE, PERIOD, in_time};
+use super::{ANSWER, LEASE, PERIOD, UNREACHABLE, in_time};
 use crate::calls::Rpc;
 use crate::member::Member;
 use crate::peers::Peers;
-
-/// A node that has not answered for so long cannot be reached from here.
-const UNREACHABLE: Duration = Duration::from_secs(6);
 
 /// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

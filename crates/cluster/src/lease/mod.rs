@@ -36,6 +36,9 @@ const LEASE: Duration = Duration::from_secs(10);
 /// How long a node may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
 
+/// A peer that has not answered for this long is reported to the leader as unreachable.
+pub(crate) const UNREACHABLE: Duration = Duration::from_secs(6);
+
 /// Waits for an answer no longer than it may take.
 async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let answer = tokio::time::timeout(ANSWER, answer).await;

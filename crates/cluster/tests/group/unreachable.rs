@@ -62,6 +62,26 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
+    /// Longer than peers wait before they report a run, and shorter than the leader waits before it ends a silent one.
+    const OUTAGE: Duration = Duration::from_secs(7);
+    let first = new(&[]).await;
+    let (plan, wire) = unreachable(&first).await;
+    let reported = RunId(2);
+    let outage = async {
+        let is_alive = |table: &Table| table.members().is_alive(reported);
+        first.until("it is registered", is_alive).await;
+        tokio::time::sleep(OUTAGE).await;
+        wire.block(false);
+    };
+    let (second, ()) = tokio::join!(plan.start(), outage);
+    let second = second.unwrap();
+    assert!(second.node.run_id() > reported && second.node.lease().holds());
+    second.stop().await;
+    first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_never_reached_fails_to_start_and_says_why() {
     let first = new(&[]).await;
     let (mut plan, wire) = unreachable(&first).await;
