@@ -66,9 +66,11 @@ class Release:
             values = (*self._settings.helm_values, *values)
         self.helm("install", NAME, chart, *(f"--values={file}" for file in files), *_set_options(values))
 
-    def upgrade(self, *values: str, after_scale: bool = False) -> None:
+    def upgrade(self, *values: str, file: Path | None = None, after_scale: bool = False) -> None:
         """`after_scale` adds the flag that the chart's README names for an upgrade after `kubectl scale`."""
         options = _set_options((*self._settings.helm_values, *values))
+        if file:
+            options.append(f"--values={file}")
         if after_scale:
             options.append("--force-conflicts")
         self.helm("upgrade", NAME, CHART, "--reset-then-reuse-values", *options)

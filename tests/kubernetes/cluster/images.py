@@ -11,14 +11,16 @@ from settings import REPOSITORY, SUITE, TOOLS
 
 CURRENT_TAG = "test"
 PREVIOUS_TAG = "previous"
+BUSYBOX = "busybox:test"
 
 
 def build_all(archives: Path, servers: dict[str, Path]) -> None:
-    """Builds the pause and Redis images, and one image of the server for each tag in `servers`."""
+    """Builds the pause, BusyBox and Redis images, and one image of the server for each tag in `servers`."""
     archives.mkdir()
     with tempfile.TemporaryDirectory(dir=archives.parent) as directory:
         scratch = Path(directory)
         _archive(_pause(scratch / "pause"), "pause:test", archives)
+        _archive(_busybox(scratch / "busybox"), BUSYBOX, archives)
         _archive(_redis(scratch / "redis"), "redis:test", archives)
         for tag, binary in servers.items():
             _archive(_server(scratch / tag, binary), f"rookery:{tag}", archives)
@@ -28,6 +30,13 @@ def _pause(directory: Path) -> Path:
     (directory / "root/bin").mkdir(parents=True)
     run("cc", "-static", SUITE / "cluster/pause.c", "-o", directory / "root/bin/pause")
     return _image_from_root(directory, "pause")
+
+
+def _busybox(directory: Path) -> Path:
+    (directory / "root/bin").mkdir(parents=True)
+    shutil.copy(TOOLS / "debian/bin/busybox", directory / "root/bin")
+    (directory / "root/bin/sleep").symlink_to("busybox")
+    return _image_from_root(directory, "busybox")
 
 
 def _redis(directory: Path) -> Path:

@@ -2,11 +2,12 @@
 
 import secrets
 
-from cluster.images import CURRENT_TAG, PREVIOUS_TAG
+from cluster.images import BUSYBOX, CURRENT_TAG, PREVIOUS_TAG
 from cluster.nodes import cordoned
 from commands import require, throughout
 from context import Context
 from release import HA, NAME, STATEFULSET, Release
+from settings import CHART
 from steps import Expect
 
 # Longer than minReadySeconds, after which the StatefulSet controller would take the next pod.
@@ -66,7 +67,8 @@ def from_previous(context: Context) -> None:
     # The previous server hangs when it restarts under a DNS name, which rules out `helm rollback`.
     with context.step("roll back", Expect()):
         before = _pod_uids(release)
-        release.upgrade(f"image.tag={PREVIOUS_TAG}", "advertise=podIP")
+        values = f"image.tag={PREVIOUS_TAG}", f"extraInitContainers[0].image=localhost/{BUSYBOX}"
+        release.upgrade(*values, file=CHART / "values-rollback.yaml")
         _wait_for_replacement(release, before)
 
 
