@@ -41,7 +41,7 @@ impl IqRequest for RegistrationRequest {
             };
         }
         // §4, rule 5: a form takes precedence.
-        match payload.children().find_map(Form::parse) {
+        match Form::child_of(payload)? {
             Some(form) => Submission::of_form(&form).map(Self::Submit),
             None => Ok(Self::Submit(Submission::of_fields(payload))),
         }

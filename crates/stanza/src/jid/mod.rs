@@ -119,6 +119,13 @@ impl Jid {
         Self::of(text.into(), domain_at, bare.len())
     }
 
+    /// Reads the address of an `xmpp:` URI (RFC 5122 §2.2).
+    pub fn from_uri(uri: &str) -> Option<Self> {
+        let path = uri.strip_prefix("xmpp:")?.split(['?', '#']).next()?;
+        let path = percent_encoding::percent_decode_str(path).decode_utf8();
+        Self::parse(&path.ok()?).ok()
+    }
+
     /// Makes an address of its parts, each prepared.
     ///
     /// # Errors

@@ -76,7 +76,7 @@ impl Command {
             node: node.into(),
             session: session.map(Into::into),
             is_canceled,
-            form: command.child("x", ns::DATA_FORMS).and_then(Form::parse),
+            form: Form::child_of(command).map_err(|_| CommandError::BadPayload)?,
         })
     }
 

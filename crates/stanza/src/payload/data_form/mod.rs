@@ -2,12 +2,23 @@
 //!
 //! Tables of results (`<reported/>`, `<item/>`; XEP-0004 §3.4) are written, and not read.
 
-use crate::ns;
+use crate::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 use std::borrow::Cow;
 
 /// The field that says what kind of form this is (XEP-0068).
 const FORM_TYPE: &str = "FORM_TYPE";
+
+/// A request has a data form that cannot be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected one data form with a valid type")]
+pub struct MalformedForm;
+
+impl From<MalformedForm> for StanzaError {
+    fn from(error: MalformedForm) -> Self {
+        Self::new(Condition::BadRequest).with_text(error.to_string())
+    }
+}
 
 /// What a form is for (XEP-0004 §3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -219,6 +230,20 @@ impl Form {
             form.push(field.to_element());
         }
         form
+    }
+
+    /// Reads the form of a request, if it has one. A form that cannot be read must not pass for an absent one, since the request
+    /// would then run with defaults that its sender did not ask for.
+    ///
+    /// # Errors
+    /// The form has no known type (XEP-0004 §3.1), or there are several.
+    pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
+        let mut forms = named(parent, "x");
+        match (forms.next(), forms.next()) {
+            (None, _) => Ok(None),
+            (Some(form), None) => Self::parse(form).map(Some).ok_or(MalformedForm),
+            (Some(_), Some(_)) => Err(MalformedForm),
+        }
     }
 
     /// Reads an `<x/>` element. `None` when it is another element, or of no known type.
