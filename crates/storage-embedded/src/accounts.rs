@@ -116,7 +116,11 @@ impl AccountStore for EmbeddedStore {
     }
 }
 
-fn create(connection: &Connection, account: &BareJid, record: &[u8]) -> rusqlite::Result<Created> {
+pub(crate) fn create(
+    connection: &Connection,
+    account: &BareJid,
+    record: &[u8],
+) -> rusqlite::Result<Created> {
     let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2) ON CONFLICT DO NOTHING";
     let mut statement = connection.prepare_cached(sql)?;
     if statement.execute([account.domain(), local(account)])? == 0 {
@@ -142,13 +146,13 @@ fn credentials(connection: &Connection, account: &BareJid) -> Result<Option<Cred
         .transpose()?)
 }
 
-fn list(
+pub(crate) fn list(
     connection: &Connection,
     host: &str,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<BareJid>, Failure> {
-    let sql = "SELECT local FROM accounts WHERE host = ?1 AND (?2 IS NULL OR local > ?2)
+    let sql = "SELECT local FROM accounts WHERE host = ?1 AND local >= coalesce(?2, '') AND local IS NOT ?2
                ORDER BY local LIMIT ?3";
     let mut statement = connection.prepare_cached(sql)?;
     let mut rows = statement.query(params![host, after, count(limit)])?;

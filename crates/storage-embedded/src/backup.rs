@@ -142,7 +142,7 @@ impl ExportAccounts for EmbeddedFiles {
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
         self.read(|connection| {
-            let sql = "SELECT local FROM accounts WHERE host = ?1 AND (?2 IS NULL OR local > ?2)
+            let sql = "SELECT local FROM accounts WHERE host = ?1 AND local >= coalesce(?2, '') AND local IS NOT ?2
                        ORDER BY local LIMIT ?3";
             let mut statement = connection.prepare_cached(sql)?;
             let name = |row: &Row<'_>| row.get::<_, String>(0);

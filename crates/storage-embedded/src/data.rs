@@ -3,10 +3,10 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, StoreError, Term,
+    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, StoreError, Term, kinds,
 };
 use rusqlite::types::Value;
-use rusqlite::{Connection, OptionalExtension, Row, params, params_from_iter};
+use rusqlite::{Connection, OptionalExtension, Params, Row, params, params_from_iter};
 
 use crate::accounts::{count, local};
 use crate::failure::Failure;
@@ -36,13 +36,7 @@ impl DataStore for EmbeddedStore {
     ) -> Result<Vec<Datum>, StoreError> {
         let (account, name) = (account.clone(), name.map(str::to_owned));
         self.read(Operation::ReadData, move |connection| {
-            let sql = "SELECT kind, name, value FROM data
-                       WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2)
-                       AND kind = ?3 AND (?4 IS NULL OR name = ?4) ORDER BY name";
-            let values = params![account.domain(), local(&account), kind, name];
-            let mut statement = connection.prepare_cached(sql)?;
-            let rows = statement.query_map(values, datum)?;
-            Ok(rows.collect::<rusqlite::Result<_>>()?)
+            Ok(read(connection, &account, kind, name.as_deref())?)
         })
         .await
     }
@@ -76,6 +70,32 @@ fn datum(row: &Row<'_>) -> rusqlite::Result<Datum> {
         name: row.get(1)?,
         value: row.get(2)?,
     })
+}
+
+/// Reads the records of a kind, or the one with `name`. One statement for both would scan the kind for each name.
+fn read(
+    connection: &Connection,
+    account: &BareJid,
+    kind: &str,
+    name: Option<&str>,
+) -> rusqlite::Result<Vec<Datum>> {
+    let sql = match name {
+        Some(_) => {
+            "SELECT kind, name, value FROM data
+             WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2) AND kind = ?3 AND name = ?4"
+        }
+        None => {
+            "SELECT kind, name, value FROM data
+             WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2) AND kind = ?3 ORDER BY name"
+        }
+    };
+    let values = [account.domain(), local(account), kind]
+        .into_iter()
+        .chain(name);
+    let mut statement = connection.prepare_cached(sql)?;
+    statement
+        .query_map(params_from_iter(values), datum)?
+        .collect()
 }
 
 /// Reads an account from one state of the store.
@@ -129,14 +149,8 @@ fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataW
         return Ok(DataWritten::NoSuchAccount);
     };
     connection.execute_batch("SAVEPOINT data_update")?;
-    let made = make(connection, id, account.domain(), &update.writes);
-    let after = made.and_then(|()| {
-        let sql = "SELECT coalesce(sum(length(CAST(name AS BLOB)) + length(value)), 0) FROM data
-                   WHERE account = ?1";
-        connection
-            .prepare_cached(sql)?
-            .query_row([id], |row| row.get::<_, i64>(0))
-    });
+    let after =
+        make(connection, id, account.domain(), &update.writes).map(|growth| before + growth);
     let limit = i64::try_from(update.limit).unwrap_or(i64::MAX);
     let fits = matches!(after, Ok(after) if after <= limit || after < before);
     if !fits {
@@ -152,12 +166,14 @@ fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataW
     Ok(DataWritten::Done)
 }
 
+/// Makes the changes, and returns by how many bytes the account's records have grown.
 fn make(
     connection: &Connection,
     id: i64,
     host: &str,
     writes: &[DataWrite],
-) -> rusqlite::Result<()> {
+) -> rusqlite::Result<i64> {
+    let mut growth = 0;
     for write in writes {
         match write {
             DataWrite::Put {
@@ -166,7 +182,11 @@ fn make(
                 value,
                 terms,
             } => {
-                remove(connection, id, kind, name)?;
+                debug_assert!(
+                    kinds::is_listed(kind),
+                    "add {kind} to rookery_storage::kinds::ALL"
+                );
+                growth += count(name.len() + value.len()) - remove(connection, id, kind, name)?;
                 let sql = "INSERT INTO data (account, kind, name, value) VALUES (?1, ?2, ?3, ?4)";
                 connection
                     .prepare_cached(sql)?
@@ -179,24 +199,30 @@ fn make(
                     statement.execute(params![host, kind, field, text, id, name])?;
                 }
             }
-            DataWrite::Remove { kind, name } => remove(connection, id, kind, name)?,
+            DataWrite::Remove { kind, name } => growth -= remove(connection, id, kind, name)?,
             DataWrite::Clear { kind } => {
-                let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2";
-                connection.prepare_cached(sql)?.execute(params![id, kind])?;
+                let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2
+                           RETURNING length(CAST(name AS BLOB)) + length(value)";
+                growth -= deleted_bytes(connection, sql, params![id, kind])?;
             }
             DataWrite::Fence(_) => {}
         }
     }
-    Ok(())
+    Ok(growth)
 }
 
-/// Removes a record; what it can be found by goes with it.
-fn remove(connection: &Connection, id: i64, kind: &str, name: &str) -> rusqlite::Result<()> {
-    let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2 AND name = ?3";
-    connection
-        .prepare_cached(sql)?
-        .execute(params![id, kind, name])?;
-    Ok(())
+/// Removes a record with its terms, and returns its bytes.
+fn remove(connection: &Connection, id: i64, kind: &str, name: &str) -> rusqlite::Result<i64> {
+    let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2 AND name = ?3
+               RETURNING length(CAST(name AS BLOB)) + length(value)";
+    deleted_bytes(connection, sql, params![id, kind, name])
+}
+
+fn deleted_bytes(connection: &Connection, sql: &str, values: impl Params) -> rusqlite::Result<i64> {
+    let mut statement = connection.prepare_cached(sql)?;
+    statement
+        .query_map(values, |row| row.get::<_, i64>(0))?
+        .sum()
 }
 
 /// Finds records by the beginnings of their terms, through the key of the table of terms.
@@ -207,13 +233,14 @@ fn find(
     terms: &[Term],
     limit: usize,
 ) -> Result<Vec<(BareJid, Datum)>, Failure> {
+    const RECORDS: &str =
+        "SELECT DISTINCT account, name FROM data_terms WHERE host = ?1 AND kind = ?2";
     let mut values = vec![Value::from(host.to_owned()), Value::from(kind.to_owned())];
-    let mut tests = Vec::with_capacity(terms.len());
+    let mut matches = Vec::with_capacity(terms.len());
     for Term { field, text } in terms {
         let at = values.len();
-        tests.push(format!(
-            "AND (data.account, data.name) IN (SELECT account, name FROM data_terms
-             WHERE host = ?1 AND kind = ?2 AND field = ?{} AND text >= ?{} AND text < ?{})",
+        matches.push(format!(
+            "{RECORDS} AND field = ?{} AND text >= ?{} AND text < ?{}",
             at + 1,
             at + 2,
             at + 3
@@ -226,16 +253,17 @@ fn find(
             end.into(),
         ]);
     }
+    if matches.is_empty() {
+        matches.push(RECORDS.to_owned());
+    }
     values.push(count(limit).into());
-    // CROSS: the records are found first, and then their accounts, not the other way round.
+    // CROSS fixes the order: the terms are searched first, and then their records and accounts.
     let sql = format!(
-        "SELECT data.kind, data.name, data.value, accounts.local FROM data
+        "SELECT data.kind, data.name, data.value, accounts.local FROM ({}) AS found
+         CROSS JOIN data ON data.account = found.account AND data.kind = ?2 AND data.name = found.name
          CROSS JOIN accounts ON accounts.id = data.account
-         WHERE accounts.host = ?1 AND data.kind = ?2 AND EXISTS (SELECT 1
-         FROM data_terms AS term WHERE term.host = ?1 AND term.kind = ?2
-         AND term.account = data.account AND term.name = data.name)
-         {} ORDER BY accounts.local LIMIT ?{}",
-        tests.join(" "),
+         ORDER BY accounts.local, data.name LIMIT ?{}",
+        matches.join(" INTERSECT "),
         values.len()
     );
     let mut statement = connection.prepare_cached(&sql)?;
@@ -243,9 +271,103 @@ fn find(
     let mut found = Vec::new();
     while let Some(row) = rows.next()? {
         let local: String = row.get(3)?;
-        let jid = BareJid::parse(&format!("{local}@{host}"))
+        let jid = BareJid::from_parts(Some(&*local).filter(|it| !it.is_empty()), host)
             .map_err(|error| StoreError::Corrupt(format!("an account: {error}")))?;
         found.push((jid, datum(row)?));
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU64, Ordering};
+
+    use super::*;
+    use crate::{accounts, schema};
+
+    fn account(number: usize) -> BareJid {
+        BareJid::parse(&format!("user{number:05}@example.org")).unwrap()
+    }
+
+    fn put(owner: usize, kind: &'static str, name: &str) -> DataUpdate {
+        let text = format!("{owner}-{name}.");
+        let write = DataWrite::Put {
+            kind,
+            name: name.to_owned(),
+            value: vec![0; 100],
+            terms: vec![Term {
+                field: "text",
+                text,
+            }],
+        };
+        DataUpdate {
+            account: account(owner),
+            writes: vec![write],
+            limit: u64::MAX,
+        }
+    }
+
+    /// The instructions of SQLite for each operation, in a store with `size` accounts, the first of which has `size` records.
+    fn costs(size: usize) -> Vec<(&'static str, u64)> {
+        let mut connection = Connection::open_in_memory().unwrap();
+        connection
+            .execute_batch("PRAGMA foreign_keys = ON")
+            .unwrap();
+        schema::migrate(&mut connection, 0).unwrap();
+        for number in 0..size {
+            accounts::create(&connection, &account(number), b"").unwrap();
+            write(&connection, &put(0, "note", &number.to_string())).unwrap();
+            write(&connection, &put(number, "note", "own")).unwrap();
+        }
+        write(&connection, &put(1, "card", "")).unwrap();
+        let steps = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&steps);
+        let count = move || counter.fetch_add(1, Ordering::Relaxed) == u64::MAX;
+        connection.progress_handler(1, Some(count)).unwrap();
+        let (db, host, first) = (&connection, "example.org", &account(0));
+        let term = terms("0-7.");
+        let last_page = account(size - 3);
+        let operations: [(_, &dyn Fn() -> usize); 6] = [
+            ("read one", &|| {
+                read(db, first, "note", Some("7")).unwrap().len()
+            }),
+            ("replace one", &|| {
+                usize::from(write(db, &put(0, "note", "7")) == Ok(DataWritten::Done))
+            }),
+            ("load", &|| {
+                load(db, first, &["card"]).unwrap().into_iter().count()
+            }),
+            ("find by a term", &|| {
+                find(db, host, "note", &term, 9).unwrap().len()
+            }),
+            ("find a kind", &|| {
+                find(db, host, "card", &[], 9).unwrap().len()
+            }),
+            ("list", &|| {
+                accounts::list(db, host, last_page.local(), 1)
+                    .unwrap()
+                    .len()
+            }),
+        ];
+        let measure = |(name, operation): (_, &dyn Fn() -> usize)| {
+            steps.store(0, Ordering::Relaxed);
+            assert_eq!(operation(), 1, "{name}");
+            (name, steps.load(Ordering::Relaxed))
+        };
+        operations.map(measure).to_vec()
+    }
+
+    fn terms(text: &str) -> [Term; 1] {
+        let text = text.to_owned();
+        [Term {
+            field: "text",
+            text,
+        }]
+    }
+
+    #[test]
+    fn operations_on_one_record_cost_the_same_in_a_store_ten_times_as_large() {
+        assert_eq!(costs(100), costs(1000));
+    }
 }

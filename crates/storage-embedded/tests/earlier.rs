@@ -2,33 +2,12 @@
 
 #![cfg(test)]
 
-use std::fs;
-use std::path::Path;
-
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{Filter, MessageLog, Page, PageQuery, Paged, Row};
 use rookery_storage::{AccountStore, DataStore};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig, check_log};
 use rookery_telemetry::Registry;
-
-/// Writes the files that a text describes.
-fn unpack(text: &str, folder: &Path) {
-    fs::create_dir(folder.join("messages")).unwrap();
-    let (mut path, mut bytes) = (folder.join("nothing"), Vec::new());
-    for line in text.lines() {
-        let (first, second) = line.split_once(' ').unwrap();
-        let Ok(place) = usize::from_str_radix(first, 16) else {
-            fs::write(&path, &bytes).unwrap();
-            (path, bytes) = (folder.join(first), vec![0; second.parse().unwrap()]);
-            continue;
-        };
-        for (at, digits) in (place..).zip(second.as_bytes().chunks(2)) {
-            let digits = std::str::from_utf8(digits).unwrap();
-            bytes[at] = u8::from_str_radix(digits, 16).unwrap();
-        }
-    }
-    fs::write(&path, &bytes).unwrap();
-}
+use rookery_testkit::hex_files;
 
 fn account(name: &str) -> BareJid {
     BareJid::parse(&format!("{name}@localhost")).unwrap()
@@ -62,7 +41,7 @@ fn say(rows: &[Row], texts: &[&str]) {
 
 async fn is_all_there(text: &str, last: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
-    unpack(text, folder.path());
+    hex_files::unpack(text, folder.path()).unwrap();
     let (store, messages) = (
         folder.path().join("rookery.sqlite"),
         folder.path().join("messages"),

@@ -131,20 +131,28 @@ impl RedisStore {
         let mut kinds: Vec<&'static str> = update.writes.iter().filter_map(kind_of).collect();
         kinds.sort_unstable();
         kinds.dedup();
-        let (command, entries) = self.updating(&update, &keys, &kinds);
+        let (command, mut entries) = self.updating(&update, &keys, &kinds);
         terms::enter(&self.wire, account, &entries).await?;
         let answer = self.wire.write(&keys, vec![command], Crowded::Refuse);
         let answer = reply::one(answer.await?)?;
-        // Those of records that were not written lead nowhere, as do those that records had before.
-        if !entries.is_empty() || answer == Value::Int(1) {
-            Box::pin(terms::settle(&self.wire, account, &kinds)).await?;
-        }
-        match answer {
+        let written = match answer {
             Value::Int(-1) => Ok(DataWritten::NoSuchAccount),
             Value::Int(-2) => Ok(DataWritten::Full),
             Value::Int(-3) => Err(fenced()),
-            _ => Ok(DataWritten::Done),
+            former => {
+                for record in reply::list(former)? {
+                    let [kind, name, terms] = reply::exactly(reply::list(record)?)?;
+                    let (kind, name) = (reply::text(kind)?, reply::text(name)?);
+                    entries.extend(Terms::read(&reply::bytes(terms)?)?.entries(&kind, &name));
+                }
+                Ok(DataWritten::Done)
+            }
+        };
+        // The entries of records that were not written are stale, and so are the former ones of those that were.
+        if !entries.is_empty() {
+            Box::pin(terms::settle_entries(&self.wire, account, &entries)).await?;
         }
+        written
     }
 
     /// What makes the changes, and the entries that are to lead to the records afterwards.

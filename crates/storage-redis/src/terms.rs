@@ -154,6 +154,47 @@ pub(crate) async fn settle(
     enter(wire, account, &(&true_ones & &stale)).await
 }
 
+/// Does what [`settle`] does for these entries alone, so that the cost does not depend on the account's other records.
+pub(crate) async fn settle_entries(
+    wire: &Wire,
+    account: &BareJid,
+    entries: &BTreeSet<Entry>,
+) -> Result<(), StoreError> {
+    let current = current_among(wire, account, entries).await?;
+    // A concurrent update may have removed them before this one wrote its records.
+    enter(wire, account, &current).await?;
+    let stale = entries - &current;
+    if stale.is_empty() {
+        return Ok(());
+    }
+    change(wire, account, &stale, "ZREM").await?;
+    // A record may have got these terms meanwhile.
+    enter(wire, account, &current_among(wire, account, &stale).await?).await
+}
+
+/// Those of `entries` that lead to a record.
+async fn current_among(
+    wire: &Wire,
+    account: &BareJid,
+    entries: &BTreeSet<Entry>,
+) -> Result<BTreeSet<Entry>, StoreError> {
+    let keys = wire.keys(account);
+    let records: BTreeSet<_> = entries.iter().map(|it| (&it.kind, &it.name)).collect();
+    let mut commands = Vec::with_capacity(records.len());
+    for (kind, name) in &records {
+        let mut command = cmd("HGET");
+        command.arg(keys.of_kind("terms", kind)).arg(name);
+        commands.push(command);
+    }
+    let mut current = BTreeSet::new();
+    for ((kind, name), answer) in records.iter().zip(wire.read(&keys, commands).await?) {
+        if let Some(terms) = reply::maybe_bytes(answer)? {
+            current.extend(Terms::read(&terms)?.entries(kind, name));
+        }
+    }
+    Ok(&current & entries)
+}
+
 async fn change(
     wire: &Wire,
     account: &BareJid,

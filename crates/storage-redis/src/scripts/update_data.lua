@@ -1,7 +1,8 @@
 -- Changes records of an account, all or none. KEYS: account, kinds, for each kind its records and its terms, and home.
 -- ARGV: epoch in 16 digits, limit in bytes, number of kinds, the kinds, and for each change p, nth kind, name, value, terms;
 -- r, nth kind, name; or c, nth kind.
--- Answers -1 without an account, -2 when there is no room, -3 when a home of a later epoch has the account, 1 if one of the records was found by terms, or else 0.
+-- Answers -1 without an account, -2 when there is no room, -3 when a home of a later epoch has the account, or else
+-- a list with kind, name and former terms of each record that had terms.
 if redis.call('EXISTS', KEYS[1]) == 0 then
   return -1
 end
@@ -64,10 +65,14 @@ end
 if changed and bytes > limit and bytes >= before then
   return -2
 end
-local found = 0
+local former = {}
 for _, record in ipairs(order) do
   local values, terms = KEYS[1 + 2 * record.kind], KEYS[2 + 2 * record.kind]
-  found = math.max(found, redis.call('HDEL', terms, record.name))
+  local had = redis.call('HGET', terms, record.name)
+  if had then
+    former[#former + 1] = {ARGV[3 + record.kind], record.name, had}
+    redis.call('HDEL', terms, record.name)
+  end
   if record.value then
     redis.call('HSET', values, record.name, record.value)
     redis.call('SADD', KEYS[2], ARGV[3 + record.kind])
@@ -79,4 +84,4 @@ for _, record in ipairs(order) do
   end
 end
 redis.call('HSET', KEYS[1], 'bytes', string.format('%.0f', bytes))
-return found
+return former

@@ -5,6 +5,7 @@
 mod answers;
 mod backup;
 mod clusters;
+mod costs;
 mod disks;
 mod erasure;
 mod faults;

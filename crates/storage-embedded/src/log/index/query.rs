@@ -337,7 +337,7 @@ pub(crate) fn accounts(
     after: Option<&str>,
     limit: usize,
 ) -> rusqlite::Result<Vec<BareJid>> {
-    let sql = "SELECT local FROM accounts WHERE host = ?1 AND (?2 IS NULL OR local > ?2)
+    let sql = "SELECT local FROM accounts WHERE host = ?1 AND local >= coalesce(?2, '') AND local IS NOT ?2
         ORDER BY local LIMIT ?3";
     let mut statement = connection.prepare_cached(sql)?;
     let locals = statement.query_map((host, after, limit_of(limit)), |row| row.get(0))?;

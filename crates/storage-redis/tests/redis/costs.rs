@@ -1,0 +1,87 @@
+//! An operation on one record does not read the others.
+
+use redis::Value;
+use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, Term};
+
+use crate::messages::{account, credentials};
+use crate::servers::{Lodging, Server};
+
+const ROOM: &str = "cave@rooms.example";
+
+fn term(text: &str) -> Term {
+    let text = format!("{text}.");
+    Term { field: "jid", text }
+}
+
+fn put(name: &str, text: &str) -> DataWrite {
+    DataWrite::Put {
+        kind: "note",
+        name: name.to_owned(),
+        value: vec![0; 100],
+        terms: vec![term(text)],
+    }
+}
+
+/// The bytes that Redis has sent, and the commands that it has run, also for scripts.
+fn work(server: &Server) -> [u64; 2] {
+    let Value::BulkString(stats) = server.ask("INFO stats") else {
+        panic!("INFO gives text");
+    };
+    let stats = String::from_utf8(stats).unwrap();
+    ["total_net_output_bytes:", "total_commands_processed:"].map(|name| {
+        let value = stats.lines().find_map(|line| line.strip_prefix(name));
+        value.unwrap().trim().parse().unwrap()
+    })
+}
+
+async fn cost(records: usize) -> [u64; 2] {
+    let (lodging, room) = (Lodging::alone().await, account(ROOM));
+    lodging
+        .create_accounts(vec![(room.clone(), credentials())])
+        .await
+        .unwrap();
+    let update = |writes| {
+        lodging.update_data(DataUpdate {
+            account: room.clone(),
+            writes,
+            limit: u64::MAX,
+        })
+    };
+    let names = (0..records).map(|number| number.to_string());
+    update(names.map(|name| put(&name, &name)).collect())
+        .await
+        .unwrap();
+    let before = work(&lodging.servers[0]);
+    for round in 0..20 {
+        let name = round.to_string();
+        update(vec![put(&name, "changed")]).await.unwrap();
+        assert_eq!(
+            lodging
+                .read_data(&room, "note", Some(&name))
+                .await
+                .unwrap()
+                .len(),
+            1
+        );
+        let found = lodging.find_data("rooms.example", "note", vec![term("changed")], 9);
+        assert_eq!(found.await.unwrap().len(), 1);
+        update(vec![DataWrite::Remove { kind: "note", name }])
+            .await
+            .unwrap();
+    }
+    let after = work(&lodging.servers[0]);
+    [after[0] - before[0], after[1] - before[1]]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operations_on_one_record_cost_the_same_beside_ten_times_as_many() {
+    let (usual, large) = (cost(100).await, cost(1000).await);
+    // The health checks of the connections add a little.
+    assert!(
+        usual
+            .iter()
+            .zip(large)
+            .all(|(usual, large)| large < 2 * usual),
+        "{usual:?}, {large:?}"
+    );
+}
