@@ -36,5 +36,11 @@ pub(crate) const HATS_COMMANDS: &str = "urn:xmpp:hats:commands";
 pub(crate) const TOMBSTONES: &str = "urn:xmpp:message-retract:1#tombstone";
 /// XEP-0425: moderated retraction.
 pub(crate) const MODERATION: &str = "urn:xmpp:message-moderate:1";
+/// XEP-0425 before version 0.3, which many clients still implement.
+pub(crate) const LEGACY_MODERATION: &str = "urn:xmpp:message-moderate:0";
+/// XEP-0424 before version 0.4.
+pub(crate) const LEGACY_RETRACTION: &str = "urn:xmpp:message-retract:0";
+/// XEP-0422, which carries the legacy moderation.
+pub(crate) const FASTENING: &str = "urn:xmpp:fasten:0";
 /// XEP-0313: queries by ids and in any order.
 pub(crate) const ARCHIVE_EXTENDED: &str = "urn:xmpp:mam:2#extended";

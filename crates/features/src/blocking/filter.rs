@@ -74,7 +74,7 @@ impl StanzaFilter for Filter {
             return Verdict::Pass;
         }
         self.stopped.of(Direction::In).increment();
-        keep_out(stanza)
+        keep_out(stanza, account)
     }
 
     fn reaches(
@@ -103,8 +103,14 @@ fn is_replaced(account: AccountView<'_>, session: Option<&Jid>) -> bool {
 }
 
 /// What becomes of what somebody sends that the account keeps out: it looks as if it were offline.
-pub(crate) fn keep_out(stanza: &Stanza) -> Verdict {
+pub(crate) fn keep_out(stanza: &Stanza, account: AccountView<'_>) -> Verdict {
+    let is_from_room = || {
+        let from = stanza.from.as_ref();
+        from.is_some_and(|from| account.sessions.nickname_in(from).is_some())
+    };
     match stanza.kind {
+        // Rooms take an error for a private message as a sign that the recipient is gone (XEP-0045 §18.1.2).
+        Kind::Message(_) if is_from_room() => Verdict::Ignore,
         Kind::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
         Kind::Iq(_) if stanza.is_request() => unavailable(),
         // Presence and answers. Of messages: an error in answer to one occupant would put the account

@@ -47,7 +47,7 @@ impl StanzaFilter for Filter {
         }
         match decide(incoming(stanza.kind), from, stanza.to.as_ref(), account) {
             Action::Allow => Verdict::Pass,
-            Action::Deny => keep_out(stanza),
+            Action::Deny => keep_out(stanza, account),
         }
     }
 

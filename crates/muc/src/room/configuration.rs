@@ -1,7 +1,7 @@
 //! XEP-0045 §10.1, §10.2 and §10.9: what owners do with the room itself.
 
 use rookery_stanza::payload::data_form::{Form, FormType};
-use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError};
 use rookery_storage::Term;
 use rookery_xml::Element;
 
@@ -48,8 +48,7 @@ impl Room {
             step.send(request.result_reply(None));
             return Ok(());
         }
-        let form = query.child("x", names::DATA_FORMS).and_then(Form::parse);
-        match form {
+        match Form::child_of(query).map_err(StanzaError::from)? {
             Some(form) if form.form_type == FormType::Cancel => {
                 // §10.1.3: nobody has been in the room; §10.2: nothing changes.
                 if self.is_locked {
@@ -103,7 +102,7 @@ impl Room {
             (&people.admins, Affiliation::Admin),
         ];
         if people.owners.as_ref().is_some_and(Vec::is_empty) {
-            return refuse(Condition::NotAcceptable);
+            return refuse(Condition::Conflict); // §10.4
         }
         for (list, affiliation) in lists {
             let Some(list) = list else { continue };

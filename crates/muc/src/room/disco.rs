@@ -14,19 +14,21 @@ const OWN_NICK: &str = "x-roomuser-item";
 const TRAFFIC: &str = "http://jabber.org/protocol/muc#traffic";
 
 /// What every room does.
-const FEATURES: [&str; 21] = [
+const FEATURES: [&str; 23] = [
     names::DISCO_INFO,
     names::DISCO_ITEMS,
     ns::MUC,
     ns::STABLE_ID,
     ns::SELF_PING,
     ns::REGISTER_FORM,
+    ns::REQUEST,
     ns::ROOM_CONFIG,
     ns::ROOM_INFO,
     ns::REGISTER,
     ns::VCARD,
     ns::OCCUPANT_ID,
     ns::MODERATION,
+    ns::LEGACY_MODERATION,
     names::ARCHIVE,
     ns::ARCHIVE_EXTENDED,
     names::STANZA_ID,
@@ -84,46 +86,48 @@ impl Room {
         let query = features.fold(query, |query, var| {
             query.with_child(Element::new("feature", names::DISCO_INFO).with_attribute("var", var))
         });
-        Ok(query.with_child(self.about_form().to_element()))
+        Ok(query.with_child(self.about_form(from).to_element()))
     }
 
-    /// More about the room (§16.5.4). The subject is for those who are there, or can find the room.
-    fn about_form(&self) -> Form {
+    /// Builds the extended room information (§16.5.4). Clients read from it what occupants may do.
+    fn about_form(&self, user: &Jid) -> Form {
+        let (access, talk) = (&self.settings.access, &self.settings.talk);
         let about = &self.settings.about;
         let line = |name: &'static str, value: String| {
             let field = Field::new(name).with_type(FieldType::TextSingle);
             (!value.is_empty()).then(|| field.with_value(value))
         };
-        let is_open = self.settings.access.is_public && !self.settings.access.is_members_only;
-        let subject = if is_open {
+        let flag = |name: &'static str, is_on: bool| {
+            let field = Field::new(name).with_type(FieldType::Boolean);
+            Some(field.with_value(if is_on { "1" } else { "0" }))
+        };
+        let has_details = self.discloses_details_to(user);
+        let subject = if has_details {
             self.subject_text()
         } else {
             String::new()
         };
         let owners = self.affiliations.with(Affiliation::Owner);
-        let owners = owners.filter(|_| self.settings.visibility.shows_jids);
+        let owners = owners.filter(|_| has_details && self.settings.visibility.shows_jids);
         let owners: Vec<String> = owners.map(|(account, _)| account.to_string()).collect();
         let contacts = Field::new("muc#roominfo_contactjid").with_type(FieldType::JidMulti);
         let contacts = (!owners.is_empty()).then(|| contacts.with_values(owners));
-        let subject_is_free = if self.settings.talk.anybody_changes_subject {
-            "1"
-        } else {
-            "0"
-        };
         let fields = [
             line("muc#roominfo_description", about.description.clone()),
             line("muc#roominfo_lang", about.language.clone()),
             line("muc#roominfo_subject", subject),
-            Some(
-                Field::new("muc#roominfo_subjectmod")
-                    .with_type(FieldType::Boolean)
-                    .with_value(subject_is_free),
+            flag("muc#roominfo_subjectmod", talk.anybody_changes_subject),
+            flag("muc#roomconfig_changesubject", talk.anybody_changes_subject),
+            flag(
+                "muc#roomconfig_allowinvites",
+                access.members_invite || !access.is_members_only,
+            ),
+            line(
+                "muc#roomconfig_allowpm",
+                talk.private_messages.as_str().to_owned(),
             ),
             line("muc#roominfo_occupants", self.occupants.len().to_string()),
-            line(
-                "muc#maxhistoryfetch",
-                self.settings.talk.history.to_string(),
-            ),
+            line("muc#maxhistoryfetch", talk.history.to_string()),
             line("muc#roomconfig_roomname", about.name.clone()),
             line("muc#roomconfig_pubsub", about.pubsub.clone()),
             line("hats#hash", self.hats.hash().unwrap_or_default()),
@@ -150,19 +154,13 @@ impl Room {
         }
     }
 
-    /// §6.5: who is there, for those who are, and of a room that everybody finds and may enter, for everybody.
+    /// Lists the occupants (§6.5), or the commands.
     pub(super) fn items(&self, query: &Element, from: &Jid) -> Element {
         if query.attribute("node") == Some(names::COMMANDS) {
             return self.commands(from);
         }
         let answer = Element::new("query", names::DISCO_ITEMS);
-        let access = &self.settings.access;
-        let is_open = access.is_public
-            && !self.is_locked
-            && !access.is_members_only
-            && access.password.is_none()
-            && self.affiliation(from) != Affiliation::Outcast;
-        if query.attribute("node").is_some() || !(is_open || self.occupants.of(from).is_some()) {
+        if query.attribute("node").is_some() || !self.discloses_details_to(from) {
             return answer;
         }
         let occupants = self

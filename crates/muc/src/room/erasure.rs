@@ -38,10 +38,14 @@ impl Room {
         now: u64,
         step: &mut Step,
     ) -> Refused {
-        let Some(account) = form.value(WHOSE).and_then(|jid| self.account_of(jid)) else {
-            return bad_payload();
-        };
         let own = self.affiliation(from);
+        let account = form.value(WHOSE).and_then(|jid| self.account_of(jid));
+        let account = match account {
+            Some(account) => account,
+            // Another error would tell outsiders which nicknames are in use.
+            None if !self.is_insider(from) => return refuse(Condition::Forbidden),
+            None => return bad_payload(),
+        };
         let is_above = own == Affiliation::Owner
             || (own == Affiliation::Admin && self.affiliations.of(&account) < own);
         if account != from.bare() && !is_above {

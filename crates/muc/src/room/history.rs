@@ -8,7 +8,7 @@ use rookery_xml::Element;
 
 use super::Room;
 use super::step::Step;
-use crate::ns;
+use crate::{MAX_ANSWER_BYTES, ns};
 
 /// The last messages of a room, as they were sent.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ impl History {
     pub(crate) fn select(&self, room: &BareJid, wanted: Wanted, most: usize) -> Vec<Stanza> {
         let stanzas = wanted.stanzas.unwrap_or(most).min(most);
         let mut left = wanted.characters.unwrap_or(usize::MAX);
-        let mut chosen = Vec::new();
+        let (mut chosen, mut bytes) = (Vec::new(), 0);
         for past in self.messages.iter().rev().take(stanzas) {
             if wanted.since.is_some_and(|since| past.received < since) {
                 break;
@@ -64,6 +64,11 @@ impl History {
             let stanza = past.stanza.clone().with_payload(delay);
             let mut written = Vec::new();
             stanza.write(&mut written);
+            bytes += written.len();
+            // §7.2.13 lets a room send less than was asked for.
+            if bytes > MAX_ANSWER_BYTES && !chosen.is_empty() {
+                break;
+            }
             let Some(rest) = left.checked_sub(String::from_utf8_lossy(&written).chars().count())
             else {
                 break;

@@ -70,6 +70,7 @@ impl Room {
                     ..self.affiliations.get(&account)
                 };
                 self.write_affiliation(&account, member, step);
+                self.announce_affiliation(&account, step);
             }
             let mut invite = (*invitation)
                 .clone()
@@ -112,10 +113,10 @@ impl Room {
         } else {
             self.occupants.of_account(&account).next()
         };
-        let Some(inviter) = inviter else {
-            return refuse(Condition::ItemNotFound);
-        };
-        step.fan(message, inviter.jids());
+        // An error would tell anybody whether an account is in the room.
+        if let Some(inviter) = inviter {
+            step.fan(message, inviter.jids());
+        }
         Ok(())
     }
 }

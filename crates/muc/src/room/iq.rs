@@ -43,7 +43,7 @@ impl Room {
             ("query", ns::REGISTER) => Some(self.registration(from)?),
             ("query", names::DISCO_INFO) if !is_set => Some(self.info(&payload, from)?),
             ("query", names::DISCO_ITEMS) if !is_set => Some(self.items(&payload, from)),
-            ("moderate", ns::MODERATION) if is_set => {
+            ("moderate", ns::MODERATION) | ("apply-to", ns::FASTENING) if is_set => {
                 return self.moderate(&payload, stanza, from, now, step);
             }
             (Command::NAME, names::COMMANDS) if is_set => {
@@ -61,22 +61,13 @@ impl Room {
         Ok(())
     }
 
-    /// XEP-0313 §5.1.2: occupants and members can read the archive; whoever else may enter, if the room is configured so.
+    /// Passes on a query of the archive (XEP-0313 §5.1.2).
     fn ask_archive(&self, stanza: &Stanza, from: &Jid, step: &mut Step) -> Refused {
-        let affiliation = self.affiliation(from);
-        let is_there = self.occupants.of(from).is_some();
-        let access = &self.settings.access;
-        let is_open = !access.is_members_only && access.password.is_none();
-        let may_read = is_there
-            || affiliation >= Affiliation::Member
-            || (affiliation == Affiliation::None
-                && is_open
-                && !self.is_locked
-                && self.settings.visibility.is_logged);
-        if !may_read {
+        if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
         }
-        let sees_jids = affiliation >= Affiliation::Admin || self.sees_jids(self.role(from));
+        let sees_jids =
+            self.affiliation(from) >= Affiliation::Admin || self.sees_jids(self.role(from));
         let request = stanza.clone();
         step.then.push(Effect::Archive { request, sees_jids });
         Ok(())

@@ -37,11 +37,12 @@ impl Room {
             return refuse(Condition::JidMalformed);
         }
         if let Some(occupant) = self.occupants.of(from) {
-            if occupant.nick() != nick {
-                return self.change_nick(stanza, (from, to), step);
+            if occupant.nick() == nick {
+                let occupant = occupant.clone();
+                self.change_presence(&occupant, (from, session), stanza, step);
+            } else {
+                self.change_nick(stanza, (from, to, session), x.is_some(), step)?;
             }
-            let occupant = occupant.clone();
-            self.change_presence(&occupant, (from, session), stanza, step);
             // §7.2.2: its client has lost what it knew.
             if let Some(x) = x {
                 self.welcome(from, &x, &[], now, step);
@@ -98,6 +99,7 @@ impl Room {
             presence: presence::cleaned(stanza.clone(), &self.jid),
             since: there.map_or(now, |it| it.since),
             session,
+            has_private_messages: false,
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {

@@ -1,6 +1,6 @@
 //! XEP-0045 §7.14, §18.1.2 and §11: leaving a room, and those who vanish.
 
-use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
+use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::Room;
 use super::occupants::Client;
@@ -23,11 +23,25 @@ impl Room {
     /// An error came from a client: if that means that it cannot be reached, it is not in the room any more.
     pub(super) fn vanished(&mut self, from: &Jid, stanza: &Stanza, step: &mut Step) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
-        let is_gone =
-            error.is_none_or(|error| is_unreachable(StanzaError::parse(&error).condition));
-        if is_gone {
-            self.lost(from, step);
+        match error.map(|error| StanzaError::parse(&error).condition) {
+            // A block list answers a private message with the same error (XEP-0191 §3.3). A client that is really gone also
+            // bounces a message from the room itself.
+            Some(Condition::ServiceUnavailable)
+                if self.may_answer_private_message(from, stanza) =>
+            {
+                let probe = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
+                step.send(probe.with_to(from.clone()));
+            }
+            Some(condition) if !is_unreachable(condition) => {}
+            _ => self.lost(from, step),
         }
+    }
+
+    fn may_answer_private_message(&self, from: &Jid, error: &Stanza) -> bool {
+        let occupant = self.occupants.of(from);
+        let mut clients = occupant.into_iter().flat_map(|it| &it.clients);
+        error.to.as_ref().is_some_and(Jid::is_full)
+            && clients.any(|it| it.jid == *from && it.has_private_messages)
     }
 
     /// A client is gone without having said so.

@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::affiliations::Affiliated;
 use super::join::write_occupant;
 use super::occupants::Occupant;
-use super::presence::{Note, code_of, status, user};
+use super::presence::{Note, status};
 use super::record::AffiliationRecord;
 use super::step::Step;
 use super::{Refused, Room, refuse};
@@ -75,6 +75,7 @@ impl Room {
         let own = self.affiliation(from);
         let visibility = &self.settings.visibility;
         let is_shown = visibility.shows_jids
+            && self.is_insider(from)
             && (own >= Affiliation::Member || visibility.see_members.contains(&self.role(from)));
         match affiliation {
             Affiliation::Outcast | Affiliation::None => own >= Affiliation::Admin,
@@ -196,8 +197,11 @@ impl Room {
                 || (account.local().is_none() && it.account.domain() == account.domain())
         });
         let present: Vec<String> = present.map(|it| it.nick().to_owned()).collect();
-        if present.is_empty() && decision.is_by_others && self.affiliations.of(account) != before {
-            self.notify_absent(account, before, after);
+        if present.is_empty() && self.affiliations.of(account) != before {
+            self.announce_affiliation(account, after);
+            if decision.is_by_others {
+                self.notify_absent(account, before, after);
+            }
         }
         for nick in present {
             self.follow(&nick, before, decision, (step, after));
@@ -233,6 +237,9 @@ impl Room {
         let is_demoted = before >= Affiliation::Admin && now < Affiliation::Admin;
         let role = if is_demoted {
             usual
+        } else if now == before {
+            // Reserving a nickname does not give back the voice that a moderator took.
+            occupant.role
         } else {
             occupant.role.max(usual)
         };
@@ -252,29 +259,6 @@ impl Room {
         }
         step.records.append(&mut rest.records);
         after.then.append(&mut rest.then);
-    }
-
-    /// Somebody who is not there is told of his affiliation (§18.1.1, rule 2), and invited if only members may enter (§9.5).
-    fn notify_absent(&self, account: &BareJid, before: Affiliation, after: &mut Step) {
-        let now = self.affiliations.of(account);
-        if account.local().is_none() {
-            return;
-        }
-        if self.settings.access.is_members_only
-            && before == Affiliation::None
-            && now >= Affiliation::Member
-        {
-            let invite =
-                Element::new("invite", ns::USER).with_attribute("from", self.jid.to_string());
-            return after.send(self.invitation(invite).with_to(account.to_jid()));
-        }
-        let item = Element::new("item", ns::USER)
-            .with_attribute("affiliation", now.as_str())
-            .with_attribute("role", Role::None.as_str());
-        let x = user(item).with_child(code_of(status::AFFILIATION_CHANGED));
-        let notice = Stanza::message(rookery_stanza::MessageType::Normal);
-        let notice = notice.with_from(self.jid.to_jid()).with_payload(x);
-        after.send(notice.with_to(account.to_jid()));
     }
 
     pub(super) fn write_affiliation(

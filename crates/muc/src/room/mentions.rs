@@ -10,20 +10,12 @@ use rookery_xml::Element;
 use super::Room;
 use super::occupants::Occupant;
 use super::step::{Effect, Step};
-use crate::affiliation::Affiliation;
 
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 /// XEP-0372.
 const REFERENCE: &str = "urn:xmpp:reference:0";
 /// The most members that one message mentions.
 const MOST: usize = 50;
-
-/// The address in an `xmpp:` URI (RFC 5122 §2.2).
-fn address(uri: &str) -> Option<Jid> {
-    let path = uri.strip_prefix("xmpp:")?.split(['?', '#']).next()?;
-    let path = percent_encoding::percent_decode_str(path).decode_utf8();
-    Jid::parse(&path.ok()?).ok()
-}
 
 impl Room {
     /// Has a message go to those members who are away, and are to hear of it.
@@ -36,7 +28,7 @@ impl Room {
         members.extend(self.affiliations.hearing_all().cloned());
         let is_away = |account: &&BareJid| {
             **account != sender.account
-                && self.affiliations.of(account) >= Affiliation::Member
+                && self.is_insider(account.as_jid())
                 && self.occupants.of_account(account).next().is_none()
         };
         let away: Vec<Jid> = members
@@ -54,7 +46,7 @@ impl Room {
         let mut found = Vec::new();
         for child in message.children().unwrap_or_default() {
             if child.is("reference", REFERENCE) && child.attribute("type") == Some("mention") {
-                let jid = child.attribute("uri").and_then(address);
+                let jid = child.attribute("uri").and_then(Jid::from_uri);
                 let Some(jid) = jid else { continue };
                 let nick = jid.resource().filter(|_| jid.bare() == self.jid);
                 match nick {

@@ -6,13 +6,20 @@
 //! * `invitation`, `voice`, `registration`: what people ask of a room and of its moderators;
 //! * `roles`, `lists`, `configuration`: what moderators, administrators and owners do;
 //! * `commands`: what is done by forms: `hats`, and `erasure` of what somebody said;
+//! * `disclosure`: what users outside the room may see;
 //! * `disco`, `iq`, `vcard`, `moderation`: the rest.
 
+mod affiliation_notices;
 mod affiliations;
+#[cfg(test)]
+mod client_tests;
 #[cfg(test)]
 mod command_tests;
 mod commands;
 mod configuration;
+mod disclosure;
+#[cfg(test)]
+mod disclosure_tests;
 mod disco;
 pub(crate) mod erasure;
 mod hats;

@@ -23,7 +23,11 @@ impl Room {
         if moderator.role != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
-        if moderate.child("retract", names::RETRACTION).is_none() {
+        let (action, retraction) = match moderate.child("moderate", ns::LEGACY_MODERATION) {
+            Some(legacy) => (legacy, ns::LEGACY_RETRACTION),
+            None => (moderate, names::RETRACTION),
+        };
+        if action.child("retract", retraction).is_none() {
             return refuse(Condition::BadRequest);
         }
         let Some(row) = moderate
@@ -32,7 +36,7 @@ impl Room {
         else {
             return refuse(Condition::ItemNotFound);
         };
-        let reason = moderate.child("reason", ns::MODERATION);
+        let reason = action.child("reason", action.namespace());
         let reason = reason.map(|reason| {
             let text = reason.text().into_owned();
             Element::new("reason", names::RETRACTION).with_text(text)
@@ -99,6 +103,7 @@ pub(super) fn notice(
     moderated: &Element,
     reason: Option<Element>,
 ) -> Stanza {
+    let legacy = legacy_notice(row, moderated, reason.as_ref());
     let retract = Element::new("retract", names::RETRACTION)
         .with_attribute("id", row.to_string())
         .with_child(moderated.clone());
@@ -107,6 +112,21 @@ pub(super) fn notice(
     notice
         .with_id(format!("moderated-{row}"))
         .with_payload(retract)
+        .with_payload(legacy)
+}
+
+/// Builds the `<apply-to/>` of XEP-0425 version 0.2.
+fn legacy_notice(row: RowId, moderated: &Element, reason: Option<&Element>) -> Element {
+    let by = moderated.attribute("by").unwrap_or_default();
+    let mut legacy = Element::new("moderated", ns::LEGACY_MODERATION)
+        .with_attribute("by", by.to_owned())
+        .with_child(Element::new("retract", ns::LEGACY_RETRACTION));
+    if let Some(reason) = reason {
+        legacy.push(Element::new("reason", ns::LEGACY_MODERATION).with_text(reason.text()));
+    }
+    Element::new("apply-to", ns::FASTENING)
+        .with_attribute("id", row.to_string())
+        .with_child(legacy)
 }
 
 /// `<retracted/>` (XEP-0424 §4).

@@ -19,11 +19,13 @@ impl Room {
         Ok(())
     }
 
-    /// An occupant takes another nickname, with all of his clients.
+    /// An occupant takes another nickname, with all clients. A client that `is_joining` gets its own presence after the
+    /// other occupants', as on any join (§7.2.2).
     pub(super) fn change_nick(
         &mut self,
         stanza: &Stanza,
-        (from, to): (&Jid, &Jid),
+        (from, to, session): (&Jid, &Jid, u64),
+        is_joining: bool,
         step: &mut Step,
     ) -> Refused {
         let nick = to.resource().unwrap_or_default();
@@ -45,20 +47,23 @@ impl Room {
             clients: Vec::new(),
             ..before.clone()
         };
-        for client in before.clients {
-            let presence = if client.jid == *from {
-                presence::cleaned(stanza.clone(), &self.jid)
-            } else {
-                client.presence.clone()
-            };
-            let client = Client { presence, ..client };
+        for mut client in before.clients {
+            if client.jid == *from {
+                client.presence = presence::cleaned(stanza.clone(), &self.jid);
+                client.session = session;
+            }
             write_occupant(&after, &client, step);
             self.occupants.put(after.clone(), client);
         }
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.clients.iter().find(|it| it.jid == *from)
         {
-            self.announce(occupant, client, &Note::default(), step);
+            let note = Note::default();
+            self.announce_to_others(occupant, client, &note, step);
+            let mut own = occupant.jids();
+            own.retain(|jid| !is_joining || jid != from);
+            let presence = self.presence(occupant, (client, occupant.role), &note, (true, true));
+            step.fan(presence, own);
         }
         Ok(())
     }

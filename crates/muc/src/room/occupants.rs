@@ -38,6 +38,8 @@ pub(crate) struct Client {
     pub(crate) since: u64,
     /// By which session; 0 if that is not known.
     pub(crate) session: u64,
+    /// Whether it was sent a private message, so that an error from its server may concern that message only. Not stored.
+    pub(crate) has_private_messages: bool,
 }
 
 // === impl Occupants ===
@@ -93,6 +95,14 @@ impl Occupants {
     pub(crate) fn set_role(&mut self, nick: &str, role: Role) {
         if let Some(occupant) = self.by_nick.get_mut(nick) {
             occupant.role = role;
+        }
+    }
+
+    /// Notes that an occupant's clients were sent a private message.
+    pub(crate) fn note_private_message(&mut self, nick: &str) {
+        let occupant = self.by_nick.get_mut(nick);
+        for client in occupant.into_iter().flat_map(|it| &mut it.clients) {
+            client.has_private_messages = true;
         }
     }
 

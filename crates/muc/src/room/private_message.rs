@@ -9,7 +9,7 @@ use crate::ns;
 
 impl Room {
     pub(super) fn private_message(
-        &self,
+        &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         step: &mut Step,
@@ -28,6 +28,7 @@ impl Room {
         let mut message = self.reflected(stanza, sender);
         message.append(Element::new("x", ns::USER));
         step.fan(message, recipient.jids());
+        self.occupants.note_private_message(nick);
         Ok(())
     }
 }

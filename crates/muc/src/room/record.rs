@@ -196,6 +196,7 @@ impl Room {
                 presence,
                 since: record.since,
                 session: record.session,
+                has_private_messages: false,
             },
         );
     }

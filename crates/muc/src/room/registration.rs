@@ -1,7 +1,7 @@
 //! XEP-0045 §7.10 and §9.9: becoming a member, with a nickname that nobody else gets.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
-use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError, ns as names};
+use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use super::affiliations::Affiliated;
@@ -23,9 +23,7 @@ impl Room {
     /// What it takes to register.
     pub(super) fn registration(&self, from: &Jid) -> Result<Element, Box<StanzaError>> {
         let entry = self.affiliations.get(&from.bare());
-        if self.affiliation(from) == Affiliation::Outcast {
-            return refuse(Condition::NotAllowed);
-        }
+        self.may_register(from)?;
         let query = Element::new("query", ns::REGISTER);
         let known = entry
             .nick
@@ -65,13 +63,11 @@ impl Room {
     ) -> Refused {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
-        if affiliation == Affiliation::Outcast {
-            return refuse(Condition::NotAllowed);
-        }
+        self.may_register(from)?;
         if query.child("remove", ns::REGISTER).is_some() {
             return self.unregister(&account, request, step);
         }
-        let form = query.child("x", names::DATA_FORMS).and_then(Form::parse);
+        let form = Form::child_of(query).map_err(StanzaError::from)?;
         let form = form.filter(|form| form.form_type == FormType::Submit);
         let form = form.filter(|form| form.kind() == Some(ns::REGISTER_FORM));
         let value = |name| form.as_ref().and_then(|form| form.value(name));
@@ -83,18 +79,34 @@ impl Room {
             return refuse(Condition::BadRequest);
         };
         let nick = address.resource().unwrap_or_default();
-        self.claim(&account, nick)?;
-        if self.settings.access.is_members_only && affiliation < Affiliation::Member {
+        // In these rooms membership grants entry or voice.
+        let needs_approval =
+            self.settings.access.is_members_only || self.settings.talk.is_moderated;
+        if needs_approval && affiliation < Affiliation::Member {
             self.ask_administrators(&account, (nick, hears_all), step);
             step.send(request.result_reply(None));
             return Ok(());
         }
-        if self.affiliations.len() >= self.rules.config.get().most_affiliations {
+        self.claim(&account, nick)?;
+        let is_full = self.affiliations.len() >= self.rules.config.get().most_affiliations;
+        if is_full && affiliation < Affiliation::Member {
             return refuse(Condition::ResourceConstraint);
         }
         step.send(request.result_reply(None));
         self.enroll(&account, (nick, hears_all), false, step);
         Ok(())
+    }
+
+    /// Refuses users who may not register. Members may always reserve a nickname.
+    fn may_register(&self, from: &Jid) -> Refused {
+        let access = &self.settings.access;
+        let knows_password = access.password.is_none() || self.occupants.of(from).is_some();
+        match self.affiliation(from) {
+            Affiliation::Member | Affiliation::Admin | Affiliation::Owner => Ok(()),
+            _ if self.is_locked => refuse(Condition::ItemNotFound),
+            Affiliation::None if access.allows_registration && knows_password => Ok(()),
+            Affiliation::None | Affiliation::Outcast => refuse(Condition::NotAllowed),
+        }
     }
 
     /// Makes somebody a member, if he is nothing more, and reserves his nickname.
@@ -149,7 +161,7 @@ impl Room {
         Ok(())
     }
 
-    /// §9.9: into a room for members somebody comes when an administrator agrees.
+    /// Asks the administrators in the room to approve a registration (§9.9).
     fn ask_administrators(
         &self,
         account: &BareJid,

@@ -29,7 +29,11 @@ impl Room {
 
     fn forget(&mut self, account: &BareJid, step: &mut Step) {
         if self.affiliations.get(account) != Affiliated::default() {
+            let before = self.affiliations.of(account);
             self.write_affiliation(account, Affiliated::default(), step);
+            if self.affiliations.of(account) != before {
+                self.announce_affiliation(account, step);
+            }
         }
         self.take_hats(account, step);
         step.remove(removal::REMOVED, account.as_str());

@@ -299,7 +299,7 @@ pub(super) fn open_room(settings: &str) -> Stage {
     stage
 }
 
-fn configure(stage: &mut Stage, settings: &str) -> Vec<Stanza> {
+pub(super) fn configure(stage: &mut Stage, settings: &str) -> Vec<Stanza> {
     let fields = settings.split_terminator(' ').map(|setting| {
         let (name, value) = setting.split_once('=').unwrap();
         format!("<field var='muc#roomconfig_{name}'><value>{value}</value></field>")

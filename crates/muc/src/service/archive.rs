@@ -8,11 +8,11 @@ use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::payload::archive::{Query, form};
 use rookery_stanza::{BareJid, Condition, IqType, Kind, Stanza, StanzaError, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Paged, Row};
+use rookery_storage::message_log::{End, Page, Paged, Row};
 use rookery_xml::Element;
 
 use super::{Shared, World};
-use crate::ns;
+use crate::{MAX_ANSWER_BYTES, ns};
 
 impl Shared {
     /// The answer to a request, with the messages before it.
@@ -90,15 +90,38 @@ async fn put(
             let rows = log.rows(room, ids).await?.into_iter();
             Answer::Rows(rows.map(|row| row.map(shown)).collect())
         }
-        Question::Page(page) => Answer::Page(match log.page(room, page).await? {
-            Paged::Page(mut page) => {
-                page.rows = page.rows.into_iter().map(shown).collect();
-                Paged::Page(page)
-            }
-            none @ Paged::NoSuchRow(_) => none,
-        }),
+        Question::Page(query) => {
+            let end = query.end;
+            Answer::Page(match log.page(room, query).await? {
+                Paged::Page(mut page) => {
+                    shorten(&mut page, end);
+                    page.rows = page.rows.into_iter().map(shown).collect();
+                    Paged::Page(page)
+                }
+                none @ Paged::NoSuchRow(_) => none,
+            })
+        }
         Question::Count(filter, limit) => Answer::Count(log.count(room, filter, limit).await?),
     })
+}
+
+/// Keeps the rows at the requested end that fit into an answer, and at least one (XEP-0313 §4.3.1).
+fn shorten(page: &mut Page, end: End) {
+    let mut bytes = 0;
+    let fits = |row: &&Row| {
+        bytes += row.payload.len();
+        bytes <= MAX_ANSWER_BYTES
+    };
+    let fitting = match end {
+        End::Oldest => page.rows.iter().take_while(fits).count(),
+        End::Newest => page.rows.iter().rev().take_while(fits).count(),
+    };
+    let excess = page.rows.len().saturating_sub(fitting.max(1));
+    page.complete &= excess == 0;
+    match end {
+        End::Oldest => page.rows.truncate(page.rows.len() - excess),
+        End::Newest => drop(page.rows.drain(..excess)),
+    }
 }
 
 /// A row for somebody who may not know who said it.

@@ -1,6 +1,6 @@
 //! Who may enter a room, and who finds it.
 
-use rookery_stanza::payload::data_form::{Field, FieldType};
+use rookery_stanza::payload::data_form::{Field, FieldType, Form};
 
 use super::{Group, Unacceptable, boolean, set};
 
@@ -11,8 +11,8 @@ pub(crate) struct Access {
     pub(crate) is_members_only: bool,
     /// What has to be said to enter.
     pub(crate) password: Option<String>,
-    /// A password was asked for, and none was given.
-    pub(crate) wants_password: bool,
+    /// Whether users without an affiliation may register (§7.10).
+    pub(crate) allows_registration: bool,
     /// The most occupants; `None`: as many as the service allows.
     pub(crate) most_occupants: Option<usize>,
     /// Whether members may invite others into a room that is for members only.
@@ -25,9 +25,11 @@ pub(crate) struct Access {
 
 const MEMBERS_ONLY: &str = "muc#roomconfig_membersonly";
 const PROTECTED: &str = "muc#roomconfig_passwordprotectedroom";
-pub(super) const SECRET: &str = "muc#roomconfig_roomsecret";
+const SECRET: &str = "muc#roomconfig_roomsecret";
 const OCCUPANTS: &str = "muc#roomconfig_maxusers";
 const INVITES: &str = "muc#roomconfig_allowinvites";
+/// The standard has no field for it.
+const REGISTRATION: &str = "muc#roomconfig_allowregistration";
 const PUBLIC: &str = "muc#roomconfig_publicroom";
 const PERSISTENT: &str = "muc#roomconfig_persistentroom";
 
@@ -37,12 +39,16 @@ const NUMBERS: [&str; 7] = ["10", "20", "50", "100", "500", "1000", "5000"];
 // === impl Access ===
 
 impl Access {
-    fn protect(&mut self, field: &Field) -> Result<(), Unacceptable> {
-        if field.boolean().ok_or(Unacceptable)? {
-            self.wants_password = self.password.is_none();
-        } else {
-            self.password = None;
-            self.wants_password = false;
+    /// Sets the password from the two fields that describe it. Dino may submit the password alone, as Prosody expects.
+    pub(super) fn take_password(&mut self, form: &Form) -> Result<(), Unacceptable> {
+        if let Some(field) = form.field(SECRET) {
+            self.password = field.value().filter(|it| !it.is_empty()).map(str::to_owned);
+        }
+        match form.field(PROTECTED).map(Field::boolean) {
+            None => {}
+            Some(Some(true)) if self.password.is_some() => {}
+            Some(Some(false)) => self.password = None,
+            Some(_) => return Err(Unacceptable),
         }
         Ok(())
     }
@@ -85,6 +91,11 @@ impl Group for Access {
             boolean(MEMBERS_ONLY, "Only members may enter", self.is_members_only),
             boolean(INVITES, "Members may invite others", self.members_invite),
             boolean(
+                REGISTRATION,
+                "Users may register as members",
+                self.allows_registration,
+            ),
+            boolean(
                 PROTECTED,
                 "Entering takes a password",
                 self.password.is_some(),
@@ -100,16 +111,7 @@ impl Group for Access {
             PUBLIC => set(&mut self.is_public, field),
             MEMBERS_ONLY => set(&mut self.is_members_only, field),
             INVITES => set(&mut self.members_invite, field),
-            PROTECTED => self.protect(field),
-            SECRET => {
-                let secret = field.value().filter(|it| !it.is_empty());
-                // A form says both; whether there is a password decides the other field.
-                if self.wants_password || self.password.is_some() {
-                    self.password = secret.map(str::to_owned);
-                    self.wants_password = secret.is_none();
-                }
-                Ok(())
-            }
+            REGISTRATION => set(&mut self.allows_registration, field),
             OCCUPANTS => match field.value() {
                 None | Some("none" | "") => {
                     self.most_occupants = None;
@@ -133,7 +135,7 @@ impl Default for Access {
         Self {
             is_members_only: false,
             password: None,
-            wants_password: false,
+            allows_registration: true,
             most_occupants: None,
             members_invite: false,
             is_public: true,

@@ -77,10 +77,7 @@ impl Settings {
     pub(crate) fn take(&mut self, form: &Form) -> Result<People, StanzaError> {
         let mut people = People::default();
         let mut settings = self.clone();
-        let mut fields: Vec<&Field> = form.fields.iter().collect();
-        // Whether there is a password comes before which.
-        fields.sort_by_key(|field| field.var.as_deref() == Some(access::SECRET));
-        for field in fields {
+        for field in &form.fields {
             let Some(name) = field.var.as_deref() else {
                 continue;
             };
@@ -104,7 +101,7 @@ impl Settings {
                 return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
             }
         }
-        if settings.access.wants_password {
+        if settings.access.take_password(form).is_err() {
             let text = "a room that is protected by a password needs one";
             return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
         }

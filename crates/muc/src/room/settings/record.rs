@@ -49,6 +49,8 @@ pub(crate) struct RoomRecord {
     is_logged: bool,
     #[prost(bool, tag = "20")]
     forwards_mentions: bool,
+    #[prost(bool, tag = "21")]
+    refuses_registration: bool,
 }
 
 record!(RoomRecord, "room");
@@ -89,6 +91,7 @@ impl RoomRecord {
             see_members: names(visibility.see_members),
             is_logged: visibility.is_logged,
             forwards_mentions: talk.forwards_mentions,
+            refuses_registration: !access.allows_registration,
         }
     }
 
@@ -101,7 +104,7 @@ impl RoomRecord {
         let access = Access {
             is_members_only: self.is_members_only,
             password: self.password,
-            wants_password: false,
+            allows_registration: !self.refuses_registration,
             most_occupants: self.most_occupants.map(number),
             members_invite: self.members_invite,
             is_public: self.is_public,
