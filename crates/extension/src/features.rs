@@ -245,6 +245,11 @@ impl Features {
         self.react(|events| events.presence(event, account))
     }
 
+    /// The features' orders for presence or a result from a client of a subscriber on another server.
+    pub fn heard_from_contact(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
+        self.react(|events| events.heard_from_contact(stanza, account))
+    }
+
     /// What the features want done about a client's answer to a question.
     pub fn answered(
         &self,
@@ -312,6 +317,11 @@ impl Features {
     /// What the features want done about messages that wait for the account.
     pub fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         self.call(|waiting| waiting.waits(messages, account))
+    }
+
+    /// The features' orders for a session that was in rooms and ended while it waited for its client.
+    pub fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
+        self.call(|waiting| waiting.expired(session, account))
     }
 
     /// What the features want done about an answer from somebody who is not of the account.

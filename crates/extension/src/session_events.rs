@@ -25,7 +25,12 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// It is known now that the client of an available session has these features (XEP-0030), which was not known of it before.
+    /// A subscriber on another server sent the account available or unavailable presence from a client, or the result of a request.
+    fn heard_from_contact(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
+        Vec::new()
+    }
+
+    /// It is known now that the client of an available session, or of a contact, has these features (XEP-0030), which was not known of it before.
     fn learned(
         &self,
         _session: &Jid,

@@ -31,6 +31,11 @@ pub trait Sessions: Send + Sync + fmt::Debug {
     fn show_themselves_to(&self, _jid: &Jid) -> bool {
         false
     }
+
+    /// The resource at the bare address of `room` to which any of them has sent presence: the account's nickname there.
+    fn nickname_in(&self, _room: &Jid) -> Option<&str> {
+        None
+    }
 }
 
 /// No sessions.

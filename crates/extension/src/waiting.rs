@@ -22,6 +22,11 @@ pub trait Waiting: Send + Sync + 'static {
     /// again once a feature has ordered something for it.
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order>;
 
+    /// A session that was in rooms has ended while it waited for its client.
+    fn expired(&self, _session: &Jid, _account: AccountView<'_>) -> Vec<Order> {
+        Vec::new()
+    }
+
     /// Somebody who is not of the account answered a request of this id that the account sent to him by
     /// [`Order::Send`], or pretends to: `from` and `id` are to be compared with what was sent. The request may be
     /// one of another feature.

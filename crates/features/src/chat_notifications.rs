@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
+use rookery_archive::Content;
 use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::{Jid, Stanza, ns};
 use rookery_storage::record::{Record, RecordError};
@@ -18,6 +19,9 @@ const NAMESPACE: &str = "urn:xmpp:notification-settings:1";
 const KIND: &str = "chat_notifications";
 /// XEP-0372.
 const REFERENCE: &str = "urn:xmpp:reference:0";
+
+/// XEP-0452.
+const MENTIONS: &str = "urn:xmpp:mmn:0";
 
 /// When phones are called for messages of a chat, where that is not always.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,22 +146,39 @@ pub(crate) fn is_heard(message: &Stanza, account: AccountView<'_>) -> bool {
     }
 }
 
-/// Whether a message, or the one that a room passes on in it (XEP-0452), names the account.
+/// Whether a message may mention the user. Only the client can tell for an encrypted one, and a room forwards only those that
+/// concern the user (XEP-0452).
 fn mentions(message: &Stanza, account: AccountView<'_>) -> bool {
-    let names_it = |it: &Element| {
-        let uri = it
+    let Some(room) = &message.from else {
+        return false;
+    };
+    let nickname = account.sessions.nickname_in(room);
+    let is_user = |jid: Jid| {
+        let is_occupant = jid.bare_str() == room.bare_str() && jid.resource() == nickname;
+        jid.bare_str() == account.jid.as_str() || (jid.is_full() && is_occupant)
+    };
+    let names_user = |it: &Element| match (it.name(), it.namespace()) {
+        ("reference", REFERENCE) => it
             .attribute("uri")
-            .and_then(|uri| uri.strip_prefix("xmpp:"));
-        it.is("reference", REFERENCE)
-            && uri.is_some_and(|uri| uri.starts_with(account.jid.as_str()))
+            .and_then(Jid::from_uri)
+            .is_some_and(is_user),
+        ("body", ns::CLIENT) => nickname.is_some_and(|nickname| has_word(&it.text(), nickname)),
+        ("mentions", MENTIONS) => true,
+        _ => false,
     };
     let children = message.children().unwrap_or_default();
-    let passed_on = children
-        .iter()
-        .filter_map(|it| it.child("forwarded", ns::FORWARD));
-    let inner = passed_on.filter_map(|it| it.child("message", ns::CLIENT));
-    let inner = inner.flat_map(Element::children);
-    children.iter().chain(inner).any(names_it)
+    Content::of(message.names()) == Content::Encrypted || children.iter().any(names_user)
+}
+
+/// Whether `word` occurs in `text` outside of a longer word, whatever its case.
+fn has_word(text: &str, word: &str) -> bool {
+    let (text, word) = (text.to_lowercase(), word.to_lowercase());
+    let is_letter = |c: Option<char>| c.is_some_and(char::is_alphanumeric);
+    text.match_indices(&word).any(|(at, _)| {
+        let (before, rest) = text.split_at(at);
+        let (_, after) = rest.split_at(word.len());
+        !is_letter(before.chars().next_back()) && !is_letter(after.chars().next())
+    })
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use rookery_telemetry::span;
 use rookery_xml::Element;
 
 use crate::client_state::Gate;
+use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::link::{
     Aside, Bound, ConnectionClosed, FromClient, Link, Said, ToConnection, Wanted, Written,
@@ -202,10 +203,15 @@ impl SessionActor {
         let permit = self.number(stanzas.len(), permit);
         let mut stamped = Vec::with_capacity(stanzas.len());
         for stanza in stanzas {
-            if is_answer(&stanza)
-                && let Some(managed) = &mut self.managed
-            {
-                managed.core.answers(&stanza);
+            if let Some(managed) = &mut self.managed {
+                if is_answer(&stanza) {
+                    managed.core.answers(&stanza);
+                } else if managed.room_push.observe(&stanza)
+                    && managed.core.max() >= Some(DEFAULT_RESUME_TIMEOUT)
+                {
+                    let config = self.shared.config.get();
+                    managed.core.extend(config.push_resume_timeout_seconds);
+                }
             }
             if let Some(outbound) = self.session.stamp(stanza) {
                 if outbound.spoofed {

@@ -12,6 +12,9 @@ use crate::stream_management::Limits;
 /// No timeout is longer than a day, in seconds.
 const LONGEST: u32 = 86_400;
 
+/// The default of `resume_timeout_seconds`.
+pub(crate) const DEFAULT_RESUME_TIMEOUT: u32 = 600;
+
 /// `[session]`: bounds on one client's session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -32,6 +35,10 @@ pub struct Config {
     /// for it, within the limits of this section. 0 turns resumption off.
     #[schemars(extend("x-reload" = false))]
     pub resume_timeout_seconds: u32,
+    /// Replaces `resume_timeout_seconds` for a session that has enabled push notifications (XEP-0357) and joined a room, up to a
+    /// day. Room messages wake a phone only while its session is in the room. It does not apply if `resume_timeout_seconds`, or the
+    /// client, asks for less than 600 seconds; 0 turns it off.
+    pub push_resume_timeout_seconds: u32,
     /// The most stanzas that a client may leave unacknowledged (XEP-0198). With more its session ends as if
     /// it read too slowly.
     pub max_unacknowledged_stanzas: usize,
@@ -68,7 +75,8 @@ impl Default for Config {
             max_outgoing_bytes: 4 * 1024 * 1024,
             max_in_flight_stanzas: 512,
             max_in_flight_bytes: 4 * 1024 * 1024,
-            resume_timeout_seconds: 600,
+            resume_timeout_seconds: DEFAULT_RESUME_TIMEOUT,
+            push_resume_timeout_seconds: LONGEST,
             max_unacknowledged_stanzas: 10_000,
             acknowledge_timeout_seconds: 60,
             max_detached: 100_000,
@@ -95,6 +103,11 @@ impl Config {
         check(
             self.resume_timeout_seconds <= LONGEST,
             "resume_timeout_seconds",
+            "0 to 86400",
+        )?;
+        check(
+            self.push_resume_timeout_seconds <= LONGEST,
+            "push_resume_timeout_seconds",
             "0 to 86400",
         )?;
         check(

@@ -24,6 +24,7 @@ mod metrics;
 mod port;
 mod repeats;
 mod resumable_streams;
+mod room_push;
 mod saved;
 mod state;
 pub mod stream_management;

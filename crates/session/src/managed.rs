@@ -17,6 +17,7 @@ use crate::actor::{Attachment, SessionActor};
 use crate::detached::Detached;
 use crate::leaving::Leaving;
 use crate::link::{NotResumed, Takeover, ToConnection};
+use crate::room_push::RoomPush;
 use crate::stream_management::{
     Attempt, Command, DetachedEnd, Due, Effect, Enable, Failed, Mode, Origin, Reply, Resumable,
     SmId, StreamManagement, Unacknowledged,
@@ -43,6 +44,7 @@ pub(crate) struct Managed {
     pub(crate) leaving: Option<Leaving>,
     /// Who wants to resume it, once all is settled that came over the former connection.
     pub(crate) takeover: Option<Takeover>,
+    pub(crate) room_push: RoomPush,
     mode: Gauge,
 }
 
@@ -173,6 +175,7 @@ impl SessionActor {
             detached: None,
             leaving: None,
             takeover: None,
+            room_push: RoomPush::default(),
             mode,
         }));
     }

@@ -190,6 +190,7 @@ impl Account {
         if let Some(session) = &mut ended {
             returned.extend(session.take_loose());
             returned.extend(session.take_held());
+            self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);
             if self.sessions.is_empty() {
                 step.now().push(Effect::Online(false));

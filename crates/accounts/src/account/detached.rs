@@ -6,9 +6,10 @@
 
 use rookery_archive::{Side, Treatment};
 use rookery_delivery::{Delivery, SessionId};
-use rookery_stanza::{Jid, Stanza};
+use rookery_stanza::{Jid, Kind, MessageType, Stanza};
 
 use super::effect::{Effect, Step};
+use super::session::Session;
 use super::{Account, Context};
 
 impl Account {
@@ -32,12 +33,36 @@ impl Account {
             // Another client may have confirmed it in the meantime, or got it too.
             let waits = match row {
                 Some(row) => self.sessions.have(row) || self.owed.unseen.contains(&row),
+                None if delivery.stanza.kind == Kind::Message(MessageType::Groupchat) => {
+                    self.is_unseen_in_room(&delivery.stanza, cx)
+                }
                 None => self.is_only_with(id, &delivery.stanza, cx),
             };
             waits.then_some((delivery.stanza, row))
         });
         let messages: Vec<_> = messages.collect();
         self.wait(&messages, cx, step);
+    }
+
+    /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send nothing more
+    /// until the client joins again.
+    pub(super) fn wake_to_rejoin(&mut self, ended: &Session, cx: &Context<'_>, step: &mut Step) {
+        let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
+        if ended.is_detached() && !is_replaced && ended.shared.iter().any(Jid::is_full) {
+            let orders = cx.rules.features.expired(&ended.key.jid, self.view(cx));
+            self.obey(orders, None, cx, step);
+        }
+    }
+
+    /// Whether a room message is from another occupant, and no attended client of the account is in that room.
+    fn is_unseen_in_room(&self, message: &Stanza, cx: &Context<'_>) -> bool {
+        let Some(from) = &message.from else {
+            return false;
+        };
+        !self.sessions.iter().any(|session| {
+            let is_own = session.shared.contains(from);
+            is_own || (session.is_attended(cx) && session.nickname_in(from).is_some())
+        })
     }
 
     /// Whether a message that is not in the log, and is worth keeping, was handed to no client that somebody looks at.

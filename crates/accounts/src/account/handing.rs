@@ -29,7 +29,10 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.reach_nobody(stanza, step.now());
         };
-        let is_unseen = treatment.push != Push::No && self.is_unseen(to, cx);
+        // A room message concerns one session only, which reports it if it has no connection.
+        let is_unseen = treatment.push != Push::No
+            && stanza.kind != Kind::Message(MessageType::Groupchat)
+            && self.is_unseen(to, cx);
         let unseen = is_unseen.then(|| stanza.clone());
         step.now().settled(stanza.kind, Outcome::Local);
         for another in others {

@@ -1,11 +1,11 @@
 //! What comes for the account (RFC 6121 §8.5).
 
 use rookery_extension::Verdict;
-use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza};
+use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza};
 use rookery_storage::message_log::IngressId;
 
 use super::effect::Step;
-use super::input::is_departure;
+use super::input::{is_departure, is_from_foreign_client};
 use super::subscription::removed_contact;
 use super::{Account, Context};
 
@@ -24,6 +24,24 @@ impl Account {
             .at(resource)
             .is_none()
             .then(|| resource.clone())
+    }
+
+    /// Lets features learn what the clients of subscribers on other servers can do.
+    fn follow_contact(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
+        let is_of_interest = matches!(
+            stanza.kind,
+            Kind::Presence(PresenceType::Available | PresenceType::Unavailable)
+                | Kind::Iq(IqType::Result)
+        );
+        let is_contact =
+            |from: &Jid| !cx.rules.hosts.serve(from.domain()) && self.roster.is_subscriber(from);
+        if is_of_interest
+            && is_from_foreign_client(stanza)
+            && stanza.from.as_ref().is_some_and(is_contact)
+        {
+            let orders = cx.rules.features.heard_from_contact(stanza, self.view(cx));
+            self.obey(orders, None, cx, step);
+        }
     }
 
     /// Somebody sent a stanza to the account, to its bare or a full JID.
@@ -53,6 +71,7 @@ impl Account {
         if let Some(resource) = self.departure(&stanza) {
             return self.departed(resource, cx, step);
         }
+        self.follow_contact(&stanza, cx, step);
         match stanza.kind {
             Kind::Message(kind) => self.message(stanza, kind, ingress, cx, step),
             Kind::Iq(kind) => self.iq(stanza, kind, cx, step),

@@ -115,10 +115,13 @@ impl Input {
                 Kind::Message(MessageType::Headline) => !stanza.has("event", ns::PUBSUB_EVENT),
                 Kind::Message(_) => true,
                 Kind::Presence(_) if is_departure(stanza) => true,
-                Kind::Presence(kind) => !matches!(
-                    kind,
-                    PresenceType::Available | PresenceType::Unavailable | PresenceType::Error
-                ),
+                // XEP-0163 §4.3.4: a contact who logs in gets the last items, also of an account that is offline.
+                Kind::Presence(PresenceType::Available) => {
+                    is_from_foreign_client(stanza) && stanza.has("c", ns::CAPS)
+                }
+                Kind::Presence(kind) => {
+                    !matches!(kind, PresenceType::Unavailable | PresenceType::Error)
+                }
                 Kind::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
             },
             // Messages that a session returns find another way also when the account was let go.
@@ -198,4 +201,11 @@ pub(super) fn is_departure(stanza: &Stanza) -> bool {
         return false;
     };
     from.is_full() && !to.is_full() && from.bare_str() == to.bare_str()
+}
+
+/// Whether a client of another domain sent it to the account as a whole.
+pub(super) fn is_from_foreign_client(stanza: &Stanza) -> bool {
+    let addresses = stanza.from.as_ref().zip(stanza.to.as_ref());
+    addresses
+        .is_some_and(|(from, to)| from.is_full() && to.is_bare() && from.domain() != to.domain())
 }

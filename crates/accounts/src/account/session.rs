@@ -273,6 +273,12 @@ impl Session {
         )
     }
 
+    /// Its nickname in the room at the bare address of `room`, going by its directed presence.
+    pub(crate) fn nickname_in(&self, room: &Jid) -> Option<&str> {
+        let mut shared = self.shared.iter();
+        shared.find_map(|to| to.resource().filter(|_| to.bare_str() == room.bare_str()))
+    }
+
     /// Whether it sent directed presence to this address, or to its account.
     pub(crate) fn shares_with(&self, jid: &Jid) -> bool {
         self.shared.contains(jid.as_str()) || self.shared.contains(jid.bare_str())

@@ -25,6 +25,10 @@ impl rookery_extension::Sessions for Sessions {
         let mut shared = self.list.iter().flat_map(|session| &session.shared);
         shared.any(|to| to.bare_str() == jid.bare_str())
     }
+
+    fn nickname_in(&self, room: &Jid) -> Option<&str> {
+        self.list.iter().find_map(|it| it.nickname_in(room))
+    }
 }
 
 impl Sessions {

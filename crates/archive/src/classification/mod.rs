@@ -299,7 +299,15 @@ impl Treatment {
         let marks = Marks::of(stanza.names());
         let treatment = match kind {
             // RFC 6121 §8.5.2 never stores one; the archive of its room has it (XEP-0313 §6.1.2).
-            MessageType::Groupchat => Self::NONE,
+            MessageType::Groupchat => Self {
+                push: match marks.content {
+                    Content::Body | Content::File | Content::Encrypted if !marks.no_store => {
+                        Push::Alert
+                    }
+                    _ => Push::No,
+                },
+                ..Self::NONE
+            },
             // Hints in an error are those of the message that it answers (XEP-0334 §5).
             MessageType::Error => Self {
                 copies: if marks.private {

@@ -69,7 +69,7 @@ fn types_of_messages_by_rfc6121_s5_2_2_and_xep0160_s3() {
         ("RFC 6121 §5.2.2, unknown", "type='love'", body, "A-C-", "AOCP"),
         ("RFC 6121 §5.2.2, chat", CHAT, body, "A-C-", "AOCP"),
         ("RFC 6121 §5.2.2, headline", HEADLINE, body, "----", "----"),
-        ("RFC 6121 §5.2.2, groupchat", GROUPCHAT, body, "----", "----"),
+        ("RFC 6121 §5.2.2, groupchat", GROUPCHAT, body, "----", "---P"),
         ("RFC 6121 §5.2.2, error", ERROR, body, "--E-", "--E-"),
         ("RFC 6121 §5.2.3, empty body", CHAT, "<body/>", "A-C-", "AOCP"),
         ("RFC 6121 §5.2.4, subject only", NORMAL, "<subject>Soft!</subject>", "A---", "AO-P"),
@@ -179,7 +179,7 @@ fn encrypted_bodies_are_bodies_xep0384_xep0380_xep0373_rfc3923() {
     let e2e = "<e2e xmlns='urn:ietf:params:xml:ns:xmpp-e2e'>MIME</e2e>";
     check(&[
         ("XEP-0384 §5.5", NORMAL, omemo, "A-C-", "AOCP"),
-        ("XEP-0384 §5.8.3", GROUPCHAT, omemo, "----", "----"),
+        ("XEP-0384 §5.8.3", GROUPCHAT, omemo, "----", "---P"),
         ("XEP-0384, version 0.3", CHAT, old_omemo, "A-C-", "AOCP"),
         ("XEP-0380 §3.1", NORMAL, otr, "A-C-", "AOCP"),
         ("XEP-0373 §3.1", NORMAL, ox, "A-C-", "AOCP"),
@@ -320,6 +320,7 @@ proptest! {
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {
         let treatment = Treatment::of(&message(kind, &chosen.concat()), Side::Recipient);
-        prop_assert!(treatment.push == Push::No || treatment.owed);
+        // A room message waits in the queue of the session that it wakes.
+        prop_assert!(treatment.push == Push::No || treatment.owed || kind == GROUPCHAT);
     }
 }

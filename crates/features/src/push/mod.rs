@@ -1,20 +1,19 @@
 //! XEP-0357: Push Notifications.
 
-mod devices;
 mod notification;
 mod services;
 #[cfg(test)]
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{Content, Push as Wakes, Side, Treatment};
+use rookery_archive::{Push as Wakes, Side, Treatment};
 use rookery_extension::{
     AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, Keep,
     Order, Outcome, Registry, Relation, Scope, Spec, Standard, Status, Waiting, WaitingMessage,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::payload::data_form::{Form, FormType};
-use rookery_stanza::{Condition, ErrorType, Jid, StanzaError};
+use rookery_stanza::{Condition, ErrorType, Jid, Kind, MessageType, StanzaError};
 use rookery_storage::record::Record;
 use rookery_storage::{DataUpdate, DataWrite};
 use rookery_telemetry::{CounterFamily, label};
@@ -23,10 +22,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ConfigError, chat_notifications};
-use devices::Devices;
-use notification::{Pending, publish, summary};
+use notification::{Pending, empty_summary, publish, summary};
 use rookery_storage::records::AccountRecords;
-use services::{PublishOptions, Services, Target};
+use services::{Device, PublishOptions, Services, Target};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
@@ -48,6 +46,9 @@ pub struct Config {
     pub tell_sender: bool,
     /// Whether services are told how the last message begins, if it is not encrypted.
     pub tell_body: bool,
+    /// A fixed text, such as `New message`, that services get in place of a body that they are not told. Some iOS push services
+    /// show an alert only for notifications with a body. Empty sends none.
+    pub placeholder_body: String,
 }
 
 label! {
@@ -122,6 +123,7 @@ impl Default for Config {
             max_options_bytes: 4096,
             tell_sender: false,
             tell_body: false,
+            placeholder_body: String::new(),
         }
     }
 }
@@ -197,20 +199,20 @@ impl IqHandler for EnableHandler {
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, Enable { target, options }: Enable, context: IqContext<'_>) -> Answer {
-        let write = target.enable(&options);
-        if size(&write) > self.settings.get().push.max_options_bytes {
+        let resource = context.from.resource().unwrap_or_default().to_owned();
+        let device = Device { options, resource };
+        let write = target.enable(&device);
+        if size(&write) > self.settings.get().push.max_options_bytes + device.resource.len() {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Answer::Now(Err(error.with_text("the node or the options are too long")));
         }
         let mut services = enabled(context.account.kept);
-        services.enable(target.clone(), options);
+        services.enable(target, device);
         if services.len() > self.settings.get().push.max_services {
             let error = StanzaError::new(Condition::ResourceConstraint);
             return Answer::Now(Err(error.with_text("too many push services")));
         }
-        let mut devices = devices(context.account.kept);
-        devices.enabled(target, context.from, &services);
-        change(&self.records, context, vec![write], (services, devices))
+        change(&self.records, context, vec![write], services)
     }
 }
 
@@ -226,8 +228,7 @@ impl IqHandler for DisableHandler {
             services.disable(target);
         }
         let writes = gone.iter().map(Target::disable).collect();
-        let devices = devices(context.account.kept);
-        change(&self.records, context, writes, (services, devices))
+        change(&self.records, context, writes, services)
     }
 }
 
@@ -236,7 +237,7 @@ fn change(
     records: &AccountRecords,
     context: IqContext<'_>,
     writes: Vec<DataWrite>,
-    (services, devices): (Services, Devices),
+    services: Services,
 ) -> Answer {
     let (records, account) = (records.clone(), context.account.jid.clone());
     let change = async move {
@@ -245,10 +246,7 @@ fn change(
         }
         Ok(Outcome {
             answer: Ok(None),
-            before: vec![
-                Order::Keep(Keep::new(services.or_none())),
-                Order::Keep(Keep::about_sessions(Some(devices))),
-            ],
+            before: vec![Order::Keep(Keep::new(services.or_none()))],
             after: Vec::new(),
         })
     };
@@ -259,10 +257,6 @@ fn change(
 }
 
 fn enabled(kept: &FeatureState) -> Services {
-    kept.get().cloned().unwrap_or_default()
-}
-
-fn devices(kept: &FeatureState) -> Devices {
     kept.get().cloned().unwrap_or_default()
 }
 
@@ -286,11 +280,7 @@ impl IqRequest for Enable {
                 jid: service(payload)?,
                 node: payload.attribute("node").unwrap_or_default().to_owned(),
             },
-            options: payload
-                .children()
-                .find_map(Form::parse)
-                .map(submitted)
-                .transpose()?,
+            options: Form::child_of(payload)?.map(submitted).transpose()?,
         })
     }
 }
@@ -330,35 +320,30 @@ fn random_id() -> Result<String, getrandom::Error> {
 
 // === impl Caller ===
 
-impl Waiting for Caller {
-    /// §7, if one of the messages is worth it: several that wait at once are one notification for each device, which
-    /// tells how many wait, and of the last.
-    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
-        let Some(services) = account.kept.get::<Services>() else {
+impl Caller {
+    /// Publishes a notification to each device that is not online and for which `summarize` gives one (§7).
+    fn notify(
+        &self,
+        account: AccountView<'_>,
+        summarize: impl Fn(&Device) -> Option<Element>,
+    ) -> Vec<Order> {
+        let services = account.kept.get::<Services>();
+        let due: Vec<_> = (services.into_iter().flat_map(Services::iter))
+            .filter(|(_, device)| !device.is_online(account))
+            .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
+            .collect();
+        if due.is_empty() {
             return Vec::new();
-        };
-        let wakes = |message: &&WaitingMessage<'_>| {
-            Treatment::of(message.stanza, Side::Recipient).push != Wakes::No
-                && chat_notifications::is_heard(message.stanza, account)
-        };
-        let Some(message) = messages.iter().rfind(wakes).copied() else {
-            return Vec::new();
-        };
-        let content = Content::of(message.stanza.names());
-        let summary = summary(message, content, &self.settings.get().push);
+        }
         let id = match random_id() {
             Ok(id) => id,
             Err(error) => {
-                tracing::error!(%error, "the system gives no randomness: nobody is called");
+                tracing::error!(%error, "push notification not sent: no random bytes available");
                 return Vec::new();
             }
         };
-        let (mut pending, devices) = (pending(account.kept), devices(account.kept));
-        let away = services
-            .iter()
-            .filter(|(target, _)| !devices.is_there(target, account.sessions));
-        let mut orders = Vec::with_capacity(services.len() + 1);
-        for (number, (target, options)) in away.enumerate() {
+        let (mut pending, mut orders) = (pending(account.kept), Vec::new());
+        for (number, (target, options, summary)) in due.into_iter().enumerate() {
             let id = format!("{id}-{number}");
             orders.push(Order::Send(publish(
                 &id,
@@ -372,10 +357,32 @@ impl Waiting for Caller {
                 self.notified.of(Notified::Unanswered).increment();
             }
         }
-        if !orders.is_empty() {
-            orders.push(Order::Keep(Keep::about_sessions(Some(pending))));
-        }
+        orders.push(Order::Keep(Keep::about_sessions(Some(pending))));
         orders
+    }
+}
+
+impl Waiting for Caller {
+    /// Sends each device one notification, about the last message that concerns it. A room message concerns only the device whose
+    /// session is in the room.
+    fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
+        self.notify(account, |device| {
+            let message = messages.iter().rfind(|WaitingMessage { stanza, .. }| {
+                let is_for_device = stanza.kind != Kind::Message(MessageType::Groupchat)
+                    || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
+                is_for_device
+                    && Treatment::of(stanza, Side::Recipient).push != Wakes::No
+                    && chat_notifications::is_heard(stanza, account)
+            })?;
+            Some(summary(*message, &self.settings.get().push))
+        })
+    }
+
+    /// Wakes the session's device, so that it joins its rooms again.
+    fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
+        self.notify(account, |device| {
+            device.has_session(session).then(empty_summary)
+        })
     }
 
     /// §7.1: a service that answers with an error is disabled, unless it asks to be tried again; in the end also one that is never reached.

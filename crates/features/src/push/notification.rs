@@ -168,7 +168,7 @@ pub(super) fn publish(
 }
 
 /// What is told about a message: how many wait, and what the operator allows beside (§9).
-pub(super) fn summary(message: WaitingMessage<'_>, content: Content, config: &Config) -> Element {
+pub(super) fn summary(message: WaitingMessage<'_>, config: &Config) -> Element {
     let count = Field::new("message-count").with_value(message.count.to_string());
     let mut form = Form::of_kind(FormType::Submit, SUMMARY).with_field(count);
     if config.tell_sender
@@ -177,13 +177,21 @@ pub(super) fn summary(message: WaitingMessage<'_>, content: Content, config: &Co
         form = form.with_field(Field::new("last-message-sender").with_value(from.to_string()));
     }
     if config.tell_body
-        && content != Content::Encrypted
+        && Content::of(message.stanza.names()) != Content::Encrypted
         && let Ok(Some(body)) = message.stanza.child("body", ns::CLIENT)
     {
         let body: String = body.text().chars().take(BODY).collect();
         form = form.with_field(Field::new("last-message-body").with_value(body));
+    } else if !config.placeholder_body.is_empty() {
+        let body = config.placeholder_body.clone();
+        form = form.with_field(Field::new("last-message-body").with_value(body));
     }
     form.to_element()
+}
+
+/// The summary of a notification that only asks the client to connect.
+pub(super) fn empty_summary() -> Element {
+    Form::of_kind(FormType::Submit, SUMMARY).to_element()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use prost::Message;
-use rookery_extension::AccountData;
+use rookery_extension::{AccountData, AccountView};
 use rookery_stanza::Jid;
 use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
@@ -27,17 +27,23 @@ pub(super) type PublishOptions = Option<Element>;
 /// The services of one account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Services {
-    enabled: BTreeMap<Target, PublishOptions>,
+    enabled: BTreeMap<Target, Device>,
 }
 
-/// The record of a service.
-#[derive(Debug, PartialEq)]
-struct Enabled(PublishOptions);
+/// The client that enabled a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Device {
+    pub(super) options: PublishOptions,
+    /// The resource of its session at that time; empty in records of older versions.
+    pub(super) resource: String,
+}
 
 #[derive(Clone, PartialEq, Message)]
 struct EnabledMessage {
     #[prost(bytes = "vec", optional, tag = "1")]
     options: Option<Vec<u8>>,
+    #[prost(string, tag = "2")]
+    resource: String,
 }
 
 // === impl Target ===
@@ -57,11 +63,11 @@ impl Target {
     }
 
     /// The write that enables it.
-    pub(super) fn enable(&self, options: &PublishOptions) -> DataWrite {
+    pub(super) fn enable(&self, device: &Device) -> DataWrite {
         DataWrite::Put {
             kind: KIND,
             name: self.name(),
-            value: Enabled(options.clone()).to_record(),
+            value: device.to_record(),
             terms: Vec::new(),
         }
     }
@@ -82,8 +88,8 @@ impl Services {
         self.enabled.len()
     }
 
-    /// All of them, with their options.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Target, &PublishOptions)> {
+    /// All of them, with their devices.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Target, &Device)> {
         self.enabled.iter()
     }
 
@@ -92,8 +98,8 @@ impl Services {
     }
 
     /// Enables one, or changes its options (§5).
-    pub(super) fn enable(&mut self, target: Target, options: PublishOptions) {
-        self.enabled.insert(target, options);
+    pub(super) fn enable(&mut self, target: Target, device: Device) {
+        self.enabled.insert(target, device);
     }
 
     /// Disables one.
@@ -122,31 +128,49 @@ impl AccountData for Services {
         for datum in records {
             let target = Target::read(&datum.name)
                 .ok_or_else(|| StoreError::Corrupt("a push service has no address".to_owned()))?;
-            let Enabled(options) = Enabled::from_record(&datum.value)?;
-            services.enable(target, options);
+            services.enable(target, Device::from_record(&datum.value)?);
         }
         Ok(services.or_none())
     }
 }
 
-// === impl Enabled ===
+// === impl Device ===
 
-impl Record for Enabled {
+impl Device {
+    /// Whether this is the address of its session.
+    pub(super) fn has_session(&self, session: &Jid) -> bool {
+        session.resource() == Some(&self.resource)
+    }
+
+    /// Whether its session is available and has a connection, so that it needs no notification.
+    pub(super) fn is_online(&self, account: AccountView<'_>) -> bool {
+        let mut is_online = false;
+        account.sessions.each(&mut |session| {
+            is_online |=
+                self.has_session(session.jid) && session.is_connected && session.presence.is_some();
+        });
+        is_online
+    }
+}
+
+impl Record for Device {
     const NAME: &'static str = "push service";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let options = self.0.as_ref().map(|form| form.to_bytes("").to_vec());
-        EnabledMessage { options }.encode_to_vec()
+        let options = self.options.as_ref().map(|form| form.to_bytes("").to_vec());
+        let resource = self.resource.clone();
+        EnabledMessage { options, resource }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let EnabledMessage { options } = EnabledMessage::decode(body)?;
+        let EnabledMessage { options, resource } = EnabledMessage::decode(body)?;
         let parse = |xml: Vec<u8>| {
             Element::parse(&xml, &StreamNamespaces::default(), &Limits::default())
                 .map_err(|_| RecordError::Field("the options are not an element"))
         };
-        Ok(Self(options.map(parse).transpose()?))
+        let options = options.map(parse).transpose()?;
+        Ok(Self { options, resource })
     }
 }
 
@@ -161,13 +185,19 @@ mod tests {
         }
     }
 
+    fn device(options: Option<Element>) -> Device {
+        let resource = "phone".to_owned();
+        Device { options, resource }
+    }
+
     #[test]
     fn a_service_reads_back_as_it_was_written() {
         let options = Some(Element::new("x", "jabber:x:data").with_attribute("type", "submit"));
         for (target, options) in [(target("a b"), options), (target(""), None)] {
+            let device = device(options);
             let DataWrite::Put {
                 kind, name, value, ..
-            } = target.enable(&options)
+            } = target.enable(&device)
             else {
                 panic!("a record")
             };
@@ -177,7 +207,7 @@ mod tests {
                 value,
             };
             let read = Services::read(&[datum]).unwrap().unwrap();
-            assert_eq!(read.iter().next(), Some((&target, &options)));
+            assert_eq!(read.iter().next(), Some((&target, &device)));
         }
     }
 
@@ -185,7 +215,7 @@ mod tests {
     fn all_nodes_of_a_service_or_one_are_meant_by_s6() {
         let mut services = Services::default();
         for node in ["a", "b"] {
-            services.enable(target(node), None);
+            services.enable(target(node), device(None));
         }
         let jid = target("").jid;
         assert_eq!(services.of(&jid, None).len(), 2);

@@ -214,3 +214,30 @@ fn sender_and_body_are_told_where_the_operator_allows_it_by_s9() {
     let secret = MESSAGE.replace("</body>", "</body><encrypted xmlns='urn:xmpp:omemo:2'/>");
     assert!(!written(&secret).contains("Wherefore"));
 }
+
+#[test]
+fn a_room_message_is_pushed_only_to_the_device_in_the_room_also_after_a_restart() {
+    let scene = Scene::new();
+    told(&scene, ENABLE);
+    scene.load_again();
+    for (resource, expected) in [("desktop", 0), ("balcony", 1)] {
+        let addresses =
+            format!("from='cave@rooms.example/romeo' to='juliet@montague.lit/{resource}'");
+        scene.waits(
+            &format!("<message {addresses} type='groupchat'><body>b</body></message>"),
+            1,
+        );
+        assert_eq!(sent(&scene).len(), expected, "{resource}");
+    }
+}
+
+#[test]
+fn the_placeholder_stands_for_a_body_that_is_not_told() {
+    let mut config = FeaturesConfig::default();
+    config.push.placeholder_body = "New message".to_owned();
+    let scene = Scene::with_config(&config);
+    told(&scene, ENABLE);
+    scene.waits(MESSAGE, 1);
+    let written = String::from_utf8(sent(&scene)[0].payload().to_vec()).unwrap();
+    assert!(written.contains("<value>New message</value>") && !written.contains("Wherefore"));
+}

@@ -291,6 +291,13 @@ impl StreamManagement {
         Some(resumption.max)
     }
 
+    /// Keeps the stream resumable for at least `max` seconds after its connection is lost.
+    pub fn extend(&mut self, max: u32) {
+        if let Some(resumption) = self.managed.as_mut().and_then(|it| it.resumption.as_mut()) {
+            resumption.max = resumption.max.max(max);
+        }
+    }
+
     /// What the stream is resumed by.
     pub fn id(&self) -> Option<&SmId> {
         let resumption = self.managed.as_ref()?.resumption.as_ref()?;

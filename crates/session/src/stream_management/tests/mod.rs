@@ -119,6 +119,19 @@ fn stream_can_be_resumed_as_long_as_both_want_s3() {
 }
 
 #[test]
+fn an_extension_only_lengthens_the_resumption_timeout() {
+    let mut management = enabled();
+    for (asked, max) in [(0, 300), (86_400, 86_400), (600, 86_400)] {
+        management.extend(asked);
+        assert_eq!(management.max(), Some(max));
+    }
+    let mut not_resumable = StreamManagement::default();
+    not_resumable.enable(Enable::default(), true, Some(offer(300)));
+    not_resumable.extend(86_400);
+    assert_eq!(not_resumable.max(), None);
+}
+
+#[test]
 fn nothing_is_acknowledged_before_it_is_enabled_s4() {
     let mut management = StreamManagement::default();
     assert_eq!(management.received(), None);

@@ -1,0 +1,49 @@
+//! Recognises sessions that rely on push notifications for room messages. They stay resumable for longer, because a room sends
+//! nothing to a session that has ended.
+
+use rookery_stanza::{IqType, Kind, PresenceType, Stanza};
+
+const PUSH: &str = "urn:xmpp:push:0";
+const MUC: &str = "http://jabber.org/protocol/muc";
+
+/// The requests that a client has sent so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RoomPush {
+    has_enabled_push: bool,
+    has_joined_room: bool,
+}
+
+// === impl RoomPush ===
+
+impl RoomPush {
+    /// Notes a stanza of the client. Returns true if the session now relies on push for a room.
+    pub(crate) fn observe(&mut self, stanza: &Stanza) -> bool {
+        match stanza.kind {
+            Kind::Iq(IqType::Set) if stanza.has("enable", PUSH) => self.has_enabled_push = true,
+            Kind::Presence(PresenceType::Available) if stanza.has("x", MUC) => {
+                self.has_joined_room = true;
+            }
+            _ => return false,
+        }
+        self.has_enabled_push && self.has_joined_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_xml::Element;
+
+    use super::*;
+
+    #[test]
+    fn both_requests_are_needed_in_any_order() {
+        let enable = Stanza::iq(IqType::Set, "e").with_payload(Element::new("enable", PUSH));
+        let presence = Stanza::presence(PresenceType::Available);
+        let join = presence.clone().with_payload(Element::new("x", MUC));
+        for (first, second) in [(&enable, &join), (&join, &enable)] {
+            let mut requests = RoomPush::default();
+            let observed = [first, &presence, first, second].map(|it| requests.observe(it));
+            assert_eq!(observed, [false, false, false, true]);
+        }
+    }
+}
