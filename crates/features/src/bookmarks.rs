@@ -10,8 +10,8 @@ use rookery_xml::Element;
 
 /// The node; also the namespace of what is there.
 pub(crate) const NODE: &str = "urn:xmpp:bookmarks:1";
-/// The namespace of the private element.
-const OLDER: &str = "storage:bookmarks";
+/// The namespace of the XEP-0048 element; also its node.
+pub(crate) const LEGACY: &str = "storage:bookmarks";
 
 /// What a client would set for the node (§3.3).
 const SETTINGS: &[(&str, &str)] = &[
@@ -25,12 +25,29 @@ type Bookmark = (Box<str>, Element);
 
 /// Whether this is the private element that has bookmarks.
 pub(crate) fn is_storage(element: &Element) -> bool {
-    element.is("storage", OLDER)
+    element.is("storage", LEGACY)
+}
+
+/// The XEP-0048 element of an account without bookmarks.
+pub(crate) fn empty_storage() -> Element {
+    Element::new("storage", LEGACY)
+}
+
+/// Removes the bookmarks of rooms from a XEP-0048 element.
+pub(crate) fn remove_rooms(storage: &mut Element) {
+    storage.retain_children(|it| !it.is("conference", LEGACY));
+}
+
+/// Wraps a XEP-0048 element as the one item of its node, in the namespace of an answer or of an event.
+pub(crate) fn legacy_items(namespace: &'static str, storage: Element) -> Element {
+    let item = Element::new("item", namespace).with_attribute("id", "current");
+    let items = Element::new("items", namespace).with_attribute("node", LEGACY);
+    items.with_child(item.with_child(storage))
 }
 
 /// The bookmarks in a private element. Of two for one room the last counts.
 pub(crate) fn of_storage(storage: &Element) -> Vec<Bookmark> {
-    let rooms = storage.children().filter(|it| it.is("conference", OLDER));
+    let rooms = storage.children().filter(|it| it.is("conference", LEGACY));
     let mut bookmarks: Vec<Bookmark> = Vec::new();
     for (room, bookmark) in rooms.filter_map(newer) {
         bookmarks.retain(|(other, _)| *other != room);
@@ -49,7 +66,7 @@ fn newer(older: &Element) -> Option<Bookmark> {
         }
     }
     for child in ["nick", "password"] {
-        if let Some(value) = older.child(child, OLDER) {
+        if let Some(value) = older.child(child, LEGACY) {
             newer.push(Element::new(child, NODE).with_text(value.text()));
         }
     }
@@ -59,7 +76,7 @@ fn newer(older: &Element) -> Option<Bookmark> {
 /// A bookmark of XEP-0402 as one of XEP-0048.
 fn older(item: &Item) -> Option<Element> {
     let newer = item.payload.as_ref()?;
-    let mut older = Element::new("conference", OLDER).with_attribute("jid", item.id.to_string());
+    let mut older = Element::new("conference", LEGACY).with_attribute("jid", item.id.to_string());
     for attribute in ["name", "autojoin"] {
         if let Some(value) = newer.attribute(attribute) {
             older.set_attribute(attribute, value.to_owned());
@@ -67,7 +84,7 @@ fn older(item: &Item) -> Option<Element> {
     }
     for child in ["nick", "password"] {
         if let Some(value) = newer.child(child, NODE) {
-            older.push(Element::new(child, OLDER).with_text(value.text()));
+            older.push(Element::new(child, LEGACY).with_text(value.text()));
         }
     }
     Some(older)
@@ -81,7 +98,7 @@ pub(crate) async fn storage(
 ) -> Result<Element, StanzaError> {
     let items = all_items(records, account, NODE).await;
     let items = items.map_err(|error| refusal(&error))?;
-    storage.retain_children(|it| !it.is("conference", OLDER));
+    remove_rooms(&mut storage);
     items
         .iter()
         .filter_map(older)
@@ -134,7 +151,7 @@ mod tests {
     const ITEMS: &str = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><items node='urn:xmpp:bookmarks:1'/></pubsub>";
     const STORAGE: &str =
         "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'/></query>";
-    const OLDER: &str = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><url name='u' url='http://a.example'/>\
+    const LEGACY: &str = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><url name='u' url='http://a.example'/>\
         <conference jid='play@muc.example' name='The Play' autojoin='1'><nick>JC</nick></conference></storage></query>";
 
     fn text(element: &Element) -> String {
@@ -144,7 +161,7 @@ mod tests {
     #[test]
     fn clients_of_either_kind_have_the_same_bookmarks() {
         let scene = Scene::new();
-        scene.tell_own_account(OLDER).unwrap().unwrap();
+        scene.tell_own_account(LEGACY).unwrap().unwrap();
         let items = text(&scene.account_says(ITEMS, Relation::Own));
         assert!(items.contains("<item id='play@muc.example'><conference xmlns='urn:xmpp:bookmarks:1' name='The Play' autojoin='1'><nick>JC</nick>"), "{items}");
         assert!(

@@ -173,18 +173,24 @@ impl PrivateStorage {
     }
 }
 
-/// The bookmarks that an account keeps here, as they are at its node.
+/// Reads the XEP-0048 element as it is stored here. Its rooms are outdated once the account has the XEP-0402 node.
 pub(crate) async fn bookmarks(
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<Vec<(Box<str>, Element)>, StanzaError> {
+) -> Result<Element, StanzaError> {
     let name = "{storage:bookmarks}storage";
     let kept = records.read(account, KIND, Some(name)).await?;
     let read = kept
         .first()
         .map(|datum| StoredElement::from_record(&datum.value));
     let read = read.transpose().map_err(|error| refusal(&error))?;
-    Ok(read.map_or_else(Vec::new, |StoredElement(it)| bookmarks::of_storage(&it)))
+    Ok(read.map_or_else(bookmarks::empty_storage, |StoredElement(it)| it))
+}
+
+/// Stores the part of a XEP-0048 element that the XEP-0402 node does not hold.
+pub(crate) fn without_rooms(mut storage: Element) -> DataWrite {
+    bookmarks::remove_rooms(&mut storage);
+    write(storage)
 }
 
 /// What an element is kept as.

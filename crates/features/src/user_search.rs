@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::{ConfigError, Parts, vcard};
+use crate::{ConfigError, Parts, vcard, vcard4};
 use rookery_storage::records::{StoredElement, refusal};
 
 /// The namespace of the requests, which is also the feature.
@@ -119,7 +119,13 @@ impl UserSearch {
         let search = async move {
             let found = store.find_data(&host, vcard::KIND, terms, limit).await;
             let found = found.map_err(|error| refusal(&error))?;
-            let users: Vec<_> = found.iter().filter_map(user).collect();
+            let mut users = Vec::new();
+            for (account, vcard) in found.iter().filter_map(user) {
+                let is_public = vcard4::is_public(&*store, account).await;
+                if is_public.map_err(|error| refusal(&error))? {
+                    users.push((account, vcard));
+                }
+            }
             Ok(Some(if form {
                 form_results(&users)
             } else {
@@ -303,7 +309,7 @@ impl IqRequest for SearchRequest {
         if method == IqMethod::Get {
             return Ok(Self::Fields);
         }
-        let form = payload.children().find_map(Form::parse);
+        let form = Form::child_of(payload)?;
         let is_wrong = |form: &Form| {
             form.form_type != FormType::Submit || form.kind().is_some_and(|kind| kind != NAMESPACE)
         };

@@ -85,23 +85,35 @@ impl VCard {
     }
 
     /// §3.1, §3.3. An account that has none cannot be told from one that does not exist. One that was emptied is
-    /// empty for everybody. The photo is the avatar, for who may see that (XEP-0398).
+    /// empty for everybody. The photo has the access rules of the avatar nodes (XEP-0398), and the rest those of the vCard4 node.
     fn get(&self, context: &IqContext<'_>, relation: Relation) -> Answer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
         let nodes = [avatar_conversion::METADATA, avatar_conversion::DATA];
         let sees_avatar = nodes.iter().all(|node| self.eventing.admits(node, context));
+        let sees_profile = self.eventing.admits_to_copy(vcard4::NODE, context);
+        let has_avatar_node = PersonalEventing::has(context.account, avatar_conversion::METADATA);
         let read = async move {
             let avatar = if sees_avatar {
                 avatar_conversion::photo(&records, &account).await?
             } else {
                 None
             };
-            let vcard = read(&records, &account).await?;
+            let vcard = if sees_profile {
+                read(&records, &account).await?
+            } else {
+                None
+            };
             if vcard.is_none() && avatar.is_none() && relation != Relation::Own {
                 return Err(Condition::ServiceUnavailable.into());
             }
-            let mut vcard = vcard.unwrap_or_else(|| Element::new("vCard", NAMESPACE));
+            let mut vcard = vcard.unwrap_or_else(empty);
+            if has_avatar_node {
+                // An image from before accounts had nodes has been replaced or removed.
+                vcard.retain_children(|child| {
+                    child.child("BINVAL", NAMESPACE).is_none() || child.name() != "PHOTO"
+                });
+            }
             if let Some(photo) = avatar {
                 vcard.retain_children(|child| !child.is("PHOTO", NAMESPACE));
                 vcard.push(photo);
@@ -114,11 +126,19 @@ impl VCard {
     /// §3.2. The hash of the photo changes together with the vCard, and so does what the account publishes: its avatar (XEP-0398) and
     /// its vCard of the newer form (XEP-0292).
     fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> Answer {
-        if vcard.to_bytes("").len() > self.settings.get().vcard.max_bytes {
+        let (photo, before) = (PhotoHash::of(&vcard), context.account.kept.get());
+        // The avatar nodes take larger images than a vCard may have, and clients send back the photo that they got.
+        let is_unchanged = photo.is_some() && photo.as_ref() == before;
+        let unchanged = vcard.child("PHOTO", NAMESPACE).filter(|_| is_unchanged);
+        let size = |element: &Element| element.to_bytes("").len();
+        let new_bytes = size(&vcard).saturating_sub(unchanged.map_or(0, size));
+        if new_bytes > self.settings.get().vcard.max_bytes {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Answer::Now(Err(error.with_text("the vCard is too large")));
         }
-        let (photo, before) = (PhotoHash::of(&vcard), context.account.kept.get());
+        // A photo from before accounts had nodes is not there yet.
+        let has_node = PersonalEventing::has(context.account, avatar_conversion::METADATA);
+        let before = before.filter(|_| has_node);
         let changes = self.eventing.look(context.account, |service| {
             let mut changes = avatar_conversion::changes(service, &vcard, photo.as_ref(), before)?;
             // Without the node, who asks for it gets this vCard in the newer form.
@@ -159,18 +179,23 @@ pub(crate) async fn read(
     Ok(read.map(|StoredElement(vcard)| vcard))
 }
 
-/// Keeps a vCard of the newer form. A photo of the time when accounts had no nodes stays.
+/// Replaces the vCard by the conversion of a vCard4, or removes it. A photo from before accounts had nodes stays.
 pub(crate) async fn renewed(
-    newer: &Element,
+    newer: Option<&Element>,
     records: &AccountRecords,
     account: &BareJid,
 ) -> Result<DataWrite, StanzaError> {
-    let mut vcard = vcard4::to_temp(newer);
+    let mut vcard = newer.map(vcard4::to_temp);
     let before = read(records, account).await?;
     if let Some(photo) = before.as_ref().and_then(|it| it.child("PHOTO", NAMESPACE)) {
-        vcard.push(photo.clone());
+        vcard.get_or_insert_with(empty).push(photo.clone());
     }
-    Ok(write(vcard))
+    let (kind, name) = (KIND, String::new());
+    Ok(vcard.map_or(DataWrite::Remove { kind, name }, write))
+}
+
+fn empty() -> Element {
+    Element::new("vCard", NAMESPACE)
 }
 
 /// Keeps a vCard.

@@ -2,9 +2,10 @@
 //!
 //! Photos are not here: `avatar_conversion.rs` has them.
 
-use rookery_pubsub::PUBSUB;
+use rookery_pubsub::{AccessModel, NODES, Nodes, PUBSUB};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_storage::records::AccountRecords;
+use rookery_storage::{Store, StoreError};
 use rookery_xml::Element;
 
 use crate::vcard::{self, NAMESPACE as TEMP};
@@ -80,6 +81,13 @@ const TYPES: [&str; 8] = [
     "PAGER",
     "TEXTPHONE",
 ];
+
+/// Whether everybody may read an account's vCard, in either form.
+pub(crate) async fn is_public(store: &dyn Store, account: &BareJid) -> Result<bool, StoreError> {
+    let nodes = Nodes::read(&store.read_data(account, NODES, Some(NODE)).await?)?;
+    let configuration = nodes.get(NODE).map(|node| &node.configuration);
+    Ok(configuration.is_none_or(|it| it.access() == AccessModel::Open && it.is_permanent()))
+}
 
 /// The item of an account that has a vCard of the older form alone.
 pub(crate) async fn items(

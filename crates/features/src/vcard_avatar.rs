@@ -68,7 +68,7 @@ impl PhotoHash {
 
     /// The id of an avatar, which is the hash of its image (XEP-0084 §4.1).
     pub(crate) fn from_id(id: &str) -> Self {
-        Self(id.into())
+        Self(id.to_ascii_lowercase().into())
     }
 
     /// The digits.

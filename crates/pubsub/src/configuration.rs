@@ -7,6 +7,11 @@ use crate::config::Most;
 /// The `FORM_TYPE` of configurations.
 const NODE_CONFIG: &str = "http://jabber.org/protocol/pubsub#node_config";
 
+/// The languages that the form suggests.
+const LANGUAGES: [&str; 12] = [
+    "ar", "de", "en", "es", "fr", "hi", "it", "ja", "pl", "pt", "ru", "zh",
+];
+
 /// What the service is for, by which defaults differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
@@ -65,6 +70,8 @@ struct Setting {
 enum Values {
     Flag,
     Text,
+    /// Any language tag, although the form is a list (§16.4.4).
+    Language,
     /// A number of at least one, or `max`.
     Number,
     OneOf(&'static [&'static str]),
@@ -90,10 +97,10 @@ const fn setting(
 static SETTINGS: &[Setting] = &[
     setting("title", "Its name", Values::Text, [""; 2]),
     setting("description", "What it is about", Values::Text, [""; 2]),
-    setting("language", "Its language", Values::Text, [""; 2]),
+    setting("language", "Its language", Values::Language, [""; 2]),
     setting(
         "type",
-        "The namespace of what is published",
+        "The kind of its items, often their namespace",
         Values::Text,
         [""; 2],
     ),
@@ -197,7 +204,7 @@ static SETTINGS: &[Setting] = &[
     setting(
         "notify_sub",
         "Owners are told of subscribers",
-        Values::Off,
+        Values::Flag,
         ["0"; 2],
     ),
     setting(
@@ -246,7 +253,7 @@ impl Setting {
         };
         let most = most.of(self.name);
         let value: Box<str> = match self.values {
-            Values::Text => text.into(),
+            Values::Text | Values::Language => text.into(),
             Values::Flag => flag(field.boolean()?).into(),
             Values::Off if field.boolean()? => return None,
             Values::Off => flag(false).into(),
@@ -270,7 +277,7 @@ impl Setting {
         let kind = match self.values {
             Values::Flag | Values::Off => FieldType::Boolean,
             Values::Text | Values::Number => FieldType::TextSingle,
-            Values::OneOf(_) => FieldType::ListSingle,
+            Values::OneOf(_) | Values::Language => FieldType::ListSingle,
             Values::Many => FieldType::ListMulti,
         };
         field.with_type(kind).with_label(self.label)
@@ -443,9 +450,9 @@ impl Configuration {
         self.get("publish_node_full") == "discard-oldest"
     }
 
-    /// The namespace of what may be published; empty for any.
-    pub(crate) fn payload_type(&self) -> &str {
-        self.get("type")
+    /// Whether items stay until they are retracted or displaced.
+    pub fn is_permanent(&self) -> bool {
+        self.is("persist_items") && self.number("item_expire").is_none()
     }
 
     /// Its name for people; may be empty.
@@ -465,14 +472,25 @@ impl Configuration {
             let field = setting.field();
             let field = match (&setting.values, self.values(setting)) {
                 (_, Some(values)) => field.with_values(values.iter().map(ToString::to_string)),
-                (Values::Many, None) => field,
+                (Values::Many | Values::Language, None) => field,
                 (_, None) => field.with_value(setting.default(self.profile)),
             };
-            let Values::OneOf(names) = setting.values else {
-                return field;
+            let options: Vec<&str> = match setting.values {
+                Values::OneOf(names) => names
+                    .iter()
+                    .copied()
+                    .filter(|it| self.profile.allows(it))
+                    .collect(),
+                Values::Language => {
+                    let current = Some(self.get(setting.name));
+                    let other = current.filter(|it| !it.is_empty() && !LANGUAGES.contains(it));
+                    other.into_iter().chain(LANGUAGES).collect()
+                }
+                _ => Vec::new(),
             };
-            let possible = names.iter().filter(|name| self.profile.allows(name));
-            possible.fold(field, |field, name| field.with_option(*name, *name))
+            let add =
+                |field: Field, name: &str| field.with_option(name.to_owned(), name.to_owned());
+            options.into_iter().fold(field, add)
         });
         fields.collect()
     }

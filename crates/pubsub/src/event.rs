@@ -13,6 +13,13 @@ use crate::item::Item;
 /// XEP-0033: Extended Stanza Addressing.
 const ADDRESS: &str = "http://jabber.org/protocol/address";
 
+/// The namespace of [`IMPLICIT`].
+pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
+
+/// Marks a notification that a contact gets through a presence subscription alone. The contact's home delivers it only to clients
+/// that announce `+notify` for the node (XEP-0163 §4.3.2).
+pub const IMPLICIT: &str = "implicit";
+
 /// One message for everybody in a list.
 #[derive(Clone, Debug)]
 pub struct Notice {
@@ -102,6 +109,7 @@ impl Audience {
                     .with_attribute("jid", publisher.to_string());
                 stanza.append(Element::new("addresses", ADDRESS).with_child(address));
             }
+            stanza.append(Element::new(IMPLICIT, PERSONAL_EVENTING));
             let to = self.contacts.clone();
             notices.push(Notice { stanza, to });
         }
@@ -110,14 +118,5 @@ impl Audience {
             notices.push(Notice { stanza, to });
         }
         notices
-    }
-
-    /// Everybody.
-    pub(crate) fn everybody(&self) -> Vec<Jid> {
-        self.contacts
-            .iter()
-            .chain(&self.subscribers)
-            .cloned()
-            .collect()
     }
 }

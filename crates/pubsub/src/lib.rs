@@ -33,7 +33,7 @@ pub use domain::{Parts, Pubsub, Running};
 pub use engine::change::{Change, Changed};
 pub use engine::read::Reading;
 pub use engine::{Service, Work};
-pub use event::{Notice, event};
+pub use event::{IMPLICIT, Notice, PERSONAL_EVENTING, event};
 pub use item::Item;
 pub use node::Node;
 pub use nodes::Nodes;

@@ -84,6 +84,12 @@ impl Node {
         }
     }
 
+    /// The last item, unless it has expired.
+    pub(crate) fn current_last(&self, now: u64) -> Option<&Item> {
+        let expired = self.configuration.expired(now);
+        self.last.as_ref().filter(|item| item.published >= expired)
+    }
+
     /// How somebody belongs to it.
     pub(crate) fn affiliation(&self, jid: &Jid) -> Option<Affiliation> {
         let mut all = self.affiliations.iter();

@@ -1,8 +1,8 @@
 //! What is asked of a service (§5 to §8).
 
-use rookery_stanza::payload::data_form::Form;
+use rookery_stanza::payload::data_form::{Form, FormType, MalformedForm};
 use rookery_stanza::payload::result_set::SetRequest;
-use rookery_stanza::{Condition, Jid, StanzaError, ns};
+use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
 use crate::error::specific;
@@ -107,10 +107,7 @@ impl Request {
             (true, "items") => Self::items(first, pubsub)?,
             (true, "subscriptions") => Self::Subscriptions(some_node()?),
             (true, "affiliations") => Self::Affiliations(some_node()?),
-            (false, "publish") => {
-                let options = pubsub.child("publish-options", PUBSUB);
-                Self::publish(first, options)?
-            }
+            (false, "publish") => Self::publish(first, node_options(pubsub)?)?,
             (false, "retract") => Self::Retract {
                 node: node(first)?,
                 id: retracted(first)?,
@@ -122,7 +119,7 @@ impl Request {
             (false, "subscribe") => Self::Subscribe(node(first)?, subscriber(first)?),
             (false, "unsubscribe") => Self::Unsubscribe(node(first)?, subscriber(first)?),
             (false, "create") => {
-                let configure = pubsub.child("configure", PUBSUB).and_then(form);
+                let configure = node_options(pubsub)?;
                 let wanted = first.attribute("node").filter(|it| !it.is_empty());
                 Self::Create(wanted.map(name).transpose()?, configure)
             }
@@ -145,7 +142,7 @@ impl Request {
         })
     }
 
-    fn publish(publish: &Element, options: Option<&Element>) -> Result<Self, StanzaError> {
+    fn publish(publish: &Element, options: Option<Form>) -> Result<Self, StanzaError> {
         let mut items = named(publish, "item");
         let item = items.next().map(|item| {
             // COMPAT: an empty id is none.
@@ -160,8 +157,7 @@ impl Request {
         Ok(Self::Publish {
             node: node(publish)?,
             item: item.transpose()?,
-            // A form is required (§7.1.5); who sends none wants nothing of the node.
-            options: options.and_then(form),
+            options,
         })
     }
 }
@@ -169,6 +165,21 @@ impl Request {
 // === impl OwnerRequest ===
 
 impl OwnerRequest {
+    /// The node that it is about, if it is about one.
+    pub fn node(&self) -> Option<&str> {
+        match self {
+            Self::Defaults => None,
+            Self::Configuration(node)
+            | Self::Configure(node, _)
+            | Self::Delete(node, _)
+            | Self::Purge(node)
+            | Self::Affiliations(node)
+            | Self::SetAffiliations(node, _)
+            | Self::Subscriptions(node)
+            | Self::SetSubscriptions(node, _) => Some(node),
+        }
+    }
+
     /// Reads the `<pubsub/>` of an IQ get (`is_get`) or set.
     ///
     /// # Errors
@@ -180,7 +191,7 @@ impl OwnerRequest {
             (true, "configure") => Self::Configuration(node(first)?),
             (true, "default") => Self::Defaults,
             (false, "configure") => {
-                let form = form(first).ok_or(Condition::BadRequest)?;
+                let form = Form::child_of(first)?.ok_or(MalformedForm)?;
                 Self::Configure(node(first)?, form)
             }
             (false, "delete") => {
@@ -223,8 +234,21 @@ fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'
     parent.children().filter(move |child| child.name() == name)
 }
 
-fn form(parent: &Element) -> Option<Form> {
-    parent.child("x", ns::DATA_FORMS).and_then(Form::parse)
+/// Reads the form that accompanies `<publish/>` or `<create/>`, in `<publish-options/>` (§7.1.5) or `<configure/>` (§8.1.3). An empty
+/// element or a cancelled form asks for the defaults; any other content is refused, since it may have been meant to restrict access.
+fn node_options(pubsub: &Element) -> Result<Option<Form>, MalformedForm> {
+    let mut wrappers = pubsub.children().filter(|it| {
+        matches!(it.name(), "publish-options" | "configure") && it.children().next().is_some()
+    });
+    let Some(wrapper) = wrappers.next() else {
+        return Ok(None);
+    };
+    let form = Form::child_of(wrapper)?.filter(|_| wrappers.next().is_none());
+    match form {
+        Some(form) if form.form_type == FormType::Submit => Ok(Some(form)),
+        Some(form) if form.form_type == FormType::Cancel => Ok(None),
+        _ => Err(MalformedForm),
+    }
 }
 
 /// The node that an element names.

@@ -61,6 +61,15 @@ impl AccountRecords {
         }
     }
 
+    /// The same records, for writes that may exceed the limit by `bytes`.
+    #[must_use]
+    pub fn with_reserve(&self, bytes: u64) -> Self {
+        Self::new(
+            Arc::clone(&self.store),
+            self.bytes_per_account.saturating_add(bytes),
+        )
+    }
+
     /// The records of a kind; with a `name`, the one that has it.
     ///
     /// # Errors

@@ -7,6 +7,7 @@
 mod announcement;
 mod cache;
 mod capabilities;
+mod contacts;
 mod discovery;
 mod own;
 mod record;
@@ -22,6 +23,8 @@ use serde::{Deserialize, Serialize};
 
 use self::capabilities::Sessions;
 pub use self::capabilities::{Capabilities, of_session};
+use self::contacts::ContactClients;
+pub(crate) use self::contacts::knows_contact;
 use self::discovery::Discovery;
 use self::own::OwnCapabilities;
 pub(crate) use self::own::node;
@@ -101,6 +104,7 @@ impl Feature for Caps {
         registry.stream_feature(OwnCapabilities);
         let cache = self.discovery.cache();
         registry.session_data(move |record| Ok(Sessions::from_record(record)?.shared_with(&cache)));
+        registry.session_data(ContactClients::from_record);
         registry.session_events(self.discovery);
     }
 }

@@ -2,13 +2,15 @@
 
 use rookery_extension::{AccountView, Keep, Order, Outcome};
 use rookery_pubsub::{Change, Nodes};
-use rookery_stanza::{BareJid, StanzaError};
+use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::DataWrite;
 use rookery_storage::records::AccountRecords;
 
-use super::{OwnNodes, nodes, send};
+use super::{OwnNodes, fresh, nodes, send};
 use crate::chat_notifications::ChatSettings;
-use crate::{avatar_conversion, bookmarks, displayed, vcard, vcard_avatar, vcard4};
+use crate::{
+    avatar_conversion, bookmarks, caps, displayed, private_storage, vcard, vcard_avatar, vcard4,
+};
 
 /// What changes together with nodes.
 #[derive(Debug, Default)]
@@ -26,13 +28,23 @@ pub(crate) struct Besides {
 pub(super) struct Kept {
     pub(super) nodes: Nodes,
     pub(super) chats: ChatSettings,
+    /// The sessions that want notifications of the `storage:bookmarks` node.
+    legacy_clients: Vec<Jid>,
 }
 
 // === impl Kept ===
 
 impl Kept {
     pub(super) fn of(account: AccountView<'_>) -> Self {
+        let mut legacy_clients = Vec::new();
+        account.sessions.each(&mut |session| {
+            let capabilities = caps::of_session(account, session.jid);
+            if capabilities.is_some_and(|it| it.wants_notifications(bookmarks::LEGACY)) {
+                legacy_clients.push(session.jid.clone());
+            }
+        });
         Self {
+            legacy_clients,
             nodes: nodes(account),
             chats: account.kept.get().cloned().unwrap_or_default(),
         }
@@ -53,6 +65,10 @@ pub(super) async fn make(
         is_complete,
     } = besides;
     let (mut answer, mut before, mut after) = (None, orders, Vec::new());
+    let changes_bookmarks = changes.iter().any(|change| {
+        let (items, gone) = change.items();
+        change.name() == bookmarks::NODE && (change.empties() || items.len() + gone.len() > 0)
+    });
     for change in changes {
         if !is_complete {
             let elsewhere = elsewhere(&change, records, account).await?;
@@ -86,6 +102,11 @@ pub(super) async fn make(
         after.extend(changed.notices.into_iter().map(send));
     }
     records.write(account.clone(), writes).await?;
+    if changes_bookmarks && !kept.legacy_clients.is_empty() {
+        // The change is made, so a failed read only costs the notification.
+        let notification = legacy_notification(records, account).await.ok();
+        after.extend(notification.map(|it| Order::SendToMany(it, kept.legacy_clients.clone())));
+    }
     let nodes = (!kept.nodes.is_empty()).then(|| OwnNodes(kept.nodes.clone()));
     before.push(Order::Keep(Keep::new(nodes)));
     Ok(Outcome {
@@ -93,6 +114,18 @@ pub(super) async fn make(
         before,
         after,
     })
+}
+
+/// Builds the notification of the `storage:bookmarks` node, with all bookmarks (XEP-0402 §5.3).
+async fn legacy_notification(
+    records: &AccountRecords,
+    account: &BareJid,
+) -> Result<Stanza, StanzaError> {
+    let storage = private_storage::bookmarks(records, account).await?;
+    let storage = bookmarks::storage(storage, records, account).await?;
+    let event = rookery_pubsub::event(bookmarks::legacy_items(ns::PUBSUB_EVENT, storage));
+    let message = Stanza::message(MessageType::Headline).with_from(account.to_jid());
+    Ok(message.with_id(fresh()).with_payload(event))
 }
 
 /// What a node's new item is for clients that do not know the node.
@@ -113,12 +146,15 @@ async fn elsewhere(
             besides.writes.push(vcard_avatar::write(hash.as_ref()));
             besides.orders.push(Order::Keep(Keep::new(hash)));
         }
-        vcard4::NODE => {
-            if let Some(newer) = newest {
-                besides
-                    .writes
-                    .push(vcard::renewed(newer, records, account).await?);
-            }
+        vcard4::NODE if newest.is_some() || change.is_removal() => {
+            besides
+                .writes
+                .push(vcard::renewed(newest, records, account).await?);
+        }
+        // The copy in private storage would bring the bookmarks back.
+        bookmarks::NODE if change.empties() => {
+            let storage = private_storage::bookmarks(records, account).await?;
+            besides.writes.push(private_storage::without_rooms(storage));
         }
         _ => {}
     }

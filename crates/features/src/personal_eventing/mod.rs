@@ -4,11 +4,12 @@
 //! home; there it reaches the sessions whose clients want it (`notifications.rs`). A session that appears asks the homes of its contacts
 //! for what was published last.
 
+mod bookmark_requests;
 mod changes;
 mod discovery;
+mod keys;
 mod notifications;
 mod standards;
-mod taking_over;
 #[cfg(test)]
 mod tests;
 
@@ -59,6 +60,8 @@ pub struct Config {
 pub struct PersonalEventing {
     records: AccountRecords,
     settings: Settings<crate::Config>,
+    /// Nodes that may be created beyond `max_nodes`.
+    reserved_nodes: usize,
 }
 
 /// The nodes of an account.
@@ -150,6 +153,7 @@ impl PersonalEventing {
         Self {
             records: records.clone(),
             settings: settings.clone(),
+            reserved_nodes: 0,
         }
     }
 
@@ -159,7 +163,7 @@ impl PersonalEventing {
         Most {
             items: config.max_items,
             item_bytes: config.max_item_bytes,
-            nodes: config.max_nodes,
+            nodes: config.max_nodes.saturating_add(self.reserved_nodes),
             people: PEOPLE,
         }
     }
@@ -212,10 +216,18 @@ impl PersonalEventing {
         nodes(account).get(node).is_some()
     }
 
-    /// Whether somebody may read a node; one that there is not hides nothing.
+    /// Whether a node exists and the sender may read it.
     pub(crate) fn admits(&self, node: &str, context: &IqContext<'_>) -> bool {
         let asker = asker(context);
         self.look(context.account, |service| service.admits(node, &asker))
+    }
+
+    /// Whether the sender may read a copy that another protocol keeps of a node's item. The copy of an item that expires would
+    /// outlive it, so only the account itself sees that one.
+    pub(crate) fn admits_to_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
+        nodes(context.account).get(node).is_none_or(|it| {
+            context.is_own() || (it.configuration.is_permanent() && self.admits(node, context))
+        })
     }
 
     /// Makes these changes of an account's nodes, all or none. The answer is that of the last.
@@ -304,12 +316,16 @@ impl IqHandler for Anybody {
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, Asked(request): Asked, context: IqContext<'_>) -> Answer {
-        let is_about_bookmarks = request.node() == Some(bookmarks::NODE);
-        if context.is_own()
-            && is_about_bookmarks
-            && !PersonalEventing::has(context.account, bookmarks::NODE)
-        {
-            return self.0.take_over(request, &context);
+        let needs_conversion = match request.node() {
+            Some(bookmarks::LEGACY) => true,
+            Some(bookmarks::NODE) => {
+                !PersonalEventing::has(context.account, bookmarks::NODE)
+                    || PersonalEventing::has(context.account, bookmarks::LEGACY)
+            }
+            _ => false,
+        };
+        if needs_conversion && context.is_own() {
+            return self.0.answer_bookmarks(request, &context);
         }
         if let Request::Items { node, .. } = &request
             && **node == *vcard4::NODE
@@ -318,8 +334,9 @@ impl IqHandler for Anybody {
             let (records, account) = (self.0.records.clone(), context.account.jid.clone());
             return Answer::Later(async move { vcard4::items(&records, &account).await }.boxed());
         }
+        let eventing = self.0.for_node(request.node());
         let decide = |service: Service<'_>, asker: &Asker<'_>| service.handle(request, asker);
-        self.0.answer(context, decide)
+        eventing.answer(context, decide)
     }
 }
 
@@ -328,8 +345,9 @@ impl IqHandler for Owners {
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, OwnerAsked(request): OwnerAsked, context: IqContext<'_>) -> Answer {
+        let eventing = self.0.for_node(request.node());
         let decide = |service: Service<'_>, asker: &Asker<'_>| service.handle_owner(request, asker);
-        self.0.answer(context, decide)
+        eventing.answer(context, decide)
     }
 }
 

@@ -4,8 +4,8 @@
 //! `+notify` (XEP-0060 §9.2). So a home tells everybody with one message, and knows of no client but its own.
 
 use rookery_extension::{AccountView, Keep, Order, SessionEvents, SessionView, StanzaFilter};
+use rookery_pubsub::{IMPLICIT, PERSONAL_EVENTING};
 use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, Stanza, ns};
-use rookery_storage::Subscription;
 use rookery_xml::Element;
 
 use super::{OwnNodes, PersonalEventing};
@@ -14,7 +14,7 @@ use crate::caps;
 /// What a client's features say of the nodes that it wants to hear of.
 const NOTIFY: &str = "+notify";
 /// The namespace of what one home asks another for. Whoever else asks gets what he may see.
-const ASK: &str = "urn:rookery:personal-eventing:0";
+const ASK: &str = PERSONAL_EVENTING;
 
 /// Sends what was published last to who appears, or is let in.
 pub(super) struct Notifications(pub(super) PersonalEventing);
@@ -24,8 +24,23 @@ pub(super) struct Wanted;
 
 // === impl Notifications ===
 
+impl Notifications {
+    fn last_items(
+        &self,
+        nodes: impl Iterator<Item = impl AsRef<str>>,
+        to: &Jid,
+        account: AccountView<'_>,
+    ) -> Vec<Order> {
+        self.0.look(account, |service| {
+            let notices = nodes.filter_map(|node| service.last(node.as_ref(), to));
+            notices.map(super::send).collect()
+        })
+    }
+}
+
 impl SessionEvents for Notifications {
-    /// A client wants to hear of these nodes: its contacts, and the account itself, are asked for what they published last there.
+    /// Sends a contact's client the last items of the nodes that it wants (§4.3.4). For a client of the account itself, asks the
+    /// homes of the contacts for theirs.
     fn learned(
         &self,
         session: &Jid,
@@ -33,6 +48,9 @@ impl SessionEvents for Notifications {
         account: AccountView<'_>,
     ) -> Vec<Order> {
         let nodes = features.iter().filter_map(|it| it.strip_suffix(NOTIFY));
+        if session.bare_str() != account.jid.as_str() {
+            return self.last_items(nodes, session, account);
+        }
         let nodes: Vec<Element> = nodes
             .map(|node| Element::new("node", ASK).with_text(node))
             .collect();
@@ -51,12 +69,11 @@ impl SessionEvents for Notifications {
     fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let ask = probe.child("last", ASK).ok()??;
         let from = probe.from.as_ref()?;
-        let last = |service: rookery_pubsub::Service<'_>| {
-            let nodes = ask.children().map(|node| node.text().into_owned());
-            let notices = nodes.filter_map(|node| service.last(&node, from));
-            notices.map(super::send).collect()
-        };
-        Some(self.0.look(account, last))
+        if caps::knows_contact(account, from) {
+            // Its presence came first, and it gets the items for that.
+            return Some(Vec::new());
+        }
+        Some(self.last_items(ask.children().map(Element::text), from, account))
     }
 
     fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
@@ -87,8 +104,8 @@ impl SessionEvents for Notifications {
 // === impl Wanted ===
 
 impl StanzaFilter for Wanted {
-    fn judges_sessions(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
-        is_notification(stanza, account)
+    fn judges_sessions(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {
+        is_implicit(stanza)
     }
 
     fn reaches(
@@ -97,7 +114,7 @@ impl StanzaFilter for Wanted {
         session: Option<SessionView<'_>>,
         account: AccountView<'_>,
     ) -> bool {
-        if !is_notification(stanza, account) {
+        if !is_implicit(stanza) {
             return true;
         }
         let (Some(session), Some(node)) = (session, node(stanza)) else {
@@ -108,22 +125,9 @@ impl StanzaFilter for Wanted {
     }
 }
 
-/// Whether somebody hears of this because he sees the presence of whom it comes from. Who has subscribed otherwise gets it on
-/// all his clients.
-fn is_notification(stanza: &Stanza, account: AccountView<'_>) -> bool {
-    let Some(from) = &stanza.from else {
-        return false;
-    };
-    let is_shared = || {
-        let subscription = account.roster.subscription(from);
-        from.bare_str() == account.jid.as_str()
-            || matches!(subscription, Subscription::To | Subscription::Both)
-    };
-    matches!(stanza.kind, Kind::Message(MessageType::Headline))
-        && stanza.has("event", ns::PUBSUB_EVENT)
-        && from.is_bare()
-        && from.local().is_some()
-        && is_shared()
+/// Whether a notification comes through a presence subscription alone. One for an explicit subscription reaches all clients.
+fn is_implicit(stanza: &Stanza) -> bool {
+    stanza.kind == Kind::Message(MessageType::Headline) && stanza.has(IMPLICIT, PERSONAL_EVENTING)
 }
 
 /// The node that an event is about.

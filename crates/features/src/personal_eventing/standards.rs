@@ -37,7 +37,7 @@ pub(super) const STANDARDS: &[Standard] = &[
         title: "PEP Native Bookmarks",
         version: "1.2.0",
         status: Status::Complete,
-        note: "They are also the bookmarks of XEP-0048 in private storage.",
+        note: "They are also the bookmarks of XEP-0048, in private storage and at the `storage:bookmarks` node.",
     },
     Standard {
         document: "XEP-0490",
@@ -110,4 +110,5 @@ pub(super) const FEATURES: &[&str] = &[
     "http://jabber.org/protocol/pubsub#subscribe",
     "http://jabber.org/protocol/pubsub#subscription-notifications",
     "urn:xmpp:bookmarks:1#compat",
+    "urn:xmpp:bookmarks:1#compat-pep",
 ];

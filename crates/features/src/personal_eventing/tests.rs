@@ -170,3 +170,50 @@ fn what_one_client_has_shown_is_told_to_the_home_xep0490() {
     });
     assert_eq!(told, Some(("romeo@montague.lit".to_owned(), row)));
 }
+
+#[test]
+fn keys_are_published_although_the_account_is_full() {
+    let mut config = crate::Config {
+        bytes_per_account: 10_000,
+        ..crate::Config::default()
+    };
+    config.personal_eventing.max_nodes = 1;
+    let scene = Scene::with_config(&config);
+    let payload = |bytes| format!("<a xmlns='urn:example'>{}</a>", "x".repeat(bytes));
+    publish(&scene, "blog", "1", &payload(9000));
+    for node in [
+        "eu.siacs.conversations.axolotl.bundles:1",
+        "urn:xmpp:omemo:2:bundles",
+    ] {
+        publish(&scene, node, "1", &payload(12_000));
+    }
+    for node in ["blog", "another"] {
+        let request = format!(
+            "<pubsub xmlns='http://jabber.org/protocol/pubsub'><publish node='{node}'><item>{}</item></publish></pubsub>",
+            payload(9500)
+        );
+        assert!(scene.tell_own_account(&request).unwrap().is_err(), "{node}");
+    }
+}
+
+#[test]
+fn a_vcard_is_taken_back_with_an_avatar_that_is_larger_than_its_limit_xep0398() {
+    use base64::Engine as _;
+    use sha1::Digest as _;
+    let scene = Scene::new();
+    let image = vec![7; 110_000];
+    let hash = data_encoding::HEXLOWER.encode(&sha1::Sha1::digest(&image));
+    let image = base64::engine::general_purpose::STANDARD.encode(image);
+    let data = format!("<data xmlns='urn:xmpp:avatar:data'>{image}</data>");
+    publish(&scene, "urn:xmpp:avatar:data", &hash, &data);
+    let metadata = format!(
+        "<metadata xmlns='urn:xmpp:avatar:metadata'><info id='{hash}' type='image/png'/></metadata>"
+    );
+    publish(&scene, "urn:xmpp:avatar:metadata", &hash, &metadata);
+    let read = || text(&scene.account_says("<vCard xmlns='vcard-temp'/>", Relation::Own));
+    let edited = read().replace("<PHOTO>", "<NICKNAME>Jule</NICKNAME><PHOTO>");
+    assert_eq!(scene.tell_own_account(&edited), Some(Ok(None)));
+    assert_eq!(read(), edited);
+    let another_photo = edited.replacen("BwcH", "CAgI", 1);
+    assert!(scene.tell_own_account(&another_photo).unwrap().is_err());
+}

@@ -119,6 +119,14 @@ impl Change {
         self
     }
 
+    /// Notifies nobody.
+    #[must_use]
+    pub fn silently(mut self) -> Self {
+        self.audience = Audience::default();
+        self.notices.clear();
+        self
+    }
+
     /// Which node it is about.
     pub fn name(&self) -> &str {
         &self.name
@@ -191,14 +199,13 @@ impl Change {
             }
             ItemsChange::Retract { id, by, notify } => {
                 editing.retract(&id, by.as_ref(), notify)?;
-                if let Some(newest) = editing.forgotten(&id) {
-                    let newest = [&*newest];
-                    let found = store::items(records, &self.address, &self.name, &newest).await;
-                    let found = found.map_err(|error| refusal(&error))?;
-                    for item in &found {
-                        editing.node.remember(item);
-                    }
-                }
+            }
+        }
+        if let Some(newest) = editing.outdated_last() {
+            let newest = [&*newest];
+            let found = store::items(records, &self.address, &self.name, &newest).await;
+            for item in &found.map_err(|error| refusal(&error))? {
+                editing.node.remember(item);
             }
         }
         let Editing {

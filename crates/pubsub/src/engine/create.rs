@@ -1,6 +1,6 @@
 //! §8.1: nodes are made.
 
-use rookery_stanza::payload::data_form::{Form, FormType};
+use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{Condition, StanzaError};
 use rookery_xml::Element;
 
@@ -28,7 +28,7 @@ impl Service<'_> {
             return Err(Condition::Conflict.into());
         }
         let mut node = self.new_node(asker)?;
-        if let Some(form) = form.filter(|form| form.form_type == FormType::Submit) {
+        if let Some(form) = form {
             self.configure_node(&mut node, form)?;
         }
         let mut change = self.change(&name, node);

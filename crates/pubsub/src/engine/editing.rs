@@ -91,10 +91,15 @@ impl Editing<'_> {
         self.outcome.forget(self.name, gone, notify);
     }
 
-    /// The item with this id is not the last one any more. If it was: what is now.
-    pub(super) fn forgotten(&mut self, id: &str) -> Option<Box<str>> {
-        self.node.last.take_if(|last| *last.id == *id)?;
-        self.index.entries.last().map(|it| it.id.clone())
+    /// Forgets a last item that is not the newest stored one. Returns the id of the item to remember instead, if one is needed.
+    pub(super) fn outdated_last(&mut self) -> Option<Box<str>> {
+        let configuration = &self.node.configuration;
+        if !configuration.is("persist_items") || configuration.send_last() == SendLast::Never {
+            return None;
+        }
+        let newest = self.index.entries.last().map(|entry| &entry.id);
+        self.node.last.take_if(|last| Some(&last.id) != newest);
+        newest.filter(|_| self.node.last.is_none()).cloned()
     }
 
     /// Removes all items.

@@ -9,6 +9,7 @@ mod publish;
 pub(crate) mod read;
 mod subscribe;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid, StanzaError};
@@ -102,14 +103,18 @@ impl Service<'_> {
         let node = self.nodes.get(name)?;
         let sends = node.configuration.send_last() == SendLast::OnPresence
             && node.configuration.is("deliver_notifications");
-        let item = node.last.as_ref().filter(|_| sends)?;
+        let item = node.current_last(self.now).filter(|_| sends)?;
         let is_own = self.profile == Profile::Personal && to.bare_str() == self.address.as_str();
         if !is_own && !node.tells(to, self.contacts) {
             return None;
         }
         let id = format!("{}-{}", self.fresh, name.len());
+        let mut stanza = event::last(self.address, &id, name, item, &node.configuration);
+        if to.is_bare() {
+            stanza.append(Element::new(event::IMPLICIT, event::PERSONAL_EVENTING));
+        }
         Some(Notice {
-            stanza: event::last(self.address, &id, name, item, &node.configuration),
+            stanza,
             to: vec![to.clone()],
         })
     }
@@ -134,15 +139,26 @@ impl Service<'_> {
             Profile::Personal => self.contacts.subscribed(),
             Profile::Shared => Vec::new(),
         };
-        contacts.retain(|jid| is_own(jid) || node.tells(jid, self.contacts));
-        let told = |jid: &Jid| !contacts.contains(jid) && node.tells(jid, self.contacts);
-        let subscribers = node.subscriptions.iter();
-        let subscribers = subscribers.filter(|it| !it.pending && told(&it.jid));
+        let may_read = |jid: &Jid| is_own(jid) || node.tells(jid, self.contacts);
+        let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
+        let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
+        // A contact who has subscribed gets the notification on all clients.
+        contacts.retain(|jid| may_read(jid) && !subscribers.contains(jid));
         Audience {
-            subscribers: subscribers.map(|it| it.jid.clone()).collect(),
+            subscribers: subscribers
+                .into_iter()
+                .filter(|jid| may_read(jid))
+                .cloned()
+                .collect(),
             contacts,
             publisher: publisher.filter(|jid| is_own(jid)).cloned(),
         }
+    }
+
+    /// Notifies a node's subscribers and the account's contacts of an event.
+    fn broadcast(&self, content: Element, node: &Node) -> Vec<Notice> {
+        let message = event::message(self.address, self.fresh, true, event::event(content));
+        self.audience(node, None).notices(&message)
     }
 
     /// One message for each of these addresses.

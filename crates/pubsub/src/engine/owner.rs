@@ -107,7 +107,7 @@ impl Service<'_> {
             if node.configuration.is("deliver_payloads") {
                 changed.push(node.configuration.form(FormType::Result).to_element());
             }
-            notices.extend(self.notice(changed, self.audience(&node, None).everybody()));
+            notices = self.broadcast(changed, &node);
         }
         let mut change = self.reconfigure(name, node);
         change.items = ItemsChange::Trim;
@@ -128,14 +128,11 @@ impl Service<'_> {
             let redirect = Element::new("redirect", EVENT).with_attribute("uri", uri.to_string());
             deleted.push(redirect);
         }
-        let told = if node.configuration.is("notify_delete") {
-            self.audience(node, None).everybody()
-        } else {
-            Vec::new()
-        };
         let mut change = self.change(name, node.clone());
         change.node = None;
-        change.notices = self.notice(deleted, told).into_iter().collect();
+        if node.configuration.is("notify_delete") {
+            change.notices = self.broadcast(deleted, node);
+        }
         Ok(Work::Change(Box::new(change)))
     }
 
@@ -146,10 +143,9 @@ impl Service<'_> {
             return Err(unsupported("persistent-items"));
         }
         let purged = Element::new("purge", EVENT).with_attribute("node", name.to_owned());
-        let told = self.audience(node, None).everybody();
         let mut change = self.change(name, node.clone());
         change.items = ItemsChange::Clear;
-        change.notices = self.notice(purged, told).into_iter().collect();
+        change.notices = self.broadcast(purged, node);
         Ok(Work::Change(Box::new(change)))
     }
 

@@ -105,10 +105,6 @@ impl Service<'_> {
             None if has_payloads => return Err(bad("payload-required")),
             None => {}
             Some(payload) => {
-                let wanted = configuration.payload_type();
-                if !wanted.is_empty() && payload.namespace() != wanted {
-                    return Err(bad("invalid-payload"));
-                }
                 let most = configuration.number("max_payload_size");
                 let most = most.unwrap_or(self.most.item_bytes.into());
                 if payload.to_bytes("").len() as u64 > most {

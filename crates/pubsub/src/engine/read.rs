@@ -1,6 +1,6 @@
 //! §6.5: items are read.
 
-use rookery_stanza::payload::result_set::{Ends, SetRequest, SetResult};
+use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
 use rookery_stanza::{BareJid, StanzaError, ns};
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
@@ -12,7 +12,7 @@ use crate::error::{not_found, unsupported};
 use crate::item::Item;
 use crate::store::{self, Index};
 
-/// An answer has no more bytes of items than this, roughly; whoever wants the rest asks for the next page.
+/// The most bytes of payloads in an answer, unless one item is larger. The requester asks for the rest by pages (§6.5.4).
 const PAGE_BYTES: usize = 512 * 1024;
 /// So many are read at a time.
 const AT_ONCE: usize = 50;
@@ -111,10 +111,7 @@ impl Reading {
         let (address, node) = (&self.address, &*self.node);
         if let What::Ids(ids) = &self.what {
             let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
-            let mut items = store::items(records, address, node, &ids)
-                .await
-                .map_err(failed)?;
-            items.retain(|item| item.published >= self.expired);
+            let items = self.read_fitting(records, &ids).await?;
             return Ok(Some(answer(node, &items, self.with_publisher)));
         }
         let mut index = store::index(records, address, node).await.map_err(failed)?;
@@ -128,17 +125,20 @@ impl Reading {
         }
         let ids: Vec<&str> = index.entries.iter().map(|entry| &*entry.id).collect();
         let asked = page.select(&ids, usize::MAX).ok_or_else(not_found)?;
-        let (mut items, mut bytes) = (Vec::new(), 0);
-        for ids in ids.get(asked.clone()).unwrap_or_default().chunks(AT_ONCE) {
-            let more = store::items(records, address, node, ids)
-                .await
-                .map_err(failed)?;
-            let sizes = more.iter().filter_map(|item| item.payload.as_ref());
-            bytes += sizes.map(|it| it.to_bytes("").len()).sum::<usize>();
-            items.extend(more);
-            if bytes > PAGE_BYTES {
-                break;
-            }
+        let mut wanted = ids.get(asked.clone()).unwrap_or_default().to_vec();
+        let from_newest = match page.place {
+            PagePosition::Before(_) | PagePosition::Last => true,
+            PagePosition::First => newest.is_some(),
+            PagePosition::After(_) | PagePosition::Index(_) => false,
+        };
+        if from_newest {
+            wanted.reverse();
+        }
+        let mut items = self.read_fitting(records, &wanted).await?;
+        let mut start = asked.start;
+        if from_newest {
+            items.reverse();
+            start = asked.end - items.len();
         }
         let answer = answer(node, &items, self.with_publisher);
         let is_whole = items.len() == ids.len();
@@ -147,13 +147,34 @@ impl Reading {
         }
         let ends = items.first().zip(items.last()).map(|(first, last)| Ends {
             first: first.id.clone(),
-            index: Some(asked.start as u64),
+            index: Some(start as u64),
             last: last.id.clone(),
         });
         let count = Some(ids.len() as u64);
         Ok(Some(
             answer.with_child(SetResult { ends, count }.to_element()),
         ))
+    }
+
+    /// Reads items in the order of `ids`, for as long as they fit into one answer.
+    async fn read_fitting(
+        &self,
+        records: &AccountRecords,
+        ids: &[&str],
+    ) -> Result<Vec<Item>, StanzaError> {
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        for ids in ids.chunks(AT_ONCE) {
+            let found = store::items(records, &self.address, &self.node, ids).await;
+            let found = found.map_err(|error| refusal(&error))?;
+            for item in found.into_iter().filter(|it| it.published >= self.expired) {
+                bytes += item.payload.as_ref().map_or(0, |it| it.to_bytes("").len());
+                if bytes > PAGE_BYTES && !items.is_empty() {
+                    return Ok(items);
+                }
+                items.push(item);
+            }
+        }
+        Ok(items)
     }
 
     fn names(&self, index: &Index) -> Element {

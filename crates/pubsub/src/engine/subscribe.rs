@@ -69,7 +69,9 @@ impl Service<'_> {
         let notices = if pending {
             self.ask_owners(name, node, &new.jid)
         } else {
-            self.last_for(name, node, &new.jid).into_iter().collect()
+            let last = self.last_for(name, node, &new.jid);
+            let owners = self.notify_owners(name, node, &new.jid, new.state());
+            last.into_iter().chain(owners).collect()
         };
         let mut changed = Node::clone(node);
         changed.subscriptions.push(new);
@@ -84,7 +86,7 @@ impl Service<'_> {
     pub(super) fn last_for(&self, name: &str, node: &Node, to: &Jid) -> Option<Notice> {
         let configuration = &node.configuration;
         let sends = configuration.send_last() != SendLast::Never && node.tells(to, self.contacts);
-        let item = node.last.as_ref().filter(|_| sends)?;
+        let item = node.current_last(self.now).filter(|_| sends)?;
         let id = format!("{}-last", self.fresh);
         Some(Notice {
             stanza: event::last(self.address, &id, name, item, configuration),
@@ -107,14 +109,21 @@ impl Service<'_> {
             .with_field(allow);
         let message = Stanza::message(rookery_stanza::MessageType::Normal);
         let message = message.with_from(self.address.to_jid()).with_id(self.fresh);
-        let mut owners: Vec<Jid> = node.owners().map(BareJid::to_jid).collect();
-        if self.profile == crate::Profile::Personal {
-            owners.push(self.address.to_jid());
-        }
         vec![Notice {
             stanza: message.with_payload(form.to_element()),
-            to: owners,
+            to: self.owners(node),
         }]
+    }
+
+    /// Tells the owners that somebody has subscribed or unsubscribed, if `pubsub#notify_sub` is on (§16.4.4).
+    fn notify_owners(&self, name: &str, node: &Node, jid: &Jid, state: &str) -> Option<Notice> {
+        let is_wanted = node.configuration.is("notify_sub");
+        is_wanted.then(|| self.notice(subscription(EVENT, name, jid, state), self.owners(node)))?
+    }
+
+    fn owners(&self, node: &Node) -> Vec<Jid> {
+        let account = (self.profile == crate::Profile::Personal).then_some(self.address);
+        node.owners().chain(account).map(BareJid::to_jid).collect()
     }
 
     pub(super) fn unsubscribe(
@@ -135,6 +144,9 @@ impl Service<'_> {
         let mut change = self.change(name, changed);
         change.is_reconfigured = true;
         change.answer = Some(answer(subscription(PUBSUB, name, jid, "none")));
+        change
+            .notices
+            .extend(self.notify_owners(name, node, jid, "none"));
         Ok(Work::Change(Box::new(change)))
     }
 

@@ -9,14 +9,18 @@ mod tests;
 use std::sync::Arc;
 
 use rookery_extension::{AccountView, Keep, Order, PresenceEvent, Question, SessionEvents};
-use rookery_stanza::{Jid, Kind, PresenceType, StanzaError, ns};
+use rookery_stanza::{IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_telemetry::{CounterFamily, Registry, label};
 use rookery_xml::Element;
 
 use super::announcement::Announcement;
 use super::cache::Cache;
 use super::capabilities::{Capabilities, Known, Sessions};
+use super::contacts::ContactClients;
 use super::verification::{Flaw, Info};
+
+/// The id of requests to the clients of contacts on other servers.
+const CONTACT_REQUEST: &str = "caps";
 
 /// Learns what clients can do.
 #[derive(Debug)]
@@ -86,6 +90,26 @@ impl Discovery {
         [keep].into_iter().chain(question).chain(learned).collect()
     }
 
+    /// Looks up what a remote contact's client announces, or asks it.
+    fn contact_announced(
+        &self,
+        announcement: Announcement,
+        client: &Jid,
+        account: AccountView<'_>,
+    ) -> Vec<Order> {
+        let order = match announcement.key().and_then(|key| self.cache.get(&key)) {
+            Some(capabilities) => learned_of_contact(client, &capabilities),
+            None => Order::Send(
+                Stanza::iq(IqType::Get, CONTACT_REQUEST)
+                    .with_from(account.jid.to_jid())
+                    .with_to(client.clone())
+                    .with_payload(announcement.question()),
+            ),
+        };
+        let clients = ContactClients::updated(account, client, Some(announcement));
+        vec![Order::Keep(Keep::about_sessions(clients)), order]
+    }
+
     /// What an answer tells of the client that announced this; and of all others, if it can.
     fn learn(
         &self,
@@ -123,6 +147,13 @@ fn learned(session: &Jid, sessions: &Sessions, now: Option<&Capabilities>) -> Op
     (!new.is_empty()).then(|| Order::Learned(session.clone(), new))
 }
 
+fn learned_of_contact(client: &Jid, capabilities: &Capabilities) -> Order {
+    Order::Learned(
+        client.clone(),
+        capabilities.features().map(Into::into).collect(),
+    )
+}
+
 impl From<Flaw> for Outcome {
     fn from(flaw: Flaw) -> Self {
         match flaw {
@@ -153,6 +184,31 @@ impl SessionEvents for Discovery {
             (Some(_), Some(sessions)) => {
                 let others = sessions.without(event.session).unless_empty();
                 vec![Order::Keep(Keep::about_sessions(others))]
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn heard_from_contact(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
+        let Some(client) = &stanza.from else {
+            return Vec::new();
+        };
+        match (stanza.kind, ContactClients::announcement(account, client)) {
+            (Kind::Presence(PresenceType::Available), known) => Announcement::of(stanza)
+                .filter(|new| known != Some(new))
+                .map(|new| self.contact_announced(new, client, account))
+                .unwrap_or_default(),
+            (Kind::Presence(PresenceType::Unavailable), Some(_)) => {
+                let clients = ContactClients::updated(account, client, None);
+                vec![Order::Keep(Keep::about_sessions(clients))]
+            }
+            (Kind::Iq(IqType::Result), Some(announcement))
+                if stanza.id.as_deref() == Some(CONTACT_REQUEST) =>
+            {
+                let query = stanza.child("query", ns::DISCO_INFO).ok().flatten();
+                let (outcome, capabilities) = self.learn(announcement, &Ok(query));
+                self.answers.of(outcome).increment();
+                Vec::from_iter(capabilities.map(|it| learned_of_contact(client, &it)))
             }
             _ => Vec::new(),
         }

@@ -1,0 +1,66 @@
+//! The clients of contacts on other servers that are online. Only a client's initial presence, or a new announcement, brings it the
+//! last PEP items (XEP-0163 §4.3.3).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use rookery_extension::{AccountView, SessionData};
+use rookery_stanza::Jid;
+use rookery_storage::record::{Record, RecordError};
+
+use super::announcement::Announcement;
+
+/// The most clients that one account remembers. A client that is forgotten gets the last items once more.
+const MAX_CLIENTS: usize = 512;
+
+/// Clients with their announcements, oldest first.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ContactClients(VecDeque<Arc<(Jid, Announcement)>>);
+
+/// Whether a client of a contact on another server has announced its capabilities to the account.
+pub(crate) fn knows_contact(account: AccountView<'_>, client: &Jid) -> bool {
+    ContactClients::announcement(account, client).is_some()
+}
+
+// === impl ContactClients ===
+
+impl ContactClients {
+    pub(super) fn announcement<'a>(
+        account: AccountView<'a>,
+        client: &Jid,
+    ) -> Option<&'a Announcement> {
+        let Self(clients) = account.kept.get()?;
+        clients.iter().find(|it| it.0 == *client).map(|it| &it.1)
+    }
+
+    /// The account's list after a client has announced something, or has gone offline.
+    pub(super) fn updated(
+        account: AccountView<'_>,
+        client: &Jid,
+        announcement: Option<Announcement>,
+    ) -> Option<Self> {
+        let Self(mut clients) = account.kept.get().cloned().unwrap_or_default();
+        clients.retain(|it| it.0 != *client);
+        clients.extend(announcement.map(|it| Arc::new((client.clone(), it))));
+        if clients.len() > MAX_CLIENTS {
+            clients.pop_front();
+        }
+        (!clients.is_empty()).then_some(Self(clients))
+    }
+}
+
+impl SessionData for ContactClients {}
+
+/// The record is empty: a home that moves forgets the clients.
+impl Record for ContactClients {
+    const NAME: &'static str = "clients of remote contacts";
+    const VERSION: u32 = 1;
+
+    fn encode_body(&self) -> Vec<u8> {
+        Vec::new()
+    }
+
+    fn decode_body(_: &[u8]) -> Result<Self, RecordError> {
+        Ok(Self::default())
+    }
+}
