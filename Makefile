@@ -1,6 +1,6 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-kubernetes check bench micro docs clean
+.PHONY: help run cluster test test-prosody test-kubernetes check bench micro docs clean
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -25,6 +25,10 @@ test: ## install what the tests need, then run all of them, cheap ones first
 	target/venv/bin/python tests/federation/run.py
 	target/venv/bin/python tests/packages/run.py
 	fuzz/run same
+
+test-prosody: ## play the scenes of real clients on Debian's Prosody, and list the differences
+	.ci/setup prosody
+	cargo run --package rookery-conformance --example prosody
 
 test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; ARGS=--help lists scenarios and options
 	.ci/setup kubernetes

@@ -11,7 +11,7 @@ use rookery_testkit::{Options, Server};
 use crate::authorities::Authorities;
 use crate::mishap::Failure;
 use crate::scene::Scene;
-use crate::stage::Stage;
+use crate::stage::{Endpoint, Stage};
 
 /// How many servers are there at once, and how many scenes are played on each.
 const SERVERS: usize = 3;
@@ -75,6 +75,11 @@ impl Company {
         Self { scenes }
     }
 
+    /// The scenes, by name.
+    pub fn into_scenes(self) -> Vec<Scene> {
+        self.scenes
+    }
+
     /// Plays all scenes.
     ///
     /// # Errors
@@ -135,8 +140,13 @@ async fn play_group(
     })
     .await?;
     let trust = server.trust(&["xmpp-client"])?;
+    let endpoint = Endpoint {
+        c2s: server.c2s,
+        c2s_tls: server.c2s_tls,
+        authority: std::fs::read(server.data().join("tls/ca.pem"))?,
+    };
     let plays = stream::iter(scenes).map(|(suffix, scene)| {
-        let mut stage = Stage::new(&server, &trust, &scene.accounts, suffix);
+        let mut stage = Stage::new(&endpoint, &trust, &scene.accounts, suffix);
         if let Some(authorities) = &authorities {
             stage.certify(authorities);
         }

@@ -19,4 +19,4 @@ pub use company::{Company, Outcome};
 pub use mishap::{Failure, Mishap};
 pub use scene::{Action, Certificate, Manner, Nature, Role, Scene, Step};
 pub use script::ScriptError;
-pub use stage::Stage;
+pub use stage::{Difference, Endpoint, Stage};

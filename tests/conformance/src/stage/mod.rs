@@ -1,13 +1,16 @@
 //! Plays a scene.
 
+mod comparison;
 mod exit;
 mod quiet;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use rookery_testkit::{Client, ClientError, Server, Trust};
 use rookery_xml::Element;
 
+pub use self::comparison::Difference;
 use crate::actor::{Actor, Attention, Heard, written};
 use crate::authorities::Authorities;
 use crate::expectation;
@@ -18,10 +21,22 @@ use crate::speech::{self, Names, Variables};
 const HOST: &str = "localhost";
 /// Every id of the stage's own begins with this.
 const STAGE: &str = "stage-";
+
+/// How clients reach the server under test.
+#[derive(Debug)]
+pub struct Endpoint {
+    /// The port with STARTTLS.
+    pub c2s: SocketAddr,
+    /// The port with direct TLS.
+    pub c2s_tls: SocketAddr,
+    /// The authority of its certificate, in PEM.
+    pub authority: Vec<u8>,
+}
+
 /// Where one scene is played.
 #[derive(Debug)]
 pub struct Stage<'a> {
-    server: &'a Server,
+    server: &'a Endpoint,
     trust: &'a Trust,
     authorities: Option<&'a Authorities>,
     names: Names,
@@ -34,7 +49,7 @@ pub struct Stage<'a> {
 
 impl<'a> Stage<'a> {
     /// An empty stage. The accounts of the scene exist on the server, with `suffix` behind their names.
-    pub fn new(server: &'a Server, trust: &'a Trust, accounts: &[String], suffix: &str) -> Self {
+    pub fn new(server: &'a Endpoint, trust: &'a Trust, accounts: &[String], suffix: &str) -> Self {
         Self {
             server,
             trust,
@@ -162,7 +177,8 @@ impl<'a> Stage<'a> {
         })?;
         let issued = authorities.issue(certificate.nature, &owners.collect::<Vec<_>>());
         let issued = issued.map_err(|error| Mishap::Script(error.to_string()))?;
-        Ok(self.server.trust_with(&issued)?)
+        Trust::pem_with(&self.server.authority, &[], &issued)
+            .map_err(|error| Mishap::Script(error.to_string()))
     }
 
     async fn log_in(&self, local: &str, resource: &str) -> Result<Client, Mishap> {
