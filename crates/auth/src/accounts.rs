@@ -101,6 +101,16 @@ impl Accounts {
     /// before it came (RFC 6121 §3.4).
     pub const APPROVED: &'static str = "approved_contact";
 
+    /// The record that goes with a pre-approval of `contact` in the roster.
+    pub fn approval(contact: &BareJid) -> DataWrite {
+        DataWrite::Put {
+            kind: Self::APPROVED,
+            name: contact.to_string(),
+            value: Vec::new(),
+            terms: vec![removal::about(contact)],
+        }
+    }
+
     /// The accounts of `hosts`, which are prepared domains. New passwords are hashed with `config`'s
     /// iterations by `hashing`, which an [`Authenticator`](crate::Authenticator) lends.
     pub fn new(

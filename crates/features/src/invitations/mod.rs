@@ -14,7 +14,7 @@ use rookery_extension::{
     Status,
 };
 use rookery_lifecycle::Settings;
-use rookery_stanza::{PresenceType, Stanza};
+use rookery_stanza::{BareJid, PresenceType, Stanza};
 use rookery_storage::records::AccountRecords;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,15 @@ impl Feature for AccountInvitations {
 
 // === impl Introductions ===
 
+impl Introductions {
+    fn forget_inviter(&self, account: AccountView<'_>) -> Vec<Order> {
+        vec![
+            Order::Keep(Keep::new(None::<InvitedBy>)),
+            Order::Store(self.0.update(account.jid, vec![InvitedBy::removal()])),
+        ]
+    }
+}
+
 impl SessionEvents for Introductions {
     /// XEP-0379 §3.5: a token is good for one contact.
     fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
@@ -140,10 +149,15 @@ impl SessionEvents for Introductions {
             .with_from(account.jid.to_jid())
             .with_to(inviter.to_jid());
         request.append(token.clone());
-        vec![
-            Order::Keep(Keep::new(None::<InvitedBy>)),
-            Order::Store(self.0.update(account.jid, vec![InvitedBy::removal()])),
-            Order::Send(request),
-        ]
+        let mut orders = self.forget_inviter(account);
+        orders.push(Order::Send(request));
+        orders
+    }
+
+    fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
+        match account.kept.get() {
+            Some(InvitedBy { inviter, .. }) if inviter == somebody => self.forget_inviter(account),
+            _ => Vec::new(),
+        }
     }
 }

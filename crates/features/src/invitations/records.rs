@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message;
+use rookery_auth::Accounts;
 use rookery_extension::AccountData;
 use rookery_stanza::BareJid;
 use rookery_storage::record::{Record, RecordError};
@@ -244,9 +245,8 @@ impl NewContact {
             value: StoredElement(token).to_record(),
             terms: Vec::new(),
         };
-        store
-            .update_data(records.update(account, vec![invited_by]))
-            .await?;
+        let writes = vec![invited_by, Accounts::approval(&self.inviter)];
+        store.update_data(records.update(account, writes)).await?;
         // RFC 6121 §3.4: his answer to the request that comes in return is given already.
         let contact = RosterItem {
             jid: self.inviter,

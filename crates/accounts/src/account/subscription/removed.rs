@@ -126,16 +126,13 @@ impl Account {
         if before.is_some_and(|item| item.approved) == after.approved {
             return;
         }
-        let (kind, name) = (Accounts::APPROVED, after.jid.to_string());
         let write = if after.approved {
-            DataWrite::Put {
-                kind,
-                name,
-                value: Vec::new(),
-                terms: vec![removal::about(&after.jid)],
-            }
+            Accounts::approval(&after.jid)
         } else {
-            DataWrite::Remove { kind, name }
+            DataWrite::Remove {
+                kind: Accounts::APPROVED,
+                name: after.jid.to_string(),
+            }
         };
         step.write(Write::new(Change::Data(DataUpdate {
             account: self.jid.clone(),
