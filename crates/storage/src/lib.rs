@@ -11,6 +11,7 @@ mod client;
 mod credentials;
 mod data;
 mod error;
+pub mod kinds;
 pub mod memory;
 pub mod message_log;
 pub mod record;

@@ -9,6 +9,7 @@ mod balancer;
 mod client;
 mod cluster;
 mod disk;
+pub mod hex_files;
 pub mod http;
 mod mover;
 mod name_server;

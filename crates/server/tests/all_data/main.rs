@@ -1,0 +1,184 @@
+//! Backup, restore, account deletion and upgrade, each with every kind of stored data.
+#![cfg(test)]
+
+mod fixture;
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use rookery_backup::{Backup, Only, Target, restore};
+use rookery_storage::backup::{AccountCopy, ExportAccounts};
+use rookery_storage::kinds;
+use rookery_storage::memory::MemoryStore;
+use rookery_storage::message_log::MemoryLog;
+use rookery_testkit::{Options, Redis, Server, hex_files};
+
+#[track_caller]
+fn run(server: &Server, arguments: &[&str]) {
+    let output = server.command(arguments).unwrap();
+    assert!(output.status.success(), "{arguments:?}: {output:?}");
+}
+
+fn back_up(server: &Server) -> PathBuf {
+    let file = server.directory().join("backup");
+    run(server, &["backup", "create", file.to_str().unwrap()]);
+    file
+}
+
+/// The accounts, rooms and services in a backup.
+async fn contents(file: &Path) -> Vec<AccountCopy> {
+    let (store, log) = (MemoryStore::new(), MemoryLog::new());
+    let target = Target {
+        accounts: &store,
+        logs: &log,
+        put_accounts: &store,
+        put_logs: &log,
+    };
+    let backup = Backup::open(File::open(file).unwrap()).unwrap();
+    restore(backup, target, &Only::All, |_| ()).await.unwrap();
+    let mut copies = Vec::new();
+    for host in store.hosts().await.unwrap() {
+        for account in store.accounts(&host, None, 100).await.unwrap() {
+            copies.extend(store.account(&account).await.unwrap());
+        }
+    }
+    copies
+}
+
+/// A stopped server into which `file` has been restored.
+async fn restored(file: &Path, store: &str) -> Server {
+    let mut server = Server::start(fixture::options(store)).await.unwrap();
+    server.terminate().await.unwrap();
+    fs::remove_dir_all(server.data()).unwrap();
+    run(&server, &["backup", "restore", file.to_str().unwrap()]);
+    server
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_both_stores() {
+    let (first, _alice) = fixture::start(fixture::options("")).await;
+    let backup = back_up(&first);
+    let expected = contents(&backup).await;
+    let records = expected.iter().flat_map(|account| &account.data);
+    let stored: BTreeSet<&str> = records.map(|it| it.datum.kind.as_str()).collect();
+    assert_eq!(stored, kinds::ALL.iter().copied().collect());
+
+    let redis = Redis::start().unwrap();
+    let mut in_redis = restored(&backup, &redis.configuration()).await;
+    let backup = back_up(&in_redis);
+    assert_eq!(contents(&backup).await, expected);
+    let mut embedded = restored(&backup, "").await;
+    assert_eq!(contents(&back_up(&embedded)).await, expected);
+    for server in [&mut in_redis, &mut embedded] {
+        server.restart().await.unwrap();
+        fixture::check(server).await;
+    }
+}
+
+async fn delete_alice(store: &str) {
+    let (server, mut alice) = fixture::start(fixture::options(store)).await;
+    run(&server, &["user", "delete", "alice@localhost"]);
+    while alice.element().await.is_ok() {}
+    assert!(!fixture::has_upload(&server).await);
+
+    let list = server.directory().join("accounts");
+    fs::write(&list, format!("alice@localhost {}", Server::PASSWORD)).unwrap();
+    run(&server, &["user", "import", list.to_str().unwrap()]);
+    let mut successor = server.log_in("alice", "laptop").await.unwrap();
+    for (probes, stays) in [
+        (fixture::own_probes(), false),
+        (fixture::shared_probes(), true),
+    ] {
+        for probe in probes {
+            let answer = fixture::ask(&mut successor, probe.kind, probe.to, &probe.request).await;
+            assert_eq!(
+                answer.contains(probe.expected),
+                stays,
+                "{}: {answer}",
+                probe.request
+            );
+        }
+    }
+    // The first login of an invited account would make it a contact of whoever has the inviter's name.
+    let mut newcomer = server.log_in("newcomer", "phone").await.unwrap();
+    newcomer.become_available(0).await.unwrap();
+    for (user, mut client) in [
+        ("newcomer", newcomer),
+        ("bob", server.log_in("bob", "phone").await.unwrap()),
+    ] {
+        let own = format!("{user}@localhost");
+        let roster = fixture::ask(
+            &mut client,
+            "get",
+            &own,
+            "<query xmlns='jabber:iq:roster'/>",
+        )
+        .await;
+        let grants = [
+            "approved",
+            "subscription='from'",
+            "subscription='to'",
+            "subscription='both'",
+        ];
+        assert!(
+            !grants.iter().any(|it| roster.contains(it)),
+            "{user}: {roster}"
+        );
+    }
+    for account in contents(&back_up(&server)).await {
+        for record in &account.data {
+            let is_own = account.account.as_str() == "alice@localhost";
+            let names_her = record.datum.name.contains("alice@")
+                || record.terms.iter().any(|(_, it)| it.contains("alice@"));
+            assert!(!is_own && !names_her, "{}: {record:?}", account.account);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_account_leaves_nothing_to_its_successor_in_the_embedded_store() {
+    delete_alice("").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_account_leaves_nothing_to_its_successor_in_redis() {
+    let redis = Redis::start().unwrap();
+    delete_alice(&redis.configuration()).await;
+}
+
+/// `ALL_DATA_FORMER=/path/to/rookery` runs the fixture on that binary instead, and leaves its data in `target/tmp/all_data.hex`.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_the_previous_release_opens_whole() {
+    let mut files = include_str!("1ca6625.hex").to_owned();
+    if let Some(program) = std::env::var_os("ALL_DATA_FORMER") {
+        let program = Some(program.into());
+        let (mut former, _alice) = fixture::start(Options {
+            program,
+            ..fixture::options("")
+        })
+        .await;
+        former.terminate().await.unwrap();
+        let names = ["rookery.sqlite", "messages", "secret", "uploads"];
+        files = names
+            .map(|name| hex_files::pack(former.data(), name.as_ref()).unwrap())
+            .concat();
+        fs::write(
+            Path::new(env!("CARGO_TARGET_TMPDIR")).join("all_data.hex"),
+            &files,
+        )
+        .unwrap();
+    }
+    let folder = tempfile::tempdir().unwrap();
+    hex_files::unpack(&files, folder.path()).unwrap();
+    let data = Some(folder.path().to_owned());
+    let server = Server::start(Options {
+        data,
+        ..fixture::options("")
+    })
+    .await
+    .unwrap();
+    back_up(&server);
+    fixture::check(&server).await;
+    assert!(fixture::has_upload(&server).await);
+}

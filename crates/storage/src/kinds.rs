@@ -1,0 +1,39 @@
+//! The list of all kinds of records, which ties a new kind to the tests of backup, deletion and upgrade.
+//!
+//! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data` fails until
+//! its fixture has a record of each listed kind.
+
+/// Every kind of record that the server stores.
+pub const ALL: &[&str] = &[
+    "approved_contact",
+    "archive",
+    "blocking",
+    "chat_notifications",
+    "client",
+    "correspondent",
+    "directed_presence",
+    "invitation",
+    "invited_by",
+    "last_activity",
+    "muc.affiliation",
+    "muc.hat",
+    "muc.occupant",
+    "muc.occupied",
+    "muc.room",
+    "muc.subject",
+    "muc.vcard",
+    "privacy",
+    "private",
+    "pubsub_index",
+    "pubsub_item",
+    "pubsub_node",
+    "push",
+    "removed_contact",
+    "vcard",
+    "vcard_avatar",
+];
+
+/// Whether `kind` is in [`ALL`], or is one of the two that the tests of stores use.
+pub fn is_listed(kind: &str) -> bool {
+    ALL.contains(&kind) || matches!(kind, "card" | "note")
+}
