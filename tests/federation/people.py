@@ -111,6 +111,23 @@ class Meeting(unittest.IsolatedAsyncioTestCase):
                 pass
             self.assertEqual(event["pubsub_event"]["items"]["item"]["id"], owner.boundjid.user)
 
+    async def get_avatar_at_login(self, owner: Person, contact: Person, server: Server):
+        """A contact who was away gets the avatar that was published meanwhile (XEP-0163 §4.3.3)."""
+        await contact.disconnect()
+        await owner.miss(contact.boundjid.full)
+        await owner["xep_0084"].publish_avatar_metadata({"id": "meanwhile", "type": "image/png", "bytes": 1})
+        contact, told = Person(contact.boundjid.user, server), asyncio.Queue()
+        self.people.append(contact)
+        contact.register_plugin("xep_0084")
+        contact.add_event_handler("avatar_metadata_publish", told.put_nowait)
+        await contact.enter()
+        contact["xep_0163"].register_pep("avatar_metadata", MetaData)
+        await contact["xep_0115"].update_caps(broadcast=False)
+        contact.send_presence()
+        while (event := await asyncio.wait_for(told.get(), PATIENCE))["from"].bare != owner.boundjid.bare:
+            pass
+        self.assertEqual(event["pubsub_event"]["items"]["item"]["id"], "meanwhile")
+
     async def meet(self, host: Person, guest: Person) -> str:
         """In a room of the host's server, which this gives."""
         room = f"orchard{free_port()}@conference.{host.boundjid.domain}"

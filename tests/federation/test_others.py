@@ -61,6 +61,8 @@ class WithAnother:
             await self.talk(one, other)
             await self.show_avatars(one, other)
             await self.meet(one, other)
+            if direction == "out":
+                await self.get_avatar_at_login(one, other, theirs)
 
     async def test_by_certificates_xep0178(self):
         await self.do_everything(*self.certificates)

@@ -2,15 +2,16 @@
 
 use std::io::Write;
 
+use futures_util::TryStreamExt;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::StoreError;
-use rookery_storage::backup::{AccountCopy, ExportAccounts, ExportLogs, LogPart};
+use rookery_storage::backup::{AccountCopy, CopyFiles, ExportAccounts, ExportLogs, LogPart};
 use rookery_storage::record::Record;
 
 use crate::error::BackupError;
-use crate::part::PartWriter;
+use crate::part::{FORMAT, FORMAT_WITHOUT_FILES, PartWriter};
 use crate::piece::{Heading, Piece};
-use crate::summary::Summary;
+use crate::summary::{Host, Summary};
 
 /// How many names of accounts are read at once.
 const ACCOUNTS: usize = 512;
@@ -24,6 +25,8 @@ pub struct Source<'a> {
     pub accounts: &'a dyn ExportAccounts,
     /// Their logs.
     pub logs: &'a dyn ExportLogs,
+    /// Their uploads, if the backup is to include them.
+    pub files: Option<&'a dyn CopyFiles>,
 }
 
 /// A backup that is being written.
@@ -50,9 +53,10 @@ pub async fn create<W: Write>(
         version: heading.version.clone(),
         ..Summary::default()
     };
+    let format = from.files.map_or(FORMAT_WITHOUT_FILES, |_| FORMAT);
     let mut creating = Creating {
         from,
-        into: PartWriter::begin(into).map_err(BackupError::Write)?,
+        into: PartWriter::begin(into, format).map_err(BackupError::Write)?,
         summary,
         progress,
     };
@@ -89,7 +93,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         }
     }
 
-    /// Writes an account, unless it is gone. Its log is read between two looks at the account: if they show the same password,
+    /// Writes an account, unless it is gone. Its log and files are read between two looks at the account: if they show the same password,
     /// nobody has removed it meanwhile and made another one by its name, who must not get these messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
         for _ in 0..TRIES {
@@ -97,7 +101,8 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
                 return Ok(());
             };
             let end = self.log(account).await?;
-            if end.is_none() && self.summary.pending.messages == 0 {
+            self.files(account).await?;
+            if end.is_none() && self.summary.pending == Host::default() {
                 return self.complete(before, end);
             }
             match self.from.accounts.account(account).await? {
@@ -118,6 +123,37 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         self.summary.account(&copy.account);
         self.write(&Piece::Account(Box::new(copy), end))?;
         (self.progress)(&self.summary);
+        Ok(())
+    }
+
+    async fn files(&mut self, account: &BareJid) -> Result<(), BackupError> {
+        let Some(files) = self.from.files else {
+            return Ok(());
+        };
+        for name in files.list(account).await? {
+            let Some(mut file) = files.read(account, &name).await? else {
+                continue;
+            };
+            let (owner, size) = (account.clone(), file.size);
+            self.write(&Piece::File {
+                account: owner,
+                name,
+                size,
+            })?;
+            let mut written = 0;
+            while let Some(bytes) = file.bytes.try_next().await? {
+                written += bytes.len() as u64;
+                if !bytes.is_empty() {
+                    self.write(&Piece::Chunk(bytes))?;
+                }
+            }
+            if written != size {
+                let text = format!("an upload of {account} gave {written} of its {size} bytes");
+                return Err(StoreError::Unavailable(text).into());
+            }
+            self.summary.pending.files += 1;
+            (self.progress)(&self.summary);
+        }
         Ok(())
     }
 

@@ -6,8 +6,8 @@
 //! * [`NewFile`] is a file that has its name only when it is whole.
 //!
 //! A backup begins with a line of text that names the format and its version. Parts follow (`part.rs`), each compressed and
-//! with a checksum, and in them records (`piece.rs`). The log of an account comes before the account itself: whoever puts
-//! it back has it all when there is the account.
+//! with a checksum, and in them records (`piece.rs`). The log and the uploads of an account come before the account
+//! itself, so a restored account is always complete.
 //!
 //! This crate does not know any store, only the ports of `rookery_storage`.
 
@@ -21,6 +21,8 @@ mod restoring;
 mod summary;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upload_tests;
 
 pub use creating::{Source, create};
 pub use error::BackupError;

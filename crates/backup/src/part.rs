@@ -18,8 +18,10 @@ use flate2::write::DeflateEncoder;
 
 use crate::error::BackupError;
 
-/// The version of the format.
-const FORMAT: u32 = 1;
+/// The format of a backup without uploads, which every release reads.
+pub(crate) const FORMAT_WITHOUT_FILES: u32 = 1;
+/// The newest format. It adds records for uploaded files.
+pub(crate) const FORMAT: u32 = 2;
 /// What the first line says before the version.
 const NAME: &str = "rookery backup ";
 /// The first line is no longer than this.
@@ -62,8 +64,8 @@ fn checksum(chain: u32, length: u32, compressed: &[u8]) -> u32 {
 
 impl<W: Write> PartWriter<W> {
     /// Begins a backup.
-    pub(crate) fn begin(mut into: W) -> io::Result<Self> {
-        let line = format!("{NAME}{FORMAT}\n");
+    pub(crate) fn begin(mut into: W, format: u32) -> io::Result<Self> {
+        let line = format!("{NAME}{format}\n");
         into.write_all(line.as_bytes())?;
         Ok(Self {
             into,
@@ -127,7 +129,7 @@ impl<R: Read> PartReader<R> {
         let text = std::str::from_utf8(&line).ok();
         let version = text.and_then(|text| text.strip_prefix(NAME)?.trim_end().parse().ok());
         match version {
-            Some(FORMAT) => {}
+            Some(FORMAT_WITHOUT_FILES..=FORMAT) => {}
             Some(found) if found > FORMAT => {
                 return Err(BackupError::Newer {
                     found,

@@ -35,9 +35,17 @@ pub(crate) enum Piece {
         /// How many could not be read among them.
         missing: u64,
     },
+    /// An uploaded file of an account that is still to come. Chunks with `size` bytes in all follow.
+    File {
+        account: BareJid,
+        name: String,
+        size: u64,
+    },
+    /// The next bytes of the file.
+    Chunk(Bytes),
     /// An account, and the id of the last row that its log has ever given.
     Account(Box<AccountCopy>, Option<RowId>),
-    /// The rows of this account do not count: it was removed or changed while they were read.
+    /// The rows and files of this account do not count: it was removed or changed while they were read.
     Void(BareJid),
     /// The last one: what there was in all.
     End(Summary),
@@ -45,7 +53,7 @@ pub(crate) enum Piece {
 
 #[derive(Clone, PartialEq, Message)]
 struct PieceMessage {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7")]
     said: Option<Said>,
 }
 
@@ -61,6 +69,20 @@ enum Said {
     Void(String),
     #[prost(message, tag = "5")]
     End(EndMessage),
+    #[prost(message, tag = "6")]
+    File(FileMessage),
+    #[prost(bytes = "bytes", tag = "7")]
+    Chunk(Bytes),
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct FileMessage {
+    #[prost(string, tag = "1")]
+    account: String,
+    #[prost(string, tag = "2")]
+    name: String,
+    #[prost(uint64, tag = "3")]
+    size: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -182,6 +204,8 @@ struct HostMessage {
     accounts: u64,
     #[prost(uint64, tag = "3")]
     messages: u64,
+    #[prost(uint64, tag = "4")]
+    files: u64,
 }
 
 fn bare(text: &str) -> Result<BareJid, RecordError> {
@@ -215,6 +239,16 @@ impl Record for Piece {
                 rows: rows.iter().map(RowMessage::from).collect(),
                 missing: *missing,
             }),
+            Self::File {
+                account,
+                name,
+                size,
+            } => Said::File(FileMessage {
+                account: account.as_str().to_owned(),
+                name: name.clone(),
+                size: *size,
+            }),
+            Self::Chunk(bytes) => Said::Chunk(bytes.clone()),
             Self::Account(copy, end) => Said::Account(AccountMessage::of(copy, *end)),
             Self::Void(account) => Said::Void(account.as_str().to_owned()),
             Self::End(summary) => Said::End(EndMessage::of(summary)),
@@ -240,6 +274,12 @@ impl Record for Piece {
                         .collect::<Result<_, _>>()?,
                     missing: rows.missing,
                 },
+                Said::File(file) => Self::File {
+                    account: bare(&file.account)?,
+                    name: file.name,
+                    size: file.size,
+                },
+                Said::Chunk(bytes) => Self::Chunk(bytes),
                 Said::Account(account) => account.read()?,
                 Said::Void(account) => Self::Void(bare(&account)?),
                 Said::End(end) => Self::End(end.read()),
@@ -376,6 +416,7 @@ impl EndMessage {
             name: name.clone(),
             accounts: host.accounts,
             messages: host.messages,
+            files: host.files,
         };
         Self {
             hosts: summary.hosts.iter().map(host).collect(),
@@ -390,8 +431,16 @@ impl EndMessage {
                 name,
                 accounts,
                 messages,
+                files,
             } = host;
-            (name, Host { accounts, messages })
+            (
+                name,
+                Host {
+                    accounts,
+                    messages,
+                    files,
+                },
+            )
         };
         Summary {
             hosts: self.hosts.into_iter().map(host).collect::<BTreeMap<_, _>>(),

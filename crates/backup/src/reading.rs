@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use bytes::Bytes;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::StoreError;
 use rookery_storage::backup::RowCopy;
@@ -20,6 +21,8 @@ pub struct Backup<R> {
     summary: Summary,
     /// The account whose rows are being read, and the last of them.
     reading: Option<(BareJid, Option<RowId>)>,
+    /// The bytes of the current file that are still to come.
+    remaining: u64,
 }
 
 // === impl Backup ===
@@ -44,6 +47,7 @@ impl<R: Read> Backup<R> {
             heading,
             summary,
             reading: None,
+            remaining: 0,
         })
     }
 
@@ -68,8 +72,23 @@ impl<R: Read> Backup<R> {
         &self.summary
     }
 
-    /// The next record; nothing when all was read, and is what was written.
+    /// The next bytes of the current file; nothing at its end.
+    pub(crate) fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
+        if self.remaining == 0 {
+            return Ok(None);
+        }
+        match read(&mut self.from)? {
+            Some(Piece::Chunk(bytes)) if bytes.len() as u64 <= self.remaining => {
+                self.remaining -= bytes.len() as u64;
+                Ok(Some(bytes))
+            }
+            _ => Err(self.from.damaged("an upload has the wrong length")),
+        }
+    }
+
+    /// The next record, after the rest of the current file; nothing when all was read, and is what was written.
     pub(crate) fn next(&mut self) -> Result<Option<Piece>, BackupError> {
+        while self.chunk()?.is_some() {}
         let Some(piece) = read(&mut self.from)? else {
             return Err(self.from.damaged("it ends too early"));
         };
@@ -83,6 +102,12 @@ impl<R: Read> Backup<R> {
                 self.rows(account, rows)?;
                 self.summary.rows(rows.len(), *missing);
             }
+            Piece::File { account, size, .. } => {
+                self.rows(account, &[])?;
+                self.remaining = *size;
+                self.summary.pending.files += 1;
+            }
+            Piece::Chunk(_) => return Err(self.from.damaged("an upload has the wrong length")),
             Piece::Account(copy, _) => {
                 self.close(&copy.account)?;
                 self.summary.account(&copy.account);

@@ -1,9 +1,11 @@
 //! Putting accounts back as they were.
 
 use std::io::Read;
+use std::iter;
 
+use futures_util::{StreamExt, stream};
 use rookery_stanza::BareJid;
-use rookery_storage::backup::{ImportAccounts, ImportLogs};
+use rookery_storage::backup::{CopyFiles, FileCopy, ImportAccounts, ImportLogs};
 use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{AccountStore, Created, StoreError};
 
@@ -23,6 +25,8 @@ pub struct Target<'a> {
     pub put_accounts: &'a dyn ImportAccounts,
     /// Puts logs back.
     pub put_logs: &'a dyn ImportLogs,
+    /// Takes uploads. Without it they are left out, and counted.
+    pub files: Option<&'a dyn CopyFiles>,
 }
 
 /// What is put back of a backup.
@@ -43,6 +47,10 @@ pub struct Restored {
     pub accounts: u64,
     /// How many messages they have.
     pub messages: u64,
+    /// How many of their uploads were stored. Those that exist or have expired do not count.
+    pub files: u64,
+    /// How many of their uploads were left out, because the target takes none.
+    pub skipped_files: u64,
     /// How many accounts were left as they are, because they exist.
     pub existing: u64,
 }
@@ -51,6 +59,9 @@ pub struct Restored {
 struct Way {
     account: BareJid,
     messages: u64,
+    /// The names of the uploads that were stored.
+    files: Vec<String>,
+    skipped_files: u64,
     /// It exists, or is not wanted.
     is_passed_over: bool,
 }
@@ -66,7 +77,7 @@ struct Restoring<'a> {
 ///
 /// # Errors
 /// The backup is damaged, or the store failed: some accounts may have been put back, each of them whole.
-pub async fn restore<R: Read>(
+pub async fn restore<R: Read + Send>(
     mut backup: Backup<R>,
     into: Target<'_>,
     only: &Only,
@@ -79,7 +90,7 @@ pub async fn restore<R: Read>(
         restored: Restored::default(),
     };
     while let Some(piece) = backup.next()? {
-        restoring.put(piece).await?;
+        restoring.put(piece, &mut backup).await?;
         progress(backup.summary());
     }
     Ok(restoring.restored)
@@ -100,7 +111,11 @@ impl Only {
 // === impl Restoring ===
 
 impl Restoring<'_> {
-    async fn put(&mut self, piece: Piece) -> Result<(), StoreError> {
+    async fn put<R: Read + Send>(
+        &mut self,
+        piece: Piece,
+        backup: &mut Backup<R>,
+    ) -> Result<(), StoreError> {
         match piece {
             Piece::Rows { account, rows, .. } => {
                 let mut way = self.begin(&account).await?;
@@ -109,6 +124,18 @@ impl Restoring<'_> {
                     self.into.put_logs.put_rows(&account, rows, None).await?;
                 }
                 self.way = Some(way);
+            }
+            Piece::File {
+                account,
+                name,
+                size,
+            } => {
+                let chunks = iter::from_fn(|| backup.chunk().transpose());
+                let chunks =
+                    chunks.map(|it| it.map_err(|error| StoreError::Corrupt(error.to_string())));
+                let bytes = stream::iter(chunks).boxed();
+                self.put_file(&account, name, FileCopy { size, bytes })
+                    .await?;
             }
             Piece::Account(copy, end) => {
                 let way = self.begin(&copy.account).await?;
@@ -121,18 +148,47 @@ impl Restoring<'_> {
                     Created::New => {
                         self.restored.accounts += 1;
                         self.restored.messages += way.messages;
+                        self.restored.files += way.files.len() as u64;
+                        self.restored.skipped_files += way.skipped_files;
                     }
                     Created::Exists => self.restored.existing += 1,
                 }
             }
-            Piece::Void(account) => {
-                if !self.begin(&account).await?.is_passed_over {
-                    self.into.logs.erase(&account).await?;
-                }
-            }
-            Piece::Heading(_) | Piece::End(_) => {}
+            Piece::Void(account) => self.discard(&account).await?,
+            Piece::Heading(_) | Piece::Chunk(_) | Piece::End(_) => {}
         }
         Ok(())
+    }
+
+    async fn put_file(
+        &mut self,
+        account: &BareJid,
+        name: String,
+        file: FileCopy<'_>,
+    ) -> Result<(), StoreError> {
+        let mut way = self.begin(account).await?;
+        if let Some(files) = self.into.files.filter(|_| !way.is_passed_over) {
+            let is_new = files.write(account, &name, file).await?;
+            way.files.extend(is_new.then_some(name));
+        } else {
+            way.skipped_files += 1;
+        }
+        self.way = Some(way);
+        Ok(())
+    }
+
+    /// Removes what was restored for an account that the backup then declares void.
+    async fn discard(&mut self, account: &BareJid) -> Result<(), StoreError> {
+        let way = self.begin(account).await?;
+        if way.is_passed_over {
+            return Ok(());
+        }
+        if let Some(files) = self.into.files {
+            for name in &way.files {
+                files.remove(account, name).await?;
+            }
+        }
+        self.into.logs.erase(account).await
     }
 
     /// The account that is on its way, or another one. What an earlier account of its name has left goes first.
@@ -143,6 +199,8 @@ impl Restoring<'_> {
         let mut way = Way {
             account: account.clone(),
             messages: 0,
+            files: Vec::new(),
+            skipped_files: 0,
             is_passed_over: !self.only.is(account),
         };
         if way.is_passed_over {

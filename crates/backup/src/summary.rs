@@ -15,7 +15,7 @@ pub struct Summary {
     pub hosts: BTreeMap<String, Host>,
     /// Messages that could not be read in the store, and are missing.
     pub missing: u64,
-    /// Messages of the account that is being read.
+    /// Messages and files of the account that is being read.
     pub(crate) pending: Host,
     pub(crate) pending_missing: u64,
 }
@@ -27,6 +27,8 @@ pub struct Host {
     pub accounts: u64,
     /// Messages in their logs, each counted for each account that has it.
     pub messages: u64,
+    /// Uploaded files.
+    pub files: u64,
 }
 
 // === impl Summary ===
@@ -37,6 +39,7 @@ impl Summary {
         let add = |sum: Host, host: &Host| Host {
             accounts: sum.accounts + host.accounts,
             messages: sum.messages + host.messages,
+            files: sum.files + host.files,
         };
         self.hosts.values().fold(self.pending, add)
     }
@@ -52,6 +55,7 @@ impl Summary {
         let host = self.hosts.entry(account.domain().to_owned()).or_default();
         host.accounts += 1;
         host.messages += self.pending.messages;
+        host.files += self.pending.files;
         self.missing += self.pending_missing;
         self.void();
     }

@@ -16,29 +16,31 @@ use crate::{create, restore};
 const MESSAGES: u64 = 25;
 
 #[derive(Debug, Default)]
-struct Server {
-    store: MemoryStore,
+pub(crate) struct Server {
+    pub(crate) store: MemoryStore,
     log: MemoryLog,
 }
 
 impl Server {
-    fn source(&self) -> Source<'_> {
+    pub(crate) fn source(&self) -> Source<'_> {
         Source {
             accounts: &self.store,
             logs: &self.log,
+            files: None,
         }
     }
 
-    fn target(&self) -> Target<'_> {
+    pub(crate) fn target(&self) -> Target<'_> {
         Target {
             accounts: &self.store,
             logs: &self.log,
             put_accounts: &self.store,
             put_logs: &self.log,
+            files: None,
         }
     }
 
-    async fn add(&self, name: &str, mark: u8) {
+    pub(crate) async fn add(&self, name: &str, mark: u8) {
         let keys = ScramKeys {
             salt: vec![mark; 16],
             iterations: 4096,
@@ -84,7 +86,7 @@ impl Server {
     }
 }
 
-fn jid(text: &str) -> BareJid {
+pub(crate) fn jid(text: &str) -> BareJid {
     BareJid::parse(text).unwrap()
 }
 
@@ -119,7 +121,7 @@ async fn server() -> Server {
     server
 }
 
-async fn written(source: Source<'_>) -> Result<(Vec<u8>, Summary), BackupError> {
+pub(crate) async fn written(source: Source<'_>) -> Result<(Vec<u8>, Summary), BackupError> {
     let heading = Heading {
         made: 1_700_000_000_000,
         version: "0.1.0".to_owned(),
@@ -128,7 +130,7 @@ async fn written(source: Source<'_>) -> Result<(Vec<u8>, Summary), BackupError> 
     create(source, heading, Vec::new(), |_| ()).await
 }
 
-fn verified(bytes: &[u8]) -> Result<Summary, BackupError> {
+pub(crate) fn verified(bytes: &[u8]) -> Result<Summary, BackupError> {
     Backup::open(bytes)?.verify(|_| ())
 }
 
@@ -147,7 +149,7 @@ async fn what_was_written_is_put_back() {
     let expected = Restored {
         accounts: 3,
         messages: 3 * MESSAGES,
-        existing: 0,
+        ..Restored::default()
     };
     assert_eq!(put.unwrap(), expected);
     for name in NAMES {
@@ -247,6 +249,7 @@ async fn read_while(happening: Happening) -> (Server, Summary, Server) {
     let source = Source {
         accounts: &server.store,
         logs: &busy,
+        files: None,
     };
     let (bytes, summary) = written(source).await.unwrap();
     assert_eq!(verified(&bytes).unwrap(), summary);
@@ -297,9 +300,9 @@ async fn a_file_that_is_something_else_or_newer_is_refused_by_name() {
     ] {
         assert!(matches!(verified(other), Err(BackupError::NotABackup)));
     }
-    let newer = [b"rookery backup 2\n", &bytes[17..]].concat();
+    let newer = [b"rookery backup 3\n", &bytes[17..]].concat();
     let error = verified(&newer).unwrap_err().to_string();
-    let words = "the backup has format 2, and this rookery reads formats up to 1: use the newer rookery that made it";
+    let words = "the backup has format 3, and this rookery reads formats up to 2: use the newer rookery that made it";
     assert_eq!(error, words);
 }
 

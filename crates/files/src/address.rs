@@ -114,6 +114,17 @@ impl Place {
         })
     }
 
+    /// The place that has this file name in the owner's folder, if it is the name of an upload.
+    pub(crate) fn named(owner: Owner, file: &str) -> Option<Self> {
+        let (expires, random) = file.split_once('-')?;
+        let place = Self {
+            owner,
+            random: HEXLOWER.decode(random.as_bytes()).ok()?.try_into().ok()?,
+            expires: expires.parse().ok()?,
+        };
+        (place.file() == file).then_some(place)
+    }
+
     /// Its part of an address.
     pub(crate) fn token(&self, secret: &Secret) -> String {
         let owner = self.masked(self.owner.0, secret);

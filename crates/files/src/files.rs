@@ -43,9 +43,9 @@ const DAY: u64 = 24 * 60 * 60;
 #[derive(Clone)]
 pub struct Files {
     config: Settings<Config>,
-    shelf: Shelf,
+    pub(crate) shelf: Shelf,
     pending: PendingDeletions,
-    secret: Secret,
+    pub(crate) secret: Secret,
     /// The accounts whose files are being taken.
     turns: Arc<Mutex<HashMap<Owner, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
@@ -131,7 +131,7 @@ impl Files {
         self.config.set(config);
     }
 
-    fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.clock.unix_millis() / 1000
     }
 

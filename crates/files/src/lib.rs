@@ -7,9 +7,10 @@
 //!   for who carries the bytes;
 //! * `address`: addresses, and the signature that allows to put a file there;
 //! * `shelf`: a directory or a bucket; `bucket`: the S3 client and its credentials;
-//! * `download`: streaming a file; `deletions`: deleted accounts whose files are still to be removed.
+//! * `backup`: copying files to and from a backup; `download`: streaming a file; `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
+mod backup;
 mod bucket;
 mod config;
 mod deletions;

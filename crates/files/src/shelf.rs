@@ -247,6 +247,14 @@ impl Shelf {
         with_timeout(files.try_fold(Usage::default(), count)).await
     }
 
+    /// The uploads of an account.
+    pub(crate) async fn places(&self, owner: Owner) -> Result<Vec<Place>, object_store::Error> {
+        let files = self.store.list(Some(&Path::from(owner.folder())));
+        let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
+        let place = |file: &ObjectMeta| Place::named(owner, file.location.filename()?);
+        Ok(files.iter().filter_map(place).collect())
+    }
+
     /// Invalidates the slots of a deleted account and removes its files.
     pub(crate) async fn forget(&self, deletion: &Deletion) -> Result<(), object_store::Error> {
         let Deletion { folder, until } = deletion;

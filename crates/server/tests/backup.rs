@@ -193,6 +193,7 @@ async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> 
         logs: &log,
         put_accounts: &store,
         put_logs: &log,
+        files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
     restore(backup, target, &Only::All, |_| ()).await.unwrap();

@@ -4,6 +4,8 @@
 //! does not exist yet, so that nobody works with it meanwhile.
 
 use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
 use rookery_stanza::BareJid;
 
 use crate::account::Created;
@@ -114,5 +116,48 @@ impl LogPart {
     pub fn last(&self) -> Option<RowId> {
         let read = self.rows.last().map(|copy| copy.row.id);
         read.max(self.damaged.last().copied())
+    }
+}
+
+/// An uploaded file that is being copied.
+pub struct FileCopy<'a> {
+    /// Its length in bytes.
+    pub size: u64,
+    /// Its content.
+    pub bytes: BoxStream<'a, Result<Bytes, StoreError>>,
+}
+
+/// Reads and restores the files that accounts have uploaded.
+#[async_trait]
+pub trait CopyFiles: Send + Sync {
+    /// The names of an account's files.
+    async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError>;
+
+    /// Opens a file; `None` if it is gone.
+    async fn read(
+        &self,
+        account: &BareJid,
+        name: &str,
+    ) -> Result<Option<FileCopy<'static>>, StoreError>;
+
+    /// Stores a file, whole or not at all. Returns false if it exists or has expired.
+    async fn write(
+        &self,
+        account: &BareJid,
+        name: &str,
+        file: FileCopy<'_>,
+    ) -> Result<bool, StoreError>;
+
+    /// Removes a file.
+    async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError>;
+}
+
+// === impl FileCopy ===
+
+impl std::fmt::Debug for FileCopy<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FileCopy")
+            .field("size", &self.size)
+            .finish_non_exhaustive()
     }
 }

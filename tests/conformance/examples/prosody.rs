@@ -44,7 +44,10 @@ fn write_accounts(folder: &Path, scenes: &[Scene]) -> std::io::Result<()> {
     Ok(())
 }
 
-async fn start(folder: &Path, authority: &Authority) -> Result<(Prosody, Endpoint), Box<dyn Error>> {
+async fn start(
+    folder: &Path,
+    authority: &Authority,
+) -> Result<(Prosody, Endpoint), Box<dyn Error>> {
     let issued = authority.issue("localhost")?;
     fs::write(folder.join("localhost.crt"), issued.certificate)?;
     fs::write(folder.join("localhost.key"), issued.key)?;
@@ -60,7 +63,10 @@ async fn start(folder: &Path, authority: &Authority) -> Result<(Prosody, Endpoin
     let path = folder.join("prosody.cfg.lua");
     fs::write(&path, config)?;
     let mut command = Command::new("prosody");
-    command.args(["-F", "--config"]).arg(path).stdout(Stdio::null());
+    command
+        .args(["-F", "--config"])
+        .arg(path)
+        .stdout(Stdio::null());
     let prosody = Prosody(command.spawn()?);
     let listening = async {
         while TcpStream::connect(c2s).await.is_err() {
@@ -70,18 +76,30 @@ async fn start(folder: &Path, authority: &Authority) -> Result<(Prosody, Endpoin
     let started = tokio::time::timeout(START_TIMEOUT, listening).await;
     started.map_err(|_| "Prosody does not open its port")?;
     let authority = authority.pem().into_bytes();
-    Ok((prosody, Endpoint { c2s, c2s_tls, authority }))
+    Ok((
+        prosody,
+        Endpoint {
+            c2s,
+            c2s_tls,
+            authority,
+        },
+    ))
 }
 
 /// The verdict and reason for each scene and stanza.
 fn known() -> Result<BTreeMap<(String, String), String>, String> {
     let row = |line: &str| match line.split('\t').collect::<Vec<_>>()[..] {
-        [scene, key, verdict @ ("theirs" | "choice"), reason] => {
-            Ok(((scene.to_owned(), key.to_owned()), format!("{verdict}: {reason}")))
-        }
+        [scene, key, verdict @ ("theirs" | "choice"), reason] => Ok((
+            (scene.to_owned(), key.to_owned()),
+            format!("{verdict}: {reason}"),
+        )),
         _ => Err(format!("prosody.tsv: cannot read {line:?}")),
     };
-    KNOWN.lines().filter(|line| !line.starts_with('#')).map(row).collect()
+    KNOWN
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(row)
+        .collect()
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -104,7 +122,10 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
             if let Some(verdict) = known.get(&key) {
                 println!("{place} {verdict}");
             } else {
-                println!("{place} UNEXPLAINED\n{}", stage.restore(&difference.details));
+                println!(
+                    "{place} UNEXPLAINED\n{}",
+                    stage.restore(&difference.details)
+                );
                 unexplained += 1;
             }
         }
@@ -112,5 +133,7 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     for (scene, key) in unseen.keys() {
         println!("{scene} ({key}) is listed in prosody.tsv, but does not differ");
     }
-    Ok(ExitCode::from(u8::from(unexplained > 0 || !unseen.is_empty())))
+    Ok(ExitCode::from(u8::from(
+        unexplained > 0 || !unseen.is_empty(),
+    )))
 }

@@ -47,7 +47,7 @@ fn joining_again_under_another_nickname_is_a_full_join_s7_2_2() {
     sent.retain(|it| it.to.as_ref().unwrap().local() == Some("veiled1"));
     let senders = sent.iter().map(|it| it.from.as_ref().unwrap().resource());
     let expected = [Some("n1"), Some("n0"), Some("other"), Some("n0"), None];
-    assert_eq!(Vec::from_iter(senders), expected);
+    assert_eq!(senders.collect::<Vec<_>>(), expected);
     assert_eq!(told(&sent, 1), ["110", "303", "110"]);
 }
 

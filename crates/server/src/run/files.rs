@@ -31,13 +31,26 @@ pub fn open(
     directory: &DataDirectory,
     registry: &Registry,
 ) -> Result<Option<Files>, StartError> {
+    open_with_secret(config, directory, &directory.secret()?, registry)
+}
+
+/// As [`open`], for a server that has this secret.
+///
+/// # Errors
+/// When files cannot be kept as configured.
+pub fn open_with_secret(
+    config: &Config,
+    directory: &DataDirectory,
+    secret: &[u8],
+    registry: &Registry,
+) -> Result<Option<Files>, StartError> {
     if !are_taken(config) {
         return Ok(None);
     }
     let uploads = &config.uploads;
     let parts = Parts {
         usual: directory.uploads(),
-        secret: &directory.secret()?,
+        secret,
         clock: Clock::system(),
         registry,
     };

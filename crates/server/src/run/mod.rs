@@ -68,7 +68,9 @@ pub use context::features;
 pub use directory::DataDirectory;
 pub use error::StartError;
 pub use federation::{check as check_federation, check_files as check_federation_files};
-pub use files::{check as check_files, open as open_files};
+pub use files::{
+    check as check_files, open as open_files, open_with_secret as open_files_with_secret,
+};
 pub use stores::Stores;
 pub use threads::control_runtime;
 pub use traces::check as check_tracing;

@@ -330,7 +330,7 @@ pub(crate) struct Probe {
 /// Requests for the data that goes with Alice's account.
 pub(crate) fn own_probes() -> Vec<Probe> {
     let items = |node| format!("<pubsub xmlns='{PUBSUB}'><items node='{node}'/></pubsub>");
-    probes(&[
+    let mut own = probes(&[
         ("get", ALICE, "<query xmlns='jabber:iq:roster'/>", "Bobby"),
         ("get", ALICE, "<vCard xmlns='vcard-temp'/>", "Alicia"),
         ("get", ALICE, &items("urn:xmpp:avatar:data"), "iVBORw0KGgo="),
@@ -373,6 +373,14 @@ pub(crate) fn own_probes() -> Vec<Probe> {
             "<query xmlns='jabber:iq:search'><nick>ali</nick></query>",
             "Alicia",
         ),
+    ]);
+    own.extend(rights_probes());
+    own
+}
+
+/// Requests that depend on Alice's rights in the room and at the pubsub service.
+fn rights_probes() -> Vec<Probe> {
+    probes(&[
         ("set", ROOM, "<query xmlns='urn:xmpp:mam:2'/>", "room text"),
         (
             "get",

@@ -22,7 +22,10 @@ fn run(server: &Server, arguments: &[&str]) {
 
 fn back_up(server: &Server) -> PathBuf {
     let file = server.directory().join("backup");
-    run(server, &["backup", "create", file.to_str().unwrap()]);
+    run(
+        server,
+        &["backup", "create", "--uploads", file.to_str().unwrap()],
+    );
     file
 }
 
@@ -34,6 +37,7 @@ async fn contents(file: &Path) -> Vec<AccountCopy> {
         logs: &log,
         put_accounts: &store,
         put_logs: &log,
+        files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
     restore(backup, target, &Only::All, |_| ()).await.unwrap();
@@ -73,6 +77,7 @@ async fn every_kind_of_record_is_in_the_fixture_and_survives_a_backup_through_bo
     for server in [&mut in_redis, &mut embedded] {
         server.restart().await.unwrap();
         fixture::check(server).await;
+        assert!(fixture::has_upload(server).await);
     }
 }
 

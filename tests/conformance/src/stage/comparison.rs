@@ -41,7 +41,8 @@ impl Stage<'_> {
             let (expected, mut heard) = self.settle(&step.actor, text).await.map_err(failed)?;
             for element in expected {
                 let id = element.attribute("id").map(str::to_owned);
-                let key = (id.clone()).unwrap_or_else(|| format!("{} after {last_id}", element.name()));
+                let key =
+                    (id.clone()).unwrap_or_else(|| format!("{} after {last_id}", element.name()));
                 last_id = id.unwrap_or(last_id);
                 if let Err(details) = self.take(&element, &mut heard) {
                     let line = step.line;
@@ -53,9 +54,14 @@ impl Stage<'_> {
     }
 
     /// What an actor expects, and all that it has received.
-    async fn settle(&mut self, name: &str, text: &str) -> Result<(Vec<Element>, Vec<Heard>), Mishap> {
+    async fn settle(
+        &mut self,
+        name: &str,
+        text: &str,
+    ) -> Result<(Vec<Element>, Vec<Heard>), Mishap> {
         let expected = speech::expected(text, &self.names).map_err(Mishap::Script)?;
-        let expected = expectation::parse(&expected).map_err(|error| Mishap::Script(error.to_string()))?;
+        let expected =
+            expectation::parse(&expected).map_err(|error| Mishap::Script(error.to_string()))?;
         self.everybody_asks().await?;
         Ok((expected, self.actor(name)?.unread().into()))
     }

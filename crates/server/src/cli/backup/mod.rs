@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use rookery_backup::{Backup, BackupError, Heading, NewFile, Source, Summary, create};
+use rookery_files::Files;
 use rookery_lifecycle::Clock;
 use rookery_stanza::date;
+use rookery_storage::backup::CopyFiles;
 use rookery_storage_embedded::EmbeddedFiles;
 use rookery_storage_redis::RedisStore;
 use rookery_telemetry::Registry;
@@ -31,6 +33,9 @@ pub(super) enum BackupCommand {
     Create {
         /// The file, which is replaced when the backup is whole; or - for standard output
         file: PathBuf,
+        /// Include the files that users have uploaded
+        #[arg(long)]
+        uploads: bool,
     },
     /// Read all of a backup and say what is in it: exit code 0, or 3 when it is damaged
     Verify {
@@ -61,7 +66,7 @@ enum Output {
 
 pub(super) fn execute(command: BackupCommand, config: &Config) -> Result<(), Failure> {
     match command {
-        BackupCommand::Create { file } => write(&file, config),
+        BackupCommand::Create { file, uploads } => write(&file, config, uploads),
         BackupCommand::Verify { file } => output::print_document(&described(&verify(&file)?)),
         BackupCommand::Restore {
             file,
@@ -71,11 +76,11 @@ pub(super) fn execute(command: BackupCommand, config: &Config) -> Result<(), Fai
     }
 }
 
-fn write(file: &Path, config: &Config) -> Result<(), Failure> {
+fn write(file: &Path, config: &Config, uploads: bool) -> Result<(), Failure> {
     let name = file.display().to_string();
     let into = Output::begin(file).map_err(|error| unwritable(&name, &error))?;
     let is_standard = matches!(into, Output::Standard(_));
-    let (into, summary) = read_store(config, into, &name)?;
+    let (into, summary) = read_store(config, uploads, into, &name)?;
     into.keep().map_err(|error| unwritable(&name, &error))?;
     let text = described(&summary);
     if is_standard {
@@ -93,7 +98,12 @@ fn write(file: &Path, config: &Config) -> Result<(), Failure> {
 }
 
 /// Writes a backup of the store of this configuration.
-fn read_store(config: &Config, into: Output, name: &str) -> Result<(Output, Summary), Failure> {
+fn read_store(
+    config: &Config,
+    uploads: bool,
+    into: Output,
+    name: &str,
+) -> Result<(Output, Summary), Failure> {
     if !config.data_dir.is_dir() {
         let path = config.data_dir.display();
         let what = format!("data_dir: {path} is not there; nothing was ever stored");
@@ -106,6 +116,10 @@ fn read_store(config: &Config, into: Output, name: &str) -> Result<(Output, Summ
         version: build::VERSION.to_owned(),
         secret: directory.secret()?.to_vec(),
     };
+    let uploads = uploads
+        .then(|| open_uploads(config, &directory))
+        .transpose()?;
+    let uploads = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
     let mut progress = Progress::new();
     let tell = |summary: &Summary| progress.tell(summary);
     let created = match config.store.kind {
@@ -115,6 +129,7 @@ fn read_store(config: &Config, into: Output, name: &str) -> Result<(Output, Summ
             let source = Source {
                 accounts: &files,
                 logs: &files,
+                files: uploads,
             };
             runtime.block_on(create(source, heading, into, tell))
         }
@@ -125,6 +140,7 @@ fn read_store(config: &Config, into: Output, name: &str) -> Result<(Output, Summ
             let source = Source {
                 accounts: &*redis,
                 logs: &*redis,
+                files: uploads,
             };
             let created = create(source, heading, into, tell).await;
             redis.close().await;
@@ -135,6 +151,21 @@ fn read_store(config: &Config, into: Output, name: &str) -> Result<(Output, Summ
         BackupError::Write(error) => unwritable(name, &error),
         other => failed(other),
     })
+}
+
+fn open_uploads(config: &Config, directory: &DataDirectory) -> Result<Files, Failure> {
+    let files = run::open_files(config, directory, &Registry::new())?;
+    let none = "--uploads: this configuration stores no uploads; leave the flag out";
+    files.ok_or_else(|| Failure::Refused(none.to_owned()))
+}
+
+/// The counts of a backup or a restore. Uploads appear only if there are some.
+fn counts(accounts: u64, messages: u64, files: u64) -> String {
+    let text = format!("accounts: {accounts}; messages: {messages}");
+    match files {
+        0 => text,
+        _ => format!("{text}; uploads: {files}"),
+    }
 }
 
 /// Reads all of a backup.
@@ -173,9 +204,7 @@ fn unwritable(name: &str, error: &io::Error) -> Failure {
 fn described(summary: &Summary) -> String {
     let made = date::format(i64::try_from(summary.made / 1000 * 1000).unwrap_or(i64::MAX));
     let mut text = format!("made at {made} by rookery {}\n", summary.version);
-    let counted = |host: &rookery_backup::Host| {
-        format!("accounts: {}; messages: {}", host.accounts, host.messages)
-    };
+    let counted = |host: &rookery_backup::Host| counts(host.accounts, host.messages, host.files);
     for (name, host) in &summary.hosts {
         text.extend([name, ": ", &counted(host), "\n"]);
     }

@@ -31,8 +31,8 @@ impl Progress {
         let is_new = self.told.is_none_or(|told| told.elapsed() >= OFTEN);
         if self.is_seen && is_new {
             let total = summary.total();
-            let (accounts, messages) = (total.accounts, total.messages);
-            say(&format!("\raccounts: {accounts}; messages: {messages}"));
+            let counts = super::counts(total.accounts, total.messages, total.files);
+            say(&format!("\r{counts}"));
             self.told = Some(Instant::now());
         }
     }

@@ -10,8 +10,9 @@ use std::path::Path;
 
 use rookery_admin::Client;
 use rookery_backup::{Backup, Only, Restored, Summary, Target, restore};
+use rookery_files::Files;
 use rookery_stanza::BareJid;
-use rookery_storage::backup::ExportAccounts;
+use rookery_storage::backup::{CopyFiles, ExportAccounts};
 use rookery_storage_embedded::{
     Durability, EmbeddedFiles, FilesError, LockError, OpenError, StoreLock,
 };
@@ -19,7 +20,7 @@ use rookery_telemetry::Registry;
 use tokio::runtime::Runtime;
 
 use super::progress::Progress;
-use super::{failed, verify};
+use super::{counts, failed, verify};
 use crate::cli::exit::Failure;
 use crate::cli::output;
 use crate::config::{self, Config, StoreKind};
@@ -38,6 +39,8 @@ pub(super) struct Restoring<'a> {
     file: &'a Path,
     config: &'a Config,
     only: Only,
+    /// Whether the backup includes uploaded files.
+    has_uploads: bool,
 }
 
 // === impl Restoring ===
@@ -58,17 +61,22 @@ impl<'a> Restoring<'a> {
             (None, Some(host)) => Only::Host(address(host)?.domain().to_owned()),
             (None, None) => Only::All,
         };
-        Ok(Self { file, config, only })
+        Ok(Self {
+            file,
+            config,
+            only,
+            has_uploads: false,
+        })
     }
 
-    pub(super) fn execute(self) -> Result<(), Failure> {
+    pub(super) fn execute(mut self) -> Result<(), Failure> {
         // Nobody works with accounts that do not exist, and Redis is open to others than the server.
         let may_run = self.config.store.kind == StoreKind::Redis && self.only != Only::All;
         if !may_run && Client::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
             return Err(Failure::Refused(what.to_owned()));
         }
-        verify(self.file)?;
+        self.has_uploads = verify(self.file)?.total().files > 0;
         let runtime = run::control_runtime(self.config)?;
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         let store = &self.config.store;
@@ -88,12 +96,19 @@ impl<'a> Restoring<'a> {
         let Restored {
             accounts,
             messages,
+            files,
+            skipped_files,
             existing,
         } = restored;
         if *accounts > 0 || self.only == Only::All {
-            output::print(&format!(
-                "put back: accounts: {accounts}; messages: {messages}\n"
-            ))?;
+            let counts = counts(*accounts, *messages, *files);
+            output::print(&format!("put back: {counts}\n"))?;
+        }
+        if *skipped_files > 0 {
+            return Err(Failure::Partly(format!(
+                "{skipped_files} uploads were left out: this server stores none, or has another secret than the backup, so their \
+                 links would not work"
+            )));
         }
         match (accounts, existing) {
             (0, 0) if self.only != Only::All => {
@@ -131,6 +146,7 @@ impl<'a> Restoring<'a> {
                 logs: &**log,
                 put_accounts: &**store,
                 put_logs: &**log,
+                files: None,
             },
             Stores::Redis(redis) => {
                 let hosts = redis.hosts().await;
@@ -144,6 +160,7 @@ impl<'a> Restoring<'a> {
                     logs: &**redis,
                     put_accounts: &**redis,
                     put_logs: &**redis,
+                    files: None,
                 }
             }
         };
@@ -152,6 +169,9 @@ impl<'a> Restoring<'a> {
         let backup = Backup::open(file).map_err(failed)?;
         let secret = <[u8; 32]>::try_from(backup.heading().secret.as_slice());
         let secret = secret.map_err(|_| Failure::Refused("the backup has no secret".to_owned()))?;
+        let uploads = self.open_uploads(&secret)?;
+        let files = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
+        let target = Target { files, ..target };
         let mut progress = Progress::new();
         let tell = |summary: &Summary| progress.tell(summary);
         let restored = restore(backup, target, &self.only, tell).await;
@@ -164,6 +184,20 @@ impl<'a> Restoring<'a> {
             );
         }
         Ok(restored)
+    }
+
+    /// Where uploads go. Their links depend on the secret, so the server must have that of the backup afterwards.
+    fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<Files>, Failure> {
+        let directory = DataDirectory::prepare(&self.config.data_dir)?;
+        if !self.has_uploads || (self.only != Only::All && directory.secret()? != *secret) {
+            return Ok(None);
+        }
+        Ok(run::open_files_with_secret(
+            self.config,
+            &directory,
+            secret,
+            &Registry::new(),
+        )?)
     }
 
     fn name(&self) -> String {

@@ -1,0 +1,170 @@
+//! Backups with uploaded files.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use rookery_stanza::BareJid;
+use rookery_storage::backup::{CopyFiles, FileCopy};
+use rookery_storage::memory::MemoryStore;
+use rookery_storage::{AccountStore, StoreError};
+
+use crate::tests::{Server, jid, verified, written};
+use crate::{Backup, BackupError, Only, Restored, Source, Target, restore};
+
+const ROMEO: &str = "romeo@a.example";
+const JULIET: &str = "juliet@a.example";
+
+#[derive(Default)]
+struct Uploads<'a> {
+    files: Mutex<BTreeMap<(BareJid, String), Vec<u8>>>,
+    /// Reading a file deletes its owner from this store.
+    deletes_from: Option<&'a MemoryStore>,
+    /// Files end this many bytes early.
+    lost: u64,
+}
+
+#[async_trait]
+impl CopyFiles for Uploads<'_> {
+    async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
+        let own = self
+            .contents()
+            .into_keys()
+            .filter(|(owner, _)| owner == account);
+        Ok(own
+            .map(|(_, name)| name)
+            .chain(["swept".to_owned()])
+            .collect())
+    }
+
+    async fn read(
+        &self,
+        account: &BareJid,
+        name: &str,
+    ) -> Result<Option<FileCopy<'static>>, StoreError> {
+        if let Some(store) = self.deletes_from {
+            store.delete_account(account).await?;
+        }
+        let content = self.contents().remove(&(account.clone(), name.to_owned()));
+        Ok(content.map(|content| {
+            let chunks = content.chunks(300_000).map(Bytes::copy_from_slice);
+            FileCopy {
+                size: content.len() as u64 + self.lost,
+                bytes: stream::iter(chunks.map(Ok).collect::<Vec<_>>()).boxed(),
+            }
+        }))
+    }
+
+    async fn write(
+        &self,
+        account: &BareJid,
+        name: &str,
+        file: FileCopy<'_>,
+    ) -> Result<bool, StoreError> {
+        let content = file.bytes.try_collect::<Vec<_>>().await?.concat();
+        let key = (account.clone(), name.to_owned());
+        Ok(self.files.lock().unwrap().insert(key, content).is_none())
+    }
+
+    async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
+        self.files
+            .lock()
+            .unwrap()
+            .remove(&(account.clone(), name.to_owned()));
+        Ok(())
+    }
+}
+
+impl Uploads<'_> {
+    /// An empty file, one that spans several parts of a backup, and one of another account.
+    fn filled() -> Self {
+        let files = [
+            (ROMEO, "empty", 0),
+            (ROMEO, "large", 2_500_000),
+            (JULIET, "small", 3),
+        ];
+        let file = |(owner, name, size): (&str, &str, usize)| {
+            (
+                (jid(owner), name.to_owned()),
+                (0..251).cycle().take(size).collect(),
+            )
+        };
+        Self {
+            files: Mutex::new(files.map(file).into()),
+            ..Self::default()
+        }
+    }
+
+    fn contents(&self) -> BTreeMap<(BareJid, String), Vec<u8>> {
+        self.files.lock().unwrap().clone()
+    }
+}
+
+async fn server() -> Server {
+    let server = Server::default();
+    server.add(ROMEO, 1).await;
+    server.add(JULIET, 2).await;
+    server
+}
+
+async fn back_up(server: &Server, uploads: &Uploads<'_>) -> Result<Vec<u8>, BackupError> {
+    let source = Source {
+        files: Some(uploads),
+        ..server.source()
+    };
+    Ok(written(source).await?.0)
+}
+
+async fn restored(bytes: &[u8], files: Option<&dyn CopyFiles>, only: &Only) -> Restored {
+    let server = Server::default();
+    let target = Target {
+        files,
+        ..server.target()
+    };
+    restore(Backup::open(bytes).unwrap(), target, only, |_| ())
+        .await
+        .unwrap()
+}
+
+#[tokio::test]
+async fn uploads_come_back_with_their_accounts() {
+    let uploads = Uploads::filled();
+    let bytes = back_up(&server().await, &uploads).await.unwrap();
+    assert!(bytes.starts_with(b"rookery backup 2\n"));
+    assert_eq!(verified(&bytes).unwrap().total().files, 3);
+    let (all, one) = (Uploads::default(), Uploads::default());
+    assert_eq!(restored(&bytes, Some(&all), &Only::All).await.files, 3);
+    assert!(all.contents() == uploads.contents());
+    restored(&bytes, Some(&one), &Only::Account(jid(JULIET))).await;
+    assert_eq!(
+        one.contents().into_values().collect::<Vec<_>>(),
+        [[0, 1, 2]]
+    );
+    let without = restored(&bytes, None, &Only::All).await;
+    assert_eq!((without.accounts, without.skipped_files), (2, 3));
+}
+
+#[tokio::test]
+async fn the_uploads_of_an_account_deleted_during_the_backup_do_not_come_back() {
+    let server = server().await;
+    let uploads = Uploads {
+        deletes_from: Some(&server.store),
+        ..Uploads::filled()
+    };
+    let bytes = back_up(&server, &uploads).await.unwrap();
+    let target = Uploads::default();
+    assert_eq!(restored(&bytes, Some(&target), &Only::All).await.files, 0);
+    assert!(target.contents().is_empty());
+}
+
+#[tokio::test]
+async fn an_upload_that_ends_early_fails_the_backup() {
+    let uploads = Uploads {
+        lost: 1,
+        ..Uploads::filled()
+    };
+    let failed = back_up(&server().await, &uploads).await;
+    assert!(matches!(failed, Err(BackupError::Store(_))));
+}

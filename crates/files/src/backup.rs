@@ -1,0 +1,76 @@
+//! Copies uploads to and from a backup. A file keeps its name, so with the same secret its URL stays valid.
+
+use std::fmt::Display;
+
+use async_trait::async_trait;
+use futures_util::{StreamExt, TryStreamExt};
+use rookery_stanza::BareJid;
+use rookery_storage::StoreError;
+use rookery_storage::backup::{CopyFiles, FileCopy};
+
+use crate::address::Place;
+use crate::files::Files;
+use crate::shelf::{Part, PutError};
+
+fn unavailable(error: impl Display) -> StoreError {
+    StoreError::Unavailable(format!("uploads: {error}"))
+}
+
+// === impl Files ===
+
+impl Files {
+    fn place(&self, account: &BareJid, name: &str) -> Result<Place, StoreError> {
+        let place = Place::named(self.secret.owner(account), name);
+        place.ok_or_else(|| StoreError::Corrupt(format!("{name:?} is not the name of an upload")))
+    }
+}
+
+#[async_trait]
+impl CopyFiles for Files {
+    async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
+        let places = self.shelf.places(self.secret.owner(account)).await;
+        let (places, now) = (places.map_err(unavailable)?, self.now());
+        Ok(places
+            .iter()
+            .filter(|it| it.expires > now)
+            .map(Place::file)
+            .collect())
+    }
+
+    async fn read(
+        &self,
+        account: &BareJid,
+        name: &str,
+    ) -> Result<Option<FileCopy<'static>>, StoreError> {
+        let found = self
+            .shelf
+            .get(&self.place(account, name)?, Part::Whole)
+            .await;
+        Ok(found.map_err(unavailable)?.map(|found| FileCopy {
+            size: found.size,
+            bytes: found.bytes.map_err(unavailable).boxed(),
+        }))
+    }
+
+    async fn write(
+        &self,
+        account: &BareJid,
+        name: &str,
+        file: FileCopy<'_>,
+    ) -> Result<bool, StoreError> {
+        let place = self.place(account, name)?;
+        if place.expires <= self.now() {
+            return Ok(false);
+        }
+        match self.shelf.put(&place, file.size, file.bytes).await {
+            Ok(()) => Ok(true),
+            Err(PutError::Exists) => Ok(false),
+            Err(error) => Err(unavailable(error)),
+        }
+    }
+
+    async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
+        let removed = self.shelf.remove_one(&self.place(account, name)?).await;
+        removed.map_err(unavailable)
+    }
+}
