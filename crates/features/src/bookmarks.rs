@@ -106,9 +106,9 @@ pub(crate) async fn storage(
     Ok(storage)
 }
 
-/// The node, about to be changed.
-pub(crate) fn node(service: Service<'_>) -> Result<Change, StanzaError> {
-    service.on_behalf(NODE, SETTINGS)
+/// The node, about to get this many bookmarks. A client may have created it with a lower limit.
+pub(crate) fn node(service: Service<'_>, count: usize) -> Result<Change, StanzaError> {
+    service.with_room_for(service.on_behalf(NODE, SETTINGS)?, count)
 }
 
 /// Makes the node have these bookmarks. What is the same already is not published (§"Publishing via the old specification"), and what
@@ -156,6 +156,48 @@ mod tests {
 
     fn text(element: &Element) -> String {
         String::from_utf8(element.to_bytes("").to_vec()).unwrap()
+    }
+
+    fn publish(room: &str, options: &str) -> String {
+        format!(
+            "<pubsub xmlns='http://jabber.org/protocol/pubsub'><publish node='urn:xmpp:bookmarks:1'><item id='{room}@muc.example'>\
+             <conference xmlns='urn:xmpp:bookmarks:1'/></item></publish>{options}</pubsub>"
+        )
+    }
+
+    #[test]
+    fn bookmarks_published_without_options_are_private_and_all_kept() {
+        let scene = Scene::new();
+        for room in ["play", "orchard"] {
+            scene.tell_own_account(&publish(room, "")).unwrap().unwrap();
+        }
+        let items = text(&scene.account_says(ITEMS, Relation::Own));
+        assert_eq!(items.matches("<item ").count(), 2);
+        assert!(
+            scene
+                .ask_account(ITEMS, Relation::Subscriber)
+                .unwrap()
+                .is_err()
+        );
+    }
+
+    #[test]
+    fn a_list_longer_than_the_node_allows_loses_no_bookmark() {
+        let scene = Scene::new();
+        let one = "<publish-options><x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
+            <value>http://jabber.org/protocol/pubsub#publish-options</value></field>\
+            <field var='pubsub#max_items'><value>1</value></field></x></publish-options>";
+        scene
+            .tell_own_account(&publish("play", one))
+            .unwrap()
+            .unwrap();
+        let two = LEGACY.replace(
+            "</storage>",
+            "<conference jid='orchard@muc.example'/></storage>",
+        );
+        scene.tell_own_account(&two).unwrap().unwrap();
+        let storage = text(&scene.account_says(STORAGE, Relation::Own));
+        assert_eq!(storage.matches("<conference ").count(), 2);
     }
 
     #[test]

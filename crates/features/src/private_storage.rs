@@ -92,8 +92,11 @@ impl PrivateStorage {
         // Bookmarks change at their node, too.
         let storage = elements.iter().find(|it| bookmarks::is_storage(it));
         let rooms = storage.map(bookmarks::of_storage);
-        let node = if rooms.is_some() {
-            match self.eventing.look(view, bookmarks::node) {
+        let node = if let Some(rooms) = &rooms {
+            match self
+                .eventing
+                .look(view, |service| bookmarks::node(service, rooms.len()))
+            {
                 Ok(node) => Some(node),
                 Err(error) => return Answer::Now(Err(error)),
             }

@@ -73,6 +73,12 @@ impl PersonalEventing {
 impl BookmarkRequest {
     async fn answer(&mut self, request: Request) -> Result<Option<Element>, StanzaError> {
         self.import().await?;
+        // The defaults of other nodes would keep one bookmark, and show it to contacts.
+        if matches!(&request, Request::Publish { node, options: None, .. } if **node == *NODE)
+            && self.kept.nodes.get(NODE).is_none()
+        {
+            self.store(self.load().await?, None).await?;
+        }
         match request {
             Request::Items { node, .. } if *node == *LEGACY => {
                 let items = bookmarks::legacy_items(PUBSUB, self.load().await?);
@@ -141,8 +147,8 @@ impl BookmarkRequest {
 
     /// Replaces all bookmarks, and makes `other` in the same write.
     async fn store(&mut self, storage: Element, other: Option<Change>) -> Result<(), StanzaError> {
-        let node = self.decide(|service, _| bookmarks::node(service))?;
         let rooms = bookmarks::of_storage(&storage);
+        let node = self.decide(|service, _| bookmarks::node(service, rooms.len()))?;
         let node = bookmarks::replace(node, rooms, &self.eventing.records, &self.account).await?;
         let besides = Besides {
             writes: vec![private_storage::without_rooms(storage)],

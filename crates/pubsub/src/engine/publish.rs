@@ -148,6 +148,27 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
+    /// Raises the node's `max_items` if it cannot hold this many items.
+    ///
+    /// # Errors
+    /// No node may hold as many.
+    pub fn with_room_for(&self, mut change: Change, items: usize) -> Result<Change, StanzaError> {
+        let limit = self.most.items as usize;
+        if items > limit {
+            let text = format!("a node holds at most {limit} items");
+            return Err(StanzaError::new(Condition::PolicyViolation).with_text(text));
+        }
+        if items > change.most
+            && let Some(node) = &mut change.node
+        {
+            node.configuration
+                .set_again("max_items", vec!["max".into()]);
+            change.most = limit;
+            change.is_reconfigured = true;
+        }
+        Ok(change)
+    }
+
     /// The account itself changes items of a node, for a client that spoke another protocol. Where there is no such node it is made
     /// with these settings. [`Change::replacing`] says what changes.
     ///
