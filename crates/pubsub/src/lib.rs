@@ -20,6 +20,7 @@ mod item;
 mod node;
 mod nodes;
 mod request;
+mod setting;
 mod store;
 mod subscription;
 #[cfg(test)]
