@@ -50,8 +50,8 @@ struct Skipping {
 pub struct Framing {
     scanner: Scanner,
     buffer: BytesMut,
-    /// Bytes handed out as frames since the count began.
-    taken: usize,
+    /// Bytes handed out as frames since the count began. It saturates, and is narrow because every connection has one.
+    taken: u32,
     /// XML was refused, and with it all that follows.
     broken: bool,
     skipping: Option<Box<Skipping>>,
@@ -174,7 +174,7 @@ impl Framing {
 
     /// Bytes of all frames so far, or since [`count_anew`](Self::count_anew).
     pub fn taken(&self) -> usize {
-        self.taken
+        self.taken as usize
     }
 
     /// Forgets how much was taken.
@@ -193,7 +193,9 @@ impl Framing {
             Found::End { len } => (Frame::End, len),
         };
         self.buffer.advance(len.min(self.buffer.len()));
-        self.taken = self.taken.saturating_add(len);
+        self.taken = self
+            .taken
+            .saturating_add(u32::try_from(len).unwrap_or(u32::MAX));
         frame
     }
 }
