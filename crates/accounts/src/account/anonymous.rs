@@ -3,12 +3,22 @@
 //! Three checks cover all routes: stanzas of the client, stanzas that features send for the account, and remote requests.
 //! Refusing the requests means that no remote entity can subscribe to the account's presence or PEP nodes.
 
-use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
+use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use super::{Account, Context};
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
+
+/// The namespaces in which owners add users to a room or a node.
+const MANAGEMENT: [&str; 3] = [
+    "http://jabber.org/protocol/muc#admin",
+    "http://jabber.org/protocol/muc#owner",
+    "http://jabber.org/protocol/pubsub#owner",
+];
+
+/// The fields of a room's form that grant affiliations.
+const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomconfig_roomowners"];
 
 impl Account {
     /// Whether this is an anonymous login that may not federate.
@@ -30,6 +40,7 @@ impl Account {
         let leaves = || {
             stanza.to.as_ref().is_some_and(|to| is_remote(to, cx))
                 || is_mediated_to_remote(stanza, cx)
+                || enrolls_remote(stanza, cx)
         };
         (self.is_confined(cx) && leaves()).then(|| {
             StanzaError::new(Condition::NotAllowed)
@@ -70,4 +81,30 @@ fn is_mediated_to_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
         .flat_map(Element::children)
         .filter_map(|request| Jid::parse(request.attribute("to")?).ok())
         .any(|to| is_remote(&to, cx))
+}
+
+/// Whether `stanza` gives a remote user an affiliation or a subscription, through which a room or node would write to that user.
+fn enrolls_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
+    if stanza.kind != Kind::Iq(IqType::Set) {
+        return false;
+    }
+    let children = stanza.children().unwrap_or_default();
+    let mut elements: Vec<&Element> = children
+        .iter()
+        .filter(|it| MANAGEMENT.contains(&it.namespace()))
+        .collect();
+    let names_remote = |text: &str| Jid::parse(text.trim()).is_ok_and(|jid| is_remote(&jid, cx));
+    while let Some(element) = elements.pop() {
+        let is_ban = element.attribute("affiliation") == Some("outcast");
+        let is_list = element
+            .attribute("var")
+            .is_some_and(|var| AFFILIATION_FIELDS.contains(&var));
+        if (!is_ban && element.attribute("jid").is_some_and(names_remote))
+            || (is_list && element.children().any(|value| names_remote(&value.text())))
+        {
+            return true;
+        }
+        elements.extend(element.children());
+    }
+    false
 }
