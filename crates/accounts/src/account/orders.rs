@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{AccountView, Order, Outcome, Question};
+use rookery_extension::{AccountView, Order, Outcome, Question, Verdict};
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_xml::Element;
 
@@ -34,6 +34,16 @@ impl Account {
             _ => {}
         }
         step.now().route(stanza);
+    }
+
+    /// Removes the recipients to whom the account may not send this stanza, such as those it has blocked (XEP-0191 §3.3).
+    fn retain_allowed(&self, stanza: &Stanza, recipients: &mut Vec<Jid>, cx: &Context<'_>) {
+        let mut copy = stanza.clone();
+        recipients.retain(|to| {
+            copy.to = Some(to.clone());
+            self.may_send_to(to, cx)
+                && cx.rules.features.outbound(&mut copy, self.view(cx)) == Verdict::Pass
+        });
     }
 
     /// A feature has answered a request after the store was asked.
@@ -101,7 +111,7 @@ impl Account {
                 Order::Ask(question) => self.ask_client(question, step.now()),
                 Order::Send(stanza) => self.send(stanza, cx, step),
                 Order::SendToMany(stanza, mut to) => {
-                    to.retain(|to| self.may_send_to(to, cx));
+                    self.retain_allowed(&stanza, &mut to, cx);
                     send_to_many(stanza, to, step.now());
                 }
                 Order::Learned(session, features) => {

@@ -11,6 +11,8 @@ use crate::privacy_lists::{self, replaces_block_list};
 /// The namespace of the application-specific condition.
 const ERRORS: &str = "urn:xmpp:blocking:errors";
 
+const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
+
 /// Keeps out, and in, what the list of an account covers.
 #[derive(Debug)]
 pub(super) struct Filter {
@@ -45,6 +47,17 @@ fn is_blocked(account: AccountView<'_>, jid: &Jid) -> bool {
     list.is_some_and(|list| list.blocks(jid)) && !is_own(account.jid, jid)
 }
 
+/// Whether a room forwards an invitation from somebody who is blocked (XEP-0045 §7.8.2).
+fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
+    let inviter = || {
+        let payload = stanza.child("x", MUC_USER).ok()??;
+        Jid::parse(payload.child("invite", MUC_USER)?.attribute("from")?).ok()
+    };
+    stanza.kind == Kind::Message(MessageType::Normal)
+        && stanza.has("x", MUC_USER)
+        && inviter().is_some_and(|inviter| is_blocked(account, &inviter))
+}
+
 impl StanzaFilter for Filter {
     /// §3.3: it is not routed but returned. What may not be returned, since it is an answer, goes nowhere.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
@@ -67,6 +80,10 @@ impl StanzaFilter for Filter {
         let Some(from) = &stanza.from else {
             return Verdict::Pass;
         };
+        if has_blocked_inviter(stanza, account) {
+            self.stopped.of(Direction::In).increment();
+            return Verdict::Ignore;
+        }
         if !is_blocked(account, from)
             || is_replaced(account, stanza.to.as_ref())
             || privacy_lists::is_judged_later(stanza, account)
