@@ -15,6 +15,8 @@ use rookery_xml::Element;
 use crate::bookmarks;
 
 const NAMESPACE: &str = "urn:xmpp:notification-settings:1";
+/// COMPAT: Movim writes version 0.1, which has `client-type` in place of the identity.
+const NAMESPACE_0: &str = "urn:xmpp:notification-settings:0";
 /// The kind of the records; the name of each is the address of the chat.
 const KIND: &str = "chat_notifications";
 /// XEP-0372.
@@ -46,8 +48,13 @@ impl Setting {
     /// That of phones in a bookmark: the most specific that there is (§4).
     fn of(bookmark: &Element) -> Option<Self> {
         let extensions = bookmark.child("extensions", bookmarks::NODE)?;
-        let notify = extensions.child("notify", NAMESPACE)?;
+        let notify = [NAMESPACE, NAMESPACE_0]
+            .into_iter()
+            .find_map(|it| extensions.child("notify", it))?;
         let specific = |setting: &&Element| {
+            if let Some(client) = setting.attribute("client-type") {
+                return matches!(client, "phone" | "mobile").then_some(2);
+            }
             let category = setting.attribute("identity-category");
             match (category, setting.attribute("identity-type")) {
                 (Some("client"), Some("phone")) => Some(2),
@@ -190,6 +197,16 @@ mod tests {
             "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:1'>{notify}</notify></extensions></conference>"
         );
         Setting::of(&Element::parse_str(&xml).unwrap())
+    }
+
+    #[test]
+    fn the_older_namespace_counts_too() {
+        let xml = "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:0'>\
+            <never/><always client-type='desktop'/></notify></extensions></conference>";
+        assert_eq!(
+            Setting::of(&Element::parse_str(xml).unwrap()),
+            Some(Setting::Never)
+        );
     }
 
     #[test]
