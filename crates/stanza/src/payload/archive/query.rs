@@ -88,14 +88,13 @@ impl Query {
             flip: element.child("flip-page", ns::ARCHIVE).is_some(),
             ..Self::default()
         };
-        if let Some(form) = element.child("x", ns::DATA_FORMS) {
-            query.read_form(form)?;
+        if let Some(form) = Form::child_of(element).map_err(|_| QueryError::OtherForm)? {
+            query.read_form(&form)?;
         }
         Ok(query)
     }
 
-    fn read_form(&mut self, form: &Element) -> Result<(), QueryError> {
-        let form = Form::parse(form).ok_or(QueryError::OtherForm)?;
+    fn read_form(&mut self, form: &Form) -> Result<(), QueryError> {
         if form.form_type != FormType::Submit || form.kind() != Some(ns::ARCHIVE) {
             return Err(QueryError::OtherForm);
         }
@@ -280,6 +279,12 @@ mod tests {
             query_id: Some("f27".into()),
             ..Query::default()
         }
+    }
+
+    #[test]
+    fn a_second_form_is_refused() {
+        let second = "</x><x xmlns='jabber:x:data' type='submit'>";
+        assert_eq!(with_form(second), Err(QueryError::OtherForm));
     }
 
     #[test]
