@@ -138,6 +138,7 @@ fn a_contact_that_is_away_stays_one() {
         let net = Net::new(Config::default()).await;
         let (away, account) = (net.account(0, 0), net.account(1, 0));
         befriend(&net, &account, &away).await;
+        befriend(&net, &away, &account).await;
         for resource in ["balcony", "chamber"] {
             let mut juliet = net.connect(&account, resource).await;
             net.submit(&juliet, &["<presence/>"]);
