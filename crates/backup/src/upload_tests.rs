@@ -1,11 +1,11 @@
 //! Backups with uploaded files.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{CopyFiles, FileCopy};
 use rookery_storage::memory::MemoryStore;
@@ -65,13 +65,12 @@ impl CopyFiles for Uploads<'_> {
     ) -> Result<bool, StoreError> {
         let content = file.bytes.try_collect::<Vec<_>>().await?.concat();
         let key = (account.clone(), name.to_owned());
-        Ok(self.files.lock().unwrap().insert(key, content).is_none())
+        Ok(self.files.lock().insert(key, content).is_none())
     }
 
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
         self.files
             .lock()
-            .unwrap()
             .remove(&(account.clone(), name.to_owned()));
         Ok(())
     }
@@ -98,7 +97,7 @@ impl Uploads<'_> {
     }
 
     fn contents(&self) -> BTreeMap<(BareJid, String), Vec<u8>> {
-        self.files.lock().unwrap().clone()
+        self.files.lock().clone()
     }
 }
 
