@@ -3,7 +3,7 @@
 //! They lie at the account's node. A client that keeps its bookmarks as one private element (XEP-0049) reads and changes the same ones;
 //! what else is in that element stays there. What it had before there was a node is taken over when the node is first asked for.
 
-use rookery_pubsub::{Change, Item, Service, all_items};
+use rookery_pubsub::{Change, Item, Nodes, Service, all_items};
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
@@ -22,6 +22,12 @@ const SETTINGS: &[(&str, &str)] = &[
 
 /// A bookmark: the address of the room, and the element at the node.
 type Bookmark = (Box<str>, Element);
+
+/// Bookmarks hold room passwords, and private storage writes to their node. So no configuration opens it to others.
+pub(crate) fn keep_private(nodes: &mut Nodes) {
+    nodes.keep_private(NODE);
+    nodes.keep_private(LEGACY);
+}
 
 /// Whether this is the private element that has bookmarks.
 pub(crate) fn is_storage(element: &Element) -> bool {
@@ -182,10 +188,33 @@ mod tests {
     }
 
     #[test]
+    fn no_configuration_opens_the_bookmarks_to_contacts() {
+        let scene = Scene::new();
+        let create = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><create node='urn:xmpp:bookmarks:1'/></pubsub>";
+        let open = "<pubsub xmlns='http://jabber.org/protocol/pubsub#owner'><configure node='urn:xmpp:bookmarks:1'>\
+            <x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
+            <value>http://jabber.org/protocol/pubsub#node_config</value></field>\
+            <field var='pubsub#access_model'><value>open</value></field></x></configure></pubsub>";
+        let is_refused = || {
+            scene
+                .ask_account(ITEMS, Relation::Subscriber)
+                .unwrap()
+                .is_err()
+        };
+        for request in [create, LEGACY, open] {
+            scene.tell_own_account(request).unwrap().unwrap();
+            assert!(is_refused(), "{request}");
+        }
+        scene.load_again();
+        assert!(is_refused());
+    }
+
+    #[test]
     fn a_list_longer_than_the_node_allows_loses_no_bookmark() {
         let scene = Scene::new();
         let one = "<publish-options><x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
             <value>http://jabber.org/protocol/pubsub#publish-options</value></field>\
+            <field var='pubsub#access_model'><value>whitelist</value></field>\
             <field var='pubsub#max_items'><value>1</value></field></x></publish-options>";
         scene
             .tell_own_account(&publish("play", one))

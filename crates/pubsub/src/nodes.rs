@@ -7,6 +7,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use rookery_storage::{DataWrite, Datum, StoreError};
 
+use crate::configuration::AccessModel;
 use crate::node::Node;
 use crate::store;
 
@@ -46,6 +47,16 @@ impl Nodes {
             Some(node) => self.by_name.insert(name.into(), node),
             None => self.by_name.remove(name),
         };
+    }
+
+    /// Gives a node the access model `whitelist`, whatever was configured.
+    pub fn keep_private(&mut self, name: &str) {
+        if let Some(node) = self.by_name.get_mut(name)
+            && node.configuration.access() != AccessModel::Whitelist
+        {
+            let configuration = &mut Arc::make_mut(node).configuration;
+            configuration.set_again("access_model", vec!["whitelist".into()]);
+        }
     }
 
     /// Forgets somebody: he belongs to no node any more, and is subscribed to none. What is to be written.

@@ -44,6 +44,17 @@ impl Contacts for Alone<'_> {
     }
 }
 
+/// Whether a request would create the XEP-0402 node without making it private.
+fn creates_shared_node(request: &Request) -> bool {
+    let (Request::Publish { options, .. } | Request::Create(_, options)) = request else {
+        return false;
+    };
+    let access = options
+        .as_ref()
+        .and_then(|form| form.value("pubsub#access_model"));
+    request.node() == Some(NODE) && access != Some("whitelist")
+}
+
 // === impl PersonalEventing ===
 
 impl PersonalEventing {
@@ -74,10 +85,11 @@ impl BookmarkRequest {
     async fn answer(&mut self, request: Request) -> Result<Option<Element>, StanzaError> {
         self.import().await?;
         // The defaults of other nodes would keep one bookmark, and show it to contacts.
-        if matches!(&request, Request::Publish { node, options: None, .. } if **node == *NODE)
-            && self.kept.nodes.get(NODE).is_none()
-        {
+        if self.kept.nodes.get(NODE).is_none() && creates_shared_node(&request) {
             self.store(self.load().await?, None).await?;
+            if matches!(request, Request::Create(..)) {
+                return Ok(None);
+            }
         }
         match request {
             Request::Items { node, .. } if *node == *LEGACY => {

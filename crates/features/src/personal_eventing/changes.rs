@@ -98,6 +98,7 @@ pub(super) async fn make(
         let (own, changed) = change.prepare(records).await?;
         writes.extend(own);
         kept.nodes.put(&changed.name, changed.node);
+        bookmarks::keep_private(&mut kept.nodes);
         answer = changed.answer;
         after.extend(changed.notices.into_iter().map(send));
     }

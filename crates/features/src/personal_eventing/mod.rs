@@ -112,7 +112,8 @@ impl AccountData for OwnNodes {
     const KIND: &'static str = rookery_pubsub::NODES;
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
-        let nodes = Nodes::read(records)?;
+        let mut nodes = Nodes::read(records)?;
+        bookmarks::keep_private(&mut nodes);
         Ok((!nodes.is_empty()).then_some(Self(nodes)))
     }
 }
