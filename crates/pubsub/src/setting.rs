@@ -16,7 +16,7 @@ pub(crate) struct Setting {
     defaults: [&'static str; 2],
 }
 
-/// What can be a value.
+/// The type of a setting's values.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Values {
     Flag,

@@ -22,7 +22,7 @@ const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 /// How long a size that the peer has refused is remembered.
 const REFUSAL_TTL: Duration = Duration::from_secs(600);
 
-/// What is known about the peer's size limit.
+/// The peer's stanza size limit, as far as it is known.
 #[derive(Debug, Default)]
 pub(crate) struct LargeStanzas {
     /// The largest size that was held without an error.

@@ -172,7 +172,7 @@ pub(crate) async fn settle_entries(
     enter(wire, account, &current_among(wire, account, &stale).await?).await
 }
 
-/// Those of `entries` that lead to a record.
+/// Filters `entries` down to the ones that point to a record.
 async fn current_among(
     wire: &Wire,
     account: &BareJid,

@@ -10,7 +10,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::escape;
 
-/// What one log statement may write between two calls of [`RateLimit::reset`].
+/// The output budget of one log statement between two calls of [`RateLimit::reset`].
 const MAX_LINES: u64 = 100;
 const MAX_BYTES: usize = 64 * 1024;
 

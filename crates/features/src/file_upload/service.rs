@@ -25,7 +25,7 @@ pub struct UploadService {
     context: Arc<OnceLock<Arc<UploadContext>>>,
 }
 
-/// What the service needs from a running node.
+/// The service's dependencies on a running node.
 pub struct UploadContext {
     /// The file store.
     pub files: Files,

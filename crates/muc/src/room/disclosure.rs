@@ -1,4 +1,4 @@
-//! Who may see what of a room without being in it. `docs/operations/rooms.md` has the table, and `disclosure_tests.rs` checks it.
+//! Access rules for a room's data. `docs/operations/rooms.md` has the table, and `disclosure_tests.rs` checks it.
 
 use rookery_stanza::Jid;
 

@@ -122,7 +122,7 @@ fn room(kind: Kind) -> Stage {
     stage
 }
 
-/// What one user learns by each route.
+/// The data that one user can read, by route.
 #[derive(Debug, PartialEq, Eq)]
 struct Seen {
     archive: bool,

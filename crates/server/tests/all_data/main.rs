@@ -105,7 +105,7 @@ async fn delete_alice(store: &str) {
             );
         }
     }
-    // The first login of an invited account would make it a contact of whoever has the inviter's name.
+    // The first login of an invited account would make it a contact of the new owner of the inviter's name.
     let mut newcomer = server.log_in("newcomer", "phone").await.unwrap();
     newcomer.become_available(0).await.unwrap();
     for (user, mut client) in [

@@ -37,7 +37,7 @@ pub struct AcmeConfig {
     pub names: Vec<String>,
 }
 
-/// What the authority finds here: by the last part of the path.
+/// The challenge responses, keyed by the last path segment.
 #[derive(Clone, Debug, Default)]
 pub struct Challenges(Arc<Mutex<HashMap<String, String>>>);
 
