@@ -199,10 +199,12 @@ class Interop(Meeting):
             f"<message to='room@conference.{OURS}'><x xmlns='{muc}#user'><invite to='a@far.example'/></x></message>",
             f"<iq to='room@conference.{OURS}' type='set' id='m'><query xmlns='{muc}#admin'>"
             "<item jid='a@far.example' affiliation='member'/></query></iq>",
-            f"<iq to='room@conference.{OURS}' type='set' id='f'><query xmlns='{muc}#owner'><x xmlns='jabber:x:data' type='submit'>"
+            f"<iq to='room@conference.{OURS}' type='set' id='f'><query xmlns='{muc}#owner'>"
+            "<x xmlns='jabber:x:data' type='submit'>"
             "<field var='muc#roomconfig_roomadmins'><value>a@far.example</value></field></x></query></iq>",
-            f"<iq to='pubsub.{OURS}' type='set' id='s'><pubsub xmlns='http://jabber.org/protocol/pubsub#owner'><subscriptions node='n'>"
-            "<subscription jid='a@far.example' subscription='subscribed'/></subscriptions></pubsub></iq>",
+            f"<iq to='pubsub.{OURS}' type='set' id='s'><pubsub xmlns='http://jabber.org/protocol/pubsub#owner'>"
+            "<subscriptions node='n'><subscription jid='a@far.example' subscription='subscribed'/>"
+            "</subscriptions></pubsub></iq>",
             f"<message to='{GUESTS}'>{addresses}</addresses><body>x</body></message>",
         ):
             with self.subTest(stanza):
