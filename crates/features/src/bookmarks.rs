@@ -76,7 +76,28 @@ fn newer(older: &Element) -> Option<Bookmark> {
             newer.push(Element::new(child, NODE).with_text(value.text()));
         }
     }
+    let is_known = |it: &&Element| it.is("nick", LEGACY) || it.is("password", LEGACY);
+    let unknown = older.children().filter(|it| !is_known(it)).cloned();
+    add_extensions(&mut newer, unknown.collect());
     Some((room.as_str().into(), newer))
+}
+
+/// The children of a bookmark's `<extensions/>` (§2).
+fn extensions(bookmark: &Element) -> impl Iterator<Item = &Element> {
+    let extensions = bookmark.child("extensions", NODE);
+    extensions.into_iter().flat_map(Element::children)
+}
+
+/// Adds those extensions to a bookmark of which it has none with the same name.
+fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
+    added.retain(|new| !extensions(bookmark).any(|it| it.is(new.name(), new.namespace())));
+    if added.is_empty() {
+        return;
+    }
+    let all = extensions(bookmark).cloned().chain(added);
+    let all = all.fold(Element::new("extensions", NODE), Element::with_child);
+    bookmark.retain_children(|it| !it.is("extensions", NODE));
+    bookmark.push(all);
 }
 
 /// A bookmark of XEP-0402 as one of XEP-0048.
@@ -93,6 +114,7 @@ fn older(item: &Item) -> Option<Element> {
             older.push(Element::new(child, LEGACY).with_text(value.text()));
         }
     }
+    extensions(newer).for_each(|it| older.push(it.clone()));
     Some(older)
 }
 
@@ -137,9 +159,8 @@ pub(crate) async fn replace(
     for (room, mut bookmark) in wanted {
         let before = items.iter().find(|item| item.id == room);
         let before = before.and_then(|item| item.payload.as_ref());
-        if let Some(extensions) = before.and_then(|it| it.child("extensions", NODE)) {
-            bookmark.push(extensions.clone());
-        }
+        let kept = before.into_iter().flat_map(extensions).cloned();
+        add_extensions(&mut bookmark, kept.collect());
         if before != Some(&bookmark) {
             changed.push((room, bookmark));
         }
@@ -227,6 +248,20 @@ mod tests {
         scene.tell_own_account(&two).unwrap().unwrap();
         let storage = text(&scene.account_says(STORAGE, Relation::Own));
         assert_eq!(storage.matches("<conference ").count(), 2);
+    }
+
+    #[test]
+    fn unknown_children_of_a_legacy_bookmark_are_kept() {
+        let scene = Scene::new();
+        for value in ["true", "false"] {
+            let minimize = format!("<minimize xmlns='xmpp:gajim.org/bookmarks'>{value}</minimize>");
+            let request = LEGACY.replace("</nick>", &format!("</nick>{minimize}"));
+            scene.tell_own_account(&request).unwrap().unwrap();
+            let storage = text(&scene.account_says(STORAGE, Relation::Own));
+            assert!(storage.contains(&format!("</nick>{minimize}</conference>")));
+            let items = text(&scene.account_says(ITEMS, Relation::Own));
+            assert!(items.contains(&format!("<extensions>{minimize}</extensions>")));
+        }
     }
 
     #[test]
