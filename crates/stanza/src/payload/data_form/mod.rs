@@ -236,9 +236,15 @@ impl Form {
     /// would then run with defaults that its sender did not ask for.
     ///
     /// # Errors
-    /// The form has no known type (XEP-0004 §3.1), or there are several.
+    /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
     pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
-        let mut forms = named(parent, "x");
+        // Other protocols have an `<x/>` too (XEP-0066), but none with a type or fields.
+        let is_form = |child: &&Element| {
+            let has_fields = || child.children().any(|it| it.name() == "field");
+            child.is("x", ns::DATA_FORMS)
+                || child.name() == "x" && (child.attribute("type").is_some() || has_fields())
+        };
+        let mut forms = parent.children().filter(is_form);
         match (forms.next(), forms.next()) {
             (None, _) => Ok(None),
             (Some(form), None) => Self::parse(form).map(Some).ok_or(MalformedForm),

@@ -115,3 +115,19 @@ fn a_table_has_its_columns_once_and_a_value_of_each_in_every_row_s3_4() {
         <item><field var='name'><value>a&lt;b</value></field><field var='size'><value>1</value></field></item></x>";
     assert_eq!(table.to_bytes(ns::CLIENT), expected.as_bytes());
 }
+
+#[test]
+fn a_form_in_another_namespace_is_malformed_and_no_absent_form() {
+    let child_of = |x: &str| {
+        let parent = Element::parse_str(&format!("<query xmlns='urn:example'>{x}</query>"));
+        Form::child_of(&parent.unwrap())
+    };
+    for x in [
+        "<x type='submit'/>",
+        "<x xmlns='jabber:x:date'><field var='a'/></x>",
+    ] {
+        assert!(child_of(x).is_err(), "{x}");
+    }
+    let link = child_of("<x xmlns='jabber:x:oob'><url>https://example.com</url></x>");
+    assert!(matches!(link, Ok(None)));
+}
