@@ -14,24 +14,23 @@ use rookery_delivery::{
     Overloaded, Permit, Services, SessionKey,
 };
 use rookery_extension::{Features, Hosts};
+use rookery_homes::ServiceRouter;
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza};
 use rookery_storage::Store;
 use rookery_storage::message_log::MessageLog;
 use rookery_telemetry::{Gauge, Registry};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
 use crate::account::Rules;
 use crate::config::Config;
-use crate::held::Held;
 use crate::metrics::{Mailbox, Metrics, Queue};
 use crate::removal::Removal;
 use crate::shard::{
     Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard, Submit,
     Suspend, Unbind, WaitsForNodes,
 };
-use crate::ways::Ways;
 
 /// Messages that may wait in the mailbox of one shard. One message carries a batch.
 const MAILBOX: usize = 16_384;
@@ -82,10 +81,10 @@ pub(crate) struct Shards {
     pub(crate) services: Services,
     /// The other nodes, if there are any.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
-    /// What waits for services while a node falls.
-    pub(crate) held: Held,
-    /// What waits for other servers while their homes move.
-    pub(crate) ways: Ways,
+    /// The outboxes for those domains, in a cluster.
+    pub(crate) service_router: Option<Arc<ServiceRouter>>,
+    /// Held while saved sessions may still be restored.
+    pub(crate) restoring: Arc<RwLock<()>>,
     /// The sessions of this node, for those that come from other ones.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }
@@ -105,13 +104,14 @@ impl Router {
         arbiters: &[ArbiterHandle],
     ) -> Self {
         let metrics = Metrics::new(&parts.registry, &parts.hosts);
+        let service_router = service_router(&parts, &metrics);
         let shards = Arc::new(Shards {
             addresses: OnceLock::new(),
             waiting: metrics.waiting.of(Mailbox::Shard).clone(),
             services: parts.services,
             nodes: parts.nodes.clone(),
-            held: Held::default(),
-            ways: Ways::default(),
+            service_router,
+            restoring: Arc::default(),
             local_sessions: OnceLock::new(),
         });
         let Parts {
@@ -145,14 +145,24 @@ impl Router {
         let addresses = arbiters.iter().enumerate().map(address).collect();
         // Nobody else has the shards yet, so the cell is empty.
         drop(shards.addresses.set(addresses));
-        Self {
+        let router = Self {
             shards,
             metrics,
             hosts,
             config,
             store,
             clock,
+        };
+        if let Some(services) = &router.shards.service_router {
+            services.open(Arc::new(router.clone()));
         }
+        router
+    }
+
+    /// Until the guard is dropped, saved sessions may still be restored, here or on another node. Meanwhile no room is told that an
+    /// occupant has no session.
+    pub async fn expect_saved_sessions(&self) -> OwnedRwLockWriteGuard<()> {
+        Arc::clone(&self.shards.restoring).write_owned().await
     }
 
     /// From now on these settings hold.
@@ -201,7 +211,9 @@ impl Router {
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
         let waits = join_all(shards.iter().map(|shard| shard.send(WaitsForNodes))).await;
+        let services = self.shards.service_router.as_ref();
         waits.into_iter().any(|waits| waits.unwrap_or(false))
+            || services.is_some_and(|it| it.is_moving())
     }
 
     /// Messages accepted, settled, in flight and lost.
@@ -228,6 +240,17 @@ impl Router {
             error.into_inner()
         })
     }
+}
+
+fn service_router(parts: &Parts, metrics: &Metrics) -> Option<Arc<ServiceRouter>> {
+    Some(ServiceRouter::new(rookery_homes::Parts {
+        services: parts.services.clone(),
+        nodes: parts.nodes.clone()?,
+        scope: parts.scope.clone(),
+        clock: parts.clock.clone(),
+        held: metrics.waiting.of(Mailbox::Service).clone(),
+        rejected: metrics.rejected.of(Queue::Service).clone(),
+    }))
 }
 
 impl Homes for Router {

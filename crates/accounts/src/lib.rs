@@ -8,10 +8,9 @@
 //! * `decide`: who is responsible for an address;
 //! * `account`: the home of one account as a pure state machine;
 //! * `shard`: the actor that runs it: mailbox, store, hand-over;
-//! * `saved`: accounts whose node stops, and comes back;
+//! * `saving`, `saved`: accounts whose node stops, and comes back;
 //! * `removal`: what becomes of the contacts of an account that is removed;
 //! * `outside`: the way in for what components send; `peers`: for what other nodes send;
-//! * `held`, `ways`: what waits for services and other servers while their homes change;
 //! * [`Router`]: the way in, for sessions ([`Homes`](rookery_delivery::Homes)) and for the operator.
 //!
 //! This crate knows neither connections nor sessions, only their ports.
@@ -19,16 +18,16 @@
 mod account;
 mod config;
 mod decide;
-mod held;
 mod homes;
 mod metrics;
 mod outside;
 mod peers;
 mod removal;
 mod saved;
+mod saving;
 mod shard;
-mod ways;
 
 pub use config::{Config, Conflict, StrangersRequests};
 pub use homes::{Parts, Router};
 pub use saved::SavedAccount;
+pub use saving::{SavedSessions, SessionsToSave};

@@ -1,153 +1,42 @@
 //! The way in for what components send, and back to senders for what they did not get.
 
-use std::sync::Arc;
-
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_delivery::{
-    Bound, Envelope, ForService, Nodes, NotTaken, PeerMessage, Permit, Routed, ServiceInlet,
-    Stanzas, Unreachable,
+    Bound, ForService, NotTaken, Permit, Routed, ServiceInlet, Stanzas, Unreachable,
 };
-use rookery_stanza::{BareJid, Condition, IngressId, Jid, Kind, Stanza, StanzaError};
+use rookery_homes::Accounting;
+use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};
 
 use crate::account::messages;
 use crate::decide::{Destination, decide};
-use crate::held::Kept;
 use crate::homes::{Router, Shards};
 use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
-use crate::shard::{Hop, SessionAt, WatchWays};
+use crate::shard::{Hop, SessionAt};
 
 /// For each shard, what is on its way there.
 type Hops = Vec<Vec<Routed>>;
 
-/// Whose stanza is for a component.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Origin {
-    /// Somebody's on this node: the component may be connected to another one.
-    Here,
-    /// Another node's, which takes the component to be here.
-    Elsewhere,
-    /// Somebody's on this node, which a node had that fell, or which has waited for its turn.
-    Fallen,
-}
+// === impl Shards ===
 
 impl Shards {
-    /// Hands a stanza to who serves its domain.
+    /// Hands a stanza to the service of its domain, on the node that owns its recipient.
     pub(crate) fn hand_out(
         &self,
         outward: ForService,
-        from: Origin,
         metrics: &Metrics,
     ) -> Result<(), Box<NotTaken>> {
-        let to = outward.stanza.to.as_ref();
-        let home = to.and_then(|to| self.services.home_of(to));
-        let has_home = home.is_some();
-        let kept = match (&self.nodes, home) {
-            (Some(nodes), Some(home)) if from != Origin::Fallen => {
-                self.keep(outward, (home, from), &**nodes)
-            }
-            _ => Kept::Passes(outward),
-        };
-        let outward = match kept {
-            Kept::Passes(outward) => outward,
-            Kept::Waits => {
-                metrics.waiting.of(Mailbox::Service).add(1);
-                return Ok(());
-            }
-            Kept::Refused(outward) => {
-                metrics.rejected.of(Queue::Service).increment();
-                let why = Unreachable::Unread;
-                return Err(Box::new(NotTaken { outward, why }));
-            }
-        };
         let messages = messages(outward.stanza.kind);
         metrics.in_flight.add(messages);
-        let Err(untaken) = self.services.deliver(outward) else {
-            return Ok(());
+        let handed = match &self.service_router {
+            Some(router) => router.send(outward),
+            None => self.services.deliver(outward),
         };
-        metrics.in_flight.add(-messages);
-        match (untaken.why, from) {
-            // A home may have moved while the stanza was on its way here.
-            (Unreachable::Absent, _) if has_home => self.post_out(untaken, metrics),
-            (Unreachable::Absent, Origin::Here | Origin::Fallen) => self.post_out(untaken, metrics),
-            _ => Err(untaken),
-        }
-    }
-
-    /// Has a stanza wait that would overtake earlier ones for the same home.
-    fn keep(
-        &self,
-        outward: ForService,
-        (home, from): (BareJid, Origin),
-        nodes: &dyn Nodes,
-    ) -> Kept {
-        let kept = if self.services.is_of_others(home.domain()) {
-            let node = nodes.home(&home);
-            self.ways.keep((home, from), node, outward)
-        } else {
-            Kept::Passes(outward)
-        };
-        match kept {
-            Kept::Passes(outward) if from == Origin::Here => {
-                return self.held.keep(outward, || nodes.is_any_falling());
-            }
-            Kept::Passes(_) => return kept,
-            Kept::Waits | Kept::Refused(_) => {}
-        }
-        if self.ways.needs_watching()
-            && let Some(first) = self.all().first()
-            && first.try_send(WatchWays).is_err()
-        {
-            tracing::debug!("the first shard is busy, and releases what waits with its next tick");
-        }
-        kept
-    }
-
-    /// Posts a stanza to the node where who serves its domain is connected.
-    fn post_out(&self, untaken: Box<NotTaken>, metrics: &Metrics) -> Result<(), Box<NotTaken>> {
-        let to = untaken.outward.stanza.to.as_ref();
-        let node = |nodes: &Arc<dyn Nodes>| {
-            let to = to?;
-            let node = match self.services.home_of(to) {
-                Some(home) => nodes.home(&home),
-                None => nodes.component(to.domain()),
-            };
-            Some((Arc::clone(nodes), node?))
-        };
-        let Some((nodes, node)) = self.nodes.as_ref().and_then(node) else {
-            return Err(untaken);
-        };
-        let ForService {
-            stanza,
-            permit,
-            ingress,
-        } = untaken.outward;
-        let kind = stanza.kind;
-        let envelope = Envelope {
-            permit,
-            ..PeerMessage::Stanzas(Stanzas::One(stanza, ingress)).into()
-        };
-        let Err(back) = nodes.post(node, envelope) else {
-            metrics.passed_on(Some((kind, 1)));
-            return Ok(());
-        };
-        let Envelope {
-            message: peer_message,
-            permit,
-            ..
-        } = *back;
-        let PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) = peer_message else {
-            return Ok(()); // The post gives back what it got.
-        };
-        let outward = ForService {
-            stanza,
-            permit,
-            ingress,
-        };
-        let why = Unreachable::Unread;
-        Err(Box::new(NotTaken { outward, why }))
+        handed.inspect_err(|_| metrics.in_flight.add(-messages))
     }
 }
+
+// === impl Router ===
 
 impl Router {
     /// Sends stanzas that no session has sent, such as the last ones of an account that is removed.
@@ -202,12 +91,7 @@ impl Router {
                 }
             }
             Destination::Component => {
-                let outward = ForService {
-                    stanza,
-                    permit: permit.cloned(),
-                    ingress,
-                };
-                self.hand_out(outward, Origin::Here, hops);
+                self.hand_out(ForService::new(stanza, ingress, permit.cloned()), hops);
             }
             Destination::Remote => {
                 let error = Condition::RemoteServerNotFound.into();
@@ -216,8 +100,8 @@ impl Router {
         }
     }
 
-    fn hand_out(&self, outward: ForService, from: Origin, hops: &mut Hops) {
-        if let Err(untaken) = self.shards.hand_out(outward, from, &self.metrics) {
+    fn hand_out(&self, outward: ForService, hops: &mut Hops) {
+        if let Err(untaken) = self.shards.hand_out(outward, &self.metrics) {
             let ForService { stanza, permit, .. } = untaken.outward;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref(), hops);
         }
@@ -283,35 +167,6 @@ impl Router {
             self.shards.tell(index, hop)
         };
         join_all(sent.map(tell)).await;
-    }
-
-    /// Hands components what other nodes have for them. What one of them did not get when its node went finds another way.
-    pub(crate) async fn hand_out_all(&self, peer_messages: Vec<(ForService, Origin)>) {
-        let mut hops = self.hops();
-        for (outward, from) in peer_messages {
-            if let Kind::Message(_) = outward.stanza.kind {
-                self.metrics.accept();
-            }
-            self.hand_out(outward, from, &mut hops);
-        }
-        self.clone().tell(hops).await;
-    }
-
-    /// Hands out what waited until what a fallen node had was on its way again.
-    pub(crate) async fn release_held(&self) {
-        loop {
-            let waited = self.shards.held.take();
-            if waited.is_empty() {
-                return;
-            }
-            let count = i64::try_from(waited.len()).unwrap_or(i64::MAX);
-            self.metrics.waiting.of(Mailbox::Service).add(-count);
-            let mut hops = self.hops();
-            for outward in waited {
-                self.hand_out(outward, Origin::Fallen, &mut hops);
-            }
-            self.clone().tell(hops).await;
-        }
     }
 
     /// Sends each shard its batch: what those did not take that have too much to do.
@@ -404,7 +259,12 @@ impl ServiceInlet for Router {
         async move {
             let mut bound = Vec::with_capacity(clients.len());
             for client in clients {
-                bound.push(router.session_at(client).await);
+                let mut session = router.session_at(client.clone()).await;
+                if session == Bound::Nobody {
+                    drop(router.shards.restoring.read().await);
+                    session = router.session_at(client).await;
+                }
+                bound.push(session);
             }
             bound
         }
@@ -416,6 +276,12 @@ impl ServiceInlet for Router {
         self.metrics.settle(kind, Outcome::Component);
     }
 
+    fn not_owner(&self, batch: Vec<ForService>) {
+        if let Some(router) = &self.shards.service_router {
+            router.not_owner(batch);
+        }
+    }
+
     fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()> {
         let mut hops = self.hops();
         let error = why.error();
@@ -424,5 +290,23 @@ impl ServiceInlet for Router {
             self.bounce(&stanza, &error, permit.as_ref(), &mut hops);
         }
         self.clone().tell(hops).boxed()
+    }
+}
+
+impl Accounting for Router {
+    fn received(&self, kind: Kind) {
+        if let Kind::Message(_) = kind {
+            self.metrics.accept();
+            self.metrics.in_flight.add(1);
+        }
+    }
+
+    fn forwarded(&self, kind: Kind) {
+        self.metrics.in_flight.add(-messages(kind));
+        self.metrics.settle(kind, Outcome::Node);
+    }
+
+    fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()> {
+        self.returned(vec![refused.outward], refused.why)
     }
 }

@@ -3,46 +3,25 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use rookery_delivery::{
-    ClusterHandler, Envelope, ForService, NodeId, PeerMessage, SessionKey, Stanzas,
-};
-use rookery_stanza::{BareJid, Jid, Stanza};
+use rookery_delivery::{ClusterHandler, Envelope, NodeId, PeerMessage, SessionKey, Stanzas};
+use rookery_stanza::{BareJid, Jid};
 
-use crate::decide::{Destination, decide};
 use crate::homes::Router;
-use crate::outside::Origin;
 use crate::shard::{Arrives, Departed, FromNode, HomeMoved, Leaves, NodeFell, NodesChanged};
 
 impl Router {
-    /// Hands components their peer messages, and gives each shard the rest of its accounts.
-    async fn sort(&self, messages: Vec<Envelope>, origin: Origin) -> Vec<Vec<Envelope>> {
+    /// Splits peer messages into those for services, and those for each shard.
+    fn sort(&self, messages: Vec<Envelope>) -> (Vec<Envelope>, Vec<Vec<Envelope>>) {
         let mut shards: Vec<Vec<Envelope>> = self.shards.all().iter().map(|_| Vec::new()).collect();
-        let mut outward = Vec::new();
+        let (router, mut services) = (self.shards.service_router.as_ref(), Vec::new());
         for envelope in messages {
-            match envelope.message {
-                PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
-                    if self.is_for_component(&stanza) =>
-                {
-                    let permit = envelope.permit;
-                    let outgoing = ForService {
-                        stanza,
-                        permit,
-                        ingress,
-                    };
-                    outward.push((outgoing, origin));
-                }
-                _ => self.divide(envelope, &mut shards),
+            if router.is_some_and(|it| it.takes(&envelope.message)) {
+                services.push(envelope);
+            } else {
+                self.divide(envelope, &mut shards);
             }
         }
-        if !outward.is_empty() {
-            self.hand_out_all(outward).await;
-        }
-        shards
-    }
-
-    fn is_for_component(&self, stanza: &Stanza) -> bool {
-        let to = stanza.to.as_ref();
-        to.is_some_and(|to| matches!(decide(to, &self.hosts), Destination::Component))
+        (services, shards)
     }
 
     /// Gives a peer message to the shard of its account, and one for several accounts to each of theirs.
@@ -68,7 +47,8 @@ impl Router {
             | PeerMessage::AskToRegister(account)
             | PeerMessage::Recall(account)
             | PeerMessage::CloseAccount(account, _) => Some(account.as_jid()),
-            PeerMessage::Returned(back) => Some(back.account.as_jid()),
+            PeerMessage::Returned(back) => Some(back.key.as_jid()),
+            PeerMessage::ForService(..) => None,
         };
         let index = match (account, &envelope.message) {
             (Some(account), _) => Some(self.shards.index_of(account)),
@@ -103,8 +83,14 @@ impl Router {
 impl ClusterHandler for Router {
     fn receive(&self, from: NodeId, messages: Vec<Envelope>) -> BoxFuture<'_, ()> {
         async move {
-            let shards = self.sort(messages, Origin::Elsewhere).await.into_iter();
+            let (services, shards) = self.sort(messages);
+            if let Some(router) = &self.shards.service_router
+                && !services.is_empty()
+            {
+                router.receive(from, services).await;
+            }
             let shards = shards
+                .into_iter()
                 .enumerate()
                 .filter(|(_, messages)| !messages.is_empty());
             let hand_in = |(index, messages)| self.shards.tell(index, FromNode { from, messages });
@@ -115,15 +101,15 @@ impl ClusterHandler for Router {
 
     fn fell(&self, node: NodeId, unsettled: Vec<Envelope>) -> BoxFuture<'_, ()> {
         async move {
-            let shards = self.sort(unsettled, Origin::Fallen).await.into_iter();
+            let (services, shards) = self.sort(unsettled);
+            if let Some(router) = &self.shards.service_router {
+                router.node_down(node, services);
+            }
+            let shards = shards.into_iter();
             let tell = |(index, unsettled)| self.shards.tell(index, NodeFell { node, unsettled });
             join_all(shards.enumerate().map(tell)).await;
         }
         .boxed()
-    }
-
-    fn recovered(&self) -> BoxFuture<'_, ()> {
-        self.release_held().boxed()
     }
 
     fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()> {

@@ -19,7 +19,6 @@ use tokio::time::timeout;
 use crate::account::notice;
 use crate::homes::Shards;
 use crate::metrics::Metrics;
-use crate::outside::Origin;
 use crate::shard::Hop;
 
 /// How many contacts are told at once.
@@ -84,9 +83,7 @@ impl Removal {
     async fn contacts(&self, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
         let mut contacts = Vec::new();
         let hosts = self.hosts.iter().map(|host| host.name());
-        let services = &self.shards.services;
-        let others = services.domains().filter(|it| services.has_homes(it));
-        for domain in hosts.chain(others) {
+        for domain in hosts.chain(self.shards.services.domains()) {
             let terms = vec![removal::about(account)];
             let found = self
                 .store
@@ -118,12 +115,8 @@ impl Removal {
 
     /// Tells a room. One that does not hear it reads it with its data.
     fn hand_out(&self, stanza: Stanza, permit: Option<Permit>) {
-        let outward = ForService {
-            stanza,
-            permit,
-            ingress: None,
-        };
-        let handed = self.shards.hand_out(outward, Origin::Here, &self.metrics);
+        let outward = ForService::new(stanza, None, permit);
+        let handed = self.shards.hand_out(outward, &self.metrics);
         if let Err(untaken) = handed {
             tracing::debug!(why = ?untaken.why, "a room is not told that an account is removed");
         }
@@ -134,7 +127,7 @@ impl Removal {
         let mut hops: BTreeMap<usize, Vec<Routed>> = BTreeMap::new();
         for stanza in stanzas {
             if let Some(to) = &stanza.to
-                && self.shards.services.has_homes(to.domain())
+                && self.shards.services.serves(to.domain())
             {
                 self.hand_out(stanza, permit.clone());
                 continue;

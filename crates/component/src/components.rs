@@ -8,8 +8,8 @@ use std::task::Waker;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, NotTaken, Service, Unreachable};
-use rookery_stanza::Kind;
+use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
+use rookery_stanza::{Jid, Kind};
 use rookery_telemetry::Registry;
 use tokio::sync::watch;
 
@@ -254,6 +254,13 @@ impl Components {
 impl Service for Components {
     fn domains(&self) -> Vec<String> {
         self.names().map(str::to_owned).collect()
+    }
+
+    fn placement(&self, to: &Jid) -> Placement {
+        let is_here = self.with(to.domain(), |link| link.is_present());
+        Placement::Connection {
+            is_here: is_here.unwrap_or(false),
+        }
     }
 
     fn set_draining(&self, is_draining: bool) {

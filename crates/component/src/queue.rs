@@ -144,11 +144,11 @@ mod tests {
     };
 
     fn message(id: usize) -> ForService {
-        ForService {
-            stanza: Stanza::message(MessageType::Chat).with_id(id.to_string()),
-            permit: None,
-            ingress: None,
-        }
+        ForService::new(
+            Stanza::message(MessageType::Chat).with_id(id.to_string()),
+            None,
+            None,
+        )
     }
 
     fn ids(batch: &[ForService]) -> Vec<usize> {

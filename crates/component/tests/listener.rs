@@ -48,6 +48,10 @@ impl FakeHomes {
 }
 
 impl ServiceInlet for FakeHomes {
+    fn not_owner(&self, batch: Vec<ForService>) {
+        assert!(batch.is_empty(), "a component has no home that could move");
+    }
+
     fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit) {
         let stanzas = batch.into_iter().map(|(stanza, _)| stanza);
         self.tell(Event::Submitted(stanzas.collect(), permit));
@@ -168,11 +172,7 @@ impl Fixture {
             .with_id(id.to_string())
             .with_from(Jid::parse("romeo@example.com/orchard").unwrap())
             .with_to(Jid::parse(&format!("#verona@{NAME}")).unwrap());
-        let outward = ForService {
-            stanza,
-            permit: None,
-            ingress: None,
-        };
+        let outward = ForService::new(stanza, None, None);
         let delivered = self.components.deliver(outward);
         delivered.map_err(|untaken| untaken.why)
     }

@@ -27,14 +27,15 @@ pub use home::{BindRefused, BindRequest, BindTerms, BoundResource, Homes, Overlo
 pub use metrics::{ErrorCondition, Limit, Lost, Metrics, Path, StanzaKind};
 pub use peer_message::{
     ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, Returned,
-    Sent, ToSession, Unprocessed,
+    Sent, Source, ToSession, Unprocessed,
 };
 pub use routed::{Routed, Stanzas};
 pub use service::{
-    Bound, ForService, NotTaken, Service, ServiceDirectory, ServiceInlet, Services, Unreachable,
+    Bound, ForService, NotTaken, Placement, Service, ServiceDirectory, ServiceInlet, Services,
+    Unreachable,
 };
 pub use session::{Close, Custody, Delivery, Refusal, Refused, SessionId, SessionKey, SessionPort};
 pub use session_transfer::{
-    HttpSessions, LocalSessions, MoveReason, NotMoved, ReceivedSession, SessionTransfer,
+    HttpSessions, LocalSessions, MoveReason, NotMoved, Peers, ReceivedSession, SessionTransfer,
 };
 pub use settlement::Settlements;

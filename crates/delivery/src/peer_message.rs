@@ -17,11 +17,28 @@ use rookery_stanza::{BareJid, IngressId, Jid, RowId, Stanza, StanzaError};
 use crate::credit::Permit;
 use crate::home::{BindTerms, BoundResource};
 use crate::routed::Stanzas;
-use crate::session::{Close, Delivery, Refusal, SessionKey};
+use crate::session::{Close, Delivery, Refusal, SessionId, SessionKey};
 
 /// One run of a node's process. None that ever was has the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
+
+/// Where an input came from, so that a node that is not its owner can return it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Source {
+    /// From this node, without a number.
+    #[default]
+    Here,
+    /// From the outbox of a node.
+    Node {
+        /// The sender.
+        node: NodeId,
+        /// The number of the peer message.
+        number: u64,
+        /// Which of its stanzas or recipients it is.
+        item: u32,
+    },
+}
 
 /// A peer message on its way.
 #[derive(Debug)]
@@ -40,8 +57,10 @@ pub struct Envelope {
 /// What the homes of one node send to another.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    /// Stanzas for accounts whose homes are there, or for who is connected there and serves their domain.
+    /// Stanzas for accounts whose homes are there. Older nodes also send stanzas for services like this, and cannot take those back.
     Stanzas(Stanzas),
+    /// A stanza for a room, a pubsub service, a remote domain or a component.
+    ForService(Stanza, Option<IngressId>),
     /// From a session that lives here, to the home of its account.
     FromSession(SessionKey, FromSession),
     /// From the home of an account, to a session that lives there.
@@ -50,19 +69,19 @@ pub enum PeerMessage {
     Register(BareJid, Vec<Registration>),
     /// From the new home of an account: the sessions that live there shall register.
     AskToRegister(BareJid),
-    /// To the former home of an account: what it has not begun is wanted back. Answered by [`Returned`].
+    /// To the former owner of a key: what it has not started is wanted back. Answered by [`Returned`].
     Recall(BareJid),
-    /// From a node that is not the home of an account.
+    /// From a node that is not the owner of a key.
     Returned(Returned),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, Close),
 }
 
-/// What a node has not begun of the peer messages about an account that came to it.
+/// The peer messages for one key that a node has received and not started.
 #[derive(Clone, Debug)]
 pub struct Returned {
-    /// The account.
-    pub account: BareJid,
+    /// The account, room or domain.
+    pub key: BareJid,
     /// The peer messages, in order.
     pub unbegun: Vec<Unprocessed>,
     /// All peer messages up to this one have been looked at.
@@ -162,6 +181,12 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// The sessions of an account that have their resources, and where they live.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
+    /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be binding.
+    fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
+
+    /// Whether the run of a node has not ended.
+    fn is_alive(&self, node: NodeId) -> bool;
+
     /// The node that serves a domain beside the hosts; `None`: no other one does.
     fn component(&self, domain: &str) -> Option<NodeId>;
 
@@ -173,11 +198,6 @@ pub trait Nodes: Send + Sync + fmt::Debug {
 
     /// All peer messages to a node up to this number are settled.
     fn settled(&self, by: NodeId) -> u64;
-
-    /// Whether a node has fallen, and not all has been handed back yet that it had not settled.
-    fn is_any_falling(&self) -> bool {
-        false
-    }
 
     /// Takes out of the peer messages to a node what it has not begun, in order. It is not settled by that node any more.
     fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope>;
@@ -195,11 +215,6 @@ pub trait ClusterHandler: Send + Sync + fmt::Debug {
 
     /// A node is gone. These are all peer messages to it that it has not settled, in order: they find another way.
     fn fell(&self, node: NodeId, unsettled: Vec<Envelope>) -> BoxFuture<'_, ()>;
-
-    /// All that fallen nodes had not settled was handed back.
-    fn recovered(&self) -> BoxFuture<'_, ()> {
-        Box::pin(std::future::ready(()))
-    }
 
     /// A session that lived on another node lives here from now on, as that has written it down.
     fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()>;

@@ -9,12 +9,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use rookery_stanza::{
     BareJid, Condition, ErrorType, IngressId, IqType, Jid, Kind, Stanza, StanzaError,
 };
 
 use crate::credit::Permit;
+use crate::peer_message::Source;
 use crate::routed::Routed;
 use crate::session::SessionId;
 
@@ -28,6 +29,22 @@ pub struct ForService {
     /// What a message is recognised by when it comes once more, since a node has fallen. Of presence, the session says which one is
     /// available.
     pub ingress: Option<IngressId>,
+    /// The outbox that it came from.
+    pub source: Source,
+}
+
+/// Which node of a cluster handles the stanzas for an address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Placement {
+    /// The sender's node.
+    AnyNode,
+    /// The node that the routing table gives for this key.
+    Home(BareJid),
+    /// The node to which the component is connected.
+    Connection {
+        /// Whether that is this node.
+        is_here: bool,
+    },
 }
 
 /// Why a stanza did not reach who serves its domain.
@@ -49,6 +66,8 @@ pub enum Unreachable {
     TooLarge,
     /// It does not believe that this one speaks for the sender's domain.
     Disbelieved,
+    /// The request was on a node that crashed, and may have been carried out.
+    NodeDown,
 }
 
 /// A hand-over that was refused: what, and why.
@@ -82,21 +101,25 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// [`returned`](ServiceInlet::returned).
     fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>>;
 
-    /// Who serves this domain has connected to another node: his stream here ends, if there is one.
-    fn replaced(&self, domain: &str);
-
-    /// The node hands over what it has and takes nothing new; or it serves again.
-    fn set_draining(&self, is_draining: bool);
-
-    /// Whether each address of its domains has a home on one node, as accounts have, such as a room. Else the node counts where
-    /// it is connected.
-    fn has_homes(&self) -> bool {
-        false
+    /// Which node handles the stanzas for an address of these domains.
+    fn placement(&self, to: &Jid) -> Placement {
+        let _ = to;
+        Placement::AnyNode
     }
 
-    /// What has the home by which a stanza to this address goes, if it has homes.
-    fn home_of(&self, to: &Jid) -> Option<BareJid> {
-        self.has_homes().then(|| to.bare())
+    /// The component of this domain has connected to another node: its stream here ends, if there is one.
+    fn replaced(&self, domain: &str) {
+        let _ = domain;
+    }
+
+    /// The node hands over what it has and takes nothing new; or it serves again.
+    fn set_draining(&self, is_draining: bool) {
+        let _ = is_draining;
+    }
+
+    /// The node stops. The future ends when the service's homes have recorded what they delivered.
+    fn close(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
     }
 
     /// Somebody of such a domain has written to an account that does not exist. Whether he is told so.
@@ -147,6 +170,9 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     /// A stanza of this kind was written to who serves its domain.
     fn written(&self, kind: Kind);
 
+    /// These stanzas were taken and not started, and their home has moved. They go back to the outboxes that sent them.
+    fn not_owner(&self, batch: Vec<ForService>);
+
     /// These stanzas were taken and could not be written. The future ends when all that can be answered is
     /// on its way back.
     fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()>;
@@ -166,6 +192,16 @@ pub struct Services {
 // === impl ForService ===
 
 impl ForService {
+    /// A stanza that has not passed an outbox yet.
+    pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<Permit>) -> Self {
+        Self {
+            stanza,
+            permit,
+            ingress,
+            source: Source::Here,
+        }
+    }
+
     /// Takes what was read before this moment out of `waiting`, so that it goes back to its senders. What is `under_way` cannot go
     /// back, nor can errors and results: these stay, and only their credit is returned.
     pub fn take_overdue<'a>(
@@ -226,6 +262,10 @@ impl Unreachable {
             Self::Full => (
                 Condition::RemoteServerTimeout,
                 "too much waits for the other server",
+            ),
+            Self::NodeDown => (
+                Condition::RemoteServerTimeout,
+                "the node that had the request is down",
             ),
             Self::NoAnswer => (
                 Condition::RemoteServerTimeout,
@@ -292,14 +332,20 @@ impl Services {
         }
     }
 
-    /// Whether each address of this domain has a home of its own.
-    pub fn has_homes(&self, domain: &str) -> bool {
-        self.of(domain).is_some_and(|it| it.has_homes())
+    /// Whether a service has this domain.
+    pub fn serves(&self, domain: &str) -> bool {
+        self.of(domain).is_some()
     }
 
-    /// What has the home by which a stanza to this address goes, if it has one.
-    pub fn home_of(&self, to: &Jid) -> Option<BareJid> {
-        self.of(to.domain())?.home_of(to)
+    /// Which node handles the stanzas for an address.
+    pub fn placement(&self, to: &Jid) -> Placement {
+        let service = self.of(to.domain());
+        service.map_or(Placement::AnyNode, |it| it.placement(to))
+    }
+
+    /// The node stops: see [`Service::close`].
+    pub async fn close(&self) {
+        join_all(self.all.iter().map(|service| service.close())).await;
     }
 
     /// Whether this domain is another server's.

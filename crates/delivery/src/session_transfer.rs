@@ -70,6 +70,24 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<(), NotMoved>>;
 }
 
+/// The other nodes, as a node sees them that saves or restores its sessions.
+pub trait Peers: SessionTransfer {
+    /// Whether another member is starting, or has stopped in order. It may be about to restore sessions that it has saved.
+    fn is_any_returning(&self) -> bool;
+
+    /// Waits until each other member has served since this call, at most for 10 seconds.
+    fn until_returned(&self) -> BoxFuture<'_, ()>;
+
+    /// Whether the home of an account is on this node.
+    fn is_home_here(&self, account: &BareJid) -> bool;
+
+    /// Whether a session is on its way here. Once this node drains, only those come that the log has given it before.
+    fn are_coming(&self) -> bool;
+
+    /// Enters a restored session in the routing table. False if its resource is taken or the nodes do not agree: then it has ended.
+    fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
+}
+
 /// A session that has come from another node, or from an earlier run of this one.
 #[derive(Debug)]
 pub struct ReceivedSession {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_delivery::Permit;
+use rookery_delivery::{Permit, Source};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, Jid, Kind, RowId, Stanza};
 use rookery_storage::DataWrite;
@@ -64,6 +64,8 @@ pub(crate) struct Cause {
     pub(crate) ingress: Option<IngressId>,
     /// His credit.
     pub(crate) permit: Option<Permit>,
+    /// The outbox that it came from.
+    pub(crate) source: Source,
 }
 
 /// What is to be written: first the messages, then the records. If a part fails, the room is read again.

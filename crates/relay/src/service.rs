@@ -156,14 +156,6 @@ impl Service for RelayService {
         }
         Ok(())
     }
-
-    fn has_homes(&self) -> bool {
-        false
-    }
-
-    fn replaced(&self, _domain: &str) {}
-
-    fn set_draining(&self, _is_draining: bool) {}
 }
 
 impl fmt::Debug for RelayService {

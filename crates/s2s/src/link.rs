@@ -419,14 +419,7 @@ mod tests {
         let mut link = Link::new(now);
         for id in ids {
             let stanza = Stanza::message(MessageType::Chat).with_id(*id);
-            link.push(
-                ForService {
-                    stanza,
-                    permit: None,
-                    ingress: None,
-                },
-                now,
-            );
+            link.push(ForService::new(stanza, None, None), now);
         }
         link
     }
@@ -497,11 +490,7 @@ mod tests {
             let body =
                 rookery_xml::Element::new("body", "jabber:client").with_text("x".repeat(*size));
             let stanza = Stanza::message(MessageType::Chat).with_id(id.to_string());
-            let outward = ForService {
-                stanza: stanza.with_payload(body),
-                permit: None,
-                ingress: None,
-            };
+            let outward = ForService::new(stanza.with_payload(body), None, None);
             link.push(outward, Moment::now());
         }
         link
@@ -573,11 +562,7 @@ mod tests {
         for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
             let stanza = Stanza::message(MessageType::Chat).with_id(id);
             let stanza = stanza.with_from(Jid::parse(from).unwrap());
-            let outward = ForService {
-                stanza,
-                permit: None,
-                ingress: None,
-            };
+            let outward = ForService::new(stanza, None, None);
             link.push(outward, Moment::now());
         }
         let piece = link.write(|domain| domain == "a.example", |_| true);

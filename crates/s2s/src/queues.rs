@@ -159,11 +159,7 @@ mod tests {
 
     fn push(queues: &mut Queues, remote: &str, limits: &Federation) -> bool {
         let way = way(remote);
-        let outward = ForService {
-            stanza: Stanza::message(MessageType::Chat),
-            permit: None,
-            ingress: None,
-        };
+        let outward = ForService::new(Stanza::message(MessageType::Chat), None, None);
         queues.push(&way, outward, limits, Instant::now()).is_ok()
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, Nodes, NotTaken, Service, Unreachable};
+use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
 use rookery_lifecycle::{Drain, DrainSignal, Settings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use tokio::time::{Instant, sleep};
@@ -125,12 +125,6 @@ impl Service for Servers {
         if !world.reach.policy.talks_with(to.domain()) {
             return refused(outward, Unreachable::NoServer);
         }
-        let home = self.home_of(to);
-        let is_elsewhere =
-            |nodes: &Arc<dyn Nodes>| home.is_some_and(|it| nodes.home(&it).is_some());
-        if world.nodes.as_ref().is_some_and(is_elsewhere) {
-            return refused(outward, Unreachable::Absent);
-        }
         let pair = Pair::new(from.domain(), to.domain());
         let (limits, now) = (self.shared.settings.get(), world.clock.now());
         let mut queues = self.shared.queues.lock();
@@ -162,15 +156,9 @@ impl Service for Servers {
     }
 
     /// All that is for one domain goes by one node, in order.
-    fn home_of(&self, to: &Jid) -> Option<BareJid> {
-        BareJid::parse(to.domain()).ok()
+    fn placement(&self, to: &Jid) -> Placement {
+        BareJid::parse(to.domain()).map_or(Placement::AnyNode, Placement::Home)
     }
-
-    fn has_homes(&self) -> bool {
-        true
-    }
-
-    fn replaced(&self, _domain: &str) {}
 
     fn is_told(&self, message: &Stanza) -> bool {
         let world = self.shared.running.get();
@@ -187,8 +175,6 @@ impl Service for Servers {
             world.reach.policy.published.ask_anew();
         }
     }
-
-    fn set_draining(&self, _is_draining: bool) {}
 
     fn take_overdue(&self, before: std::time::Instant) -> Vec<ForService> {
         let mut queues = self.shared.queues.lock();

@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use rookery_delivery::{Delivery, NodeId, Permit, Registration, SessionId};
+use rookery_delivery::{Delivery, NodeId, Permit, Registration, SessionId, Source};
+use rookery_stanza::Jid;
 use rookery_telemetry::Span;
 
 use super::Input;
@@ -15,22 +16,6 @@ pub(crate) struct Cause {
     pub(crate) permit: Option<Permit>,
     /// Where it came from, should it have to go back.
     pub(crate) source: Source,
-}
-
-/// Where something came from.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Source {
-    /// From here.
-    #[default]
-    Here,
-    /// From another node.
-    Node {
-        node: NodeId,
-        /// The number of the peer message.
-        number: u64,
-        /// Which of its stanzas or recipients it is.
-        item: u32,
-    },
 }
 
 /// An input with its cause.
@@ -96,6 +81,16 @@ impl Inputs {
             return registered.extend(sessions);
         }
         self.push_front((Input::Registered(sessions), Cause::default()));
+    }
+
+    /// The session with this full JID, if it waits to be registered.
+    pub(crate) fn registration(&self, jid: &Jid) -> Option<SessionId> {
+        let registered = self.list.iter().filter_map(|(input, _)| match input {
+            Input::Registered(sessions) => Some(sessions),
+            _ => None,
+        });
+        let session = registered.flatten().find(|it| it.key.jid == *jid)?;
+        Some(session.key.id)
     }
 
     /// One that was taken out comes again, behind those that did before it.

@@ -70,7 +70,7 @@ pub(crate) use durable::Stored;
 pub(crate) use effect::{Answered, Change, Effect, Effects, Step, Write, messages};
 pub(crate) use home::{Broken, Home, Next, Then, Turn};
 pub(crate) use input::{Bind, Fallen, Input};
-pub(crate) use inputs::{Cause, Inputs, Source, Waiting};
+pub(crate) use inputs::{Cause, Inputs, Waiting};
 pub(crate) use owed::{Debt, Unconfirmed};
 pub(crate) use pending_writes::{Done, PendingSteps};
 pub(crate) use registration::written_by_earlier_versions;

@@ -198,7 +198,7 @@ mod tests {
 
     use super::super::effect::{Change, Write};
     use super::*;
-    use crate::account::Source;
+    use rookery_delivery::Source;
 
     /// Something that is known by its number.
     fn by(item: u32) -> Cause {

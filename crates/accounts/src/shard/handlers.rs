@@ -14,13 +14,10 @@ use super::message::{Loaded, Noted, Replied, Written};
 use super::{
     Answer, Arrives, Bind, Binding, CloseAccount, CloseAll, Confirmed, Connected, CountSessions,
     Departed, Detached, FromNode, HomeMoved, HomeShard, Hop, Leaves, NodeFell, NodesChanged,
-    SessionAt, Submit, Suspend, TICK, Unbind, WaitsForNodes, Wake, WatchWays,
+    SessionAt, Submit, Suspend, TICK, Unbind, WaitsForNodes, Wake,
 };
 use crate::account::{self, Cause, Input};
 use crate::metrics::Mailbox;
-
-/// How often is looked whether stanzas may go on that wait for the next home of another server.
-const WAYS_LOOK: Duration = Duration::from_millis(10);
 
 /// How soon a hop to a shard whose mailbox was full is tried again.
 const RETRY: Duration = Duration::from_millis(5);
@@ -393,7 +390,12 @@ impl Handler<SessionAt> for HomeShard {
 
     fn handle(&mut self, SessionAt(client): SessionAt, _: &mut Self::Context) -> Self::Result {
         let account = self.slots.of(&client.bare())?;
-        account.home.account.session_at(&client)
+        let registering = || account.home.waiting.registration(&client);
+        account
+            .home
+            .account
+            .session_at(&client)
+            .or_else(registering)
     }
 }
 
@@ -402,18 +404,7 @@ impl Handler<WaitsForNodes> for HomeShard {
 
     fn handle(&mut self, _: WaitsForNodes, _: &mut Self::Context) -> bool {
         let remote = self.remote.as_ref();
-        remote.is_some_and(|remote| remote.is_sending()) || self.shards.ways.is_watched()
-    }
-}
-
-impl Handler<WatchWays> for HomeShard {
-    type Result = ();
-
-    fn handle(&mut self, _: WatchWays, context: &mut Self::Context) {
-        self.handle_with(context, Self::release_ways);
-        if self.shards.ways.is_watched() {
-            context.notify_later(WatchWays, WAYS_LOOK);
-        }
+        remote.is_some_and(|remote| remote.is_sending())
     }
 }
 

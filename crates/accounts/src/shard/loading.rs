@@ -123,7 +123,7 @@ impl HomeShard {
         }
         for (input, cause) in refused {
             if let (Input::Recall, Some(remote)) = (&input, &mut self.remote) {
-                remote.answer_recall(account, cause.source);
+                remote.returns.answer_recall(account, cause.source);
             }
             self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }

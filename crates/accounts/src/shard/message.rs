@@ -170,11 +170,6 @@ pub(crate) struct HomeMoved(pub(crate) BareJid);
 #[rtype(result = "()")]
 pub(crate) struct NodesChanged;
 
-/// Stanzas for other servers wait since their homes move.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub(crate) struct WatchWays;
-
 /// A node is gone: what it has not settled of this shard's peer messages, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]

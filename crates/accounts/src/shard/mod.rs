@@ -56,7 +56,7 @@ use confirmations::Gathered;
 pub(crate) use message::{
     Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
     FromNode, HomeMoved, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit, Suspend, Unbind,
-    WaitsForNodes, Wake, WatchWays,
+    WaitsForNodes, Wake,
 };
 use message::{Loaded, Replied, Written};
 use outbox::{Outbox, Port};
@@ -269,7 +269,6 @@ impl HomeShard {
         }
         self.sweep_remote();
         self.refuse_overdue();
-        self.release_ways();
         let idle = u64::try_from(IDLE_TIME.as_millis()).unwrap_or(u64::MAX);
         self.slots.sweep(self.now.saturating_sub(idle));
         give_back(&mut self.ports);

@@ -1,6 +1,5 @@
 //! The way to the components, for what the accounts of a shard send.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use rookery_delivery::{ForService, Permit, Stanzas, Unreachable};
@@ -8,8 +7,6 @@ use rookery_stanza::{IngressId, PresenceType, Stanza};
 
 use super::HomeShard;
 use crate::account::messages;
-use crate::metrics::Mailbox;
-use crate::outside::Origin;
 
 impl HomeShard {
     /// Hands a stanza to the component that serves its domain, or returns it to its sender.
@@ -19,38 +16,10 @@ impl HomeShard {
         ingress: Option<IngressId>,
         permit: Option<&Permit>,
     ) {
-        let permit = permit.cloned();
-        let outward = ForService {
-            stanza,
-            permit,
-            ingress,
-        };
-        self.hand_out_from(outward, Origin::Here);
-    }
-
-    fn hand_out_from(&mut self, outward: ForService, origin: Origin) {
-        if let Err(untaken) = (self.shards).hand_out(outward, origin, &self.metrics) {
+        let outward = ForService::new(stanza, ingress, permit.cloned());
+        if let Err(untaken) = self.shards.hand_out(outward, &self.metrics) {
             let ForService { stanza, permit, .. } = untaken.outward;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref());
-        }
-    }
-
-    /// Hands out what has waited for the next home of another server. Only the first shard does, which keeps it in order.
-    pub(super) fn release_ways(&mut self) {
-        let shards = Arc::clone(&self.shards);
-        let is_due = self.index == 0 && shards.ways.is_watched();
-        let Some(nodes) = shards.nodes.as_ref().filter(|_| is_due) else {
-            return;
-        };
-        loop {
-            let released = shards.ways.release(self.now, |domain| nodes.home(domain));
-            if released.is_empty() {
-                return;
-            }
-            for outward in released {
-                self.metrics.waiting.of(Mailbox::Service).add(-1);
-                self.hand_out_from(outward, Origin::Fallen);
-            }
         }
     }
 

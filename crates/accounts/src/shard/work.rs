@@ -129,7 +129,9 @@ impl HomeShard {
             match &mut input {
                 Input::Recall => {
                     if let Some(remote) = &mut self.remote {
-                        remote.answer_recall(slot.home.account.jid(), cause.source);
+                        remote
+                            .returns
+                            .answer_recall(slot.home.account.jid(), cause.source);
                     }
                     continue;
                 }

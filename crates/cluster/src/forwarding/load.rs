@@ -9,9 +9,13 @@ const MESSAGE: usize = 200;
 /// and other stanzas when there is far too much. The rest is bounded by the sessions that there are.
 pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
     match message {
-        PeerMessage::Stanzas(Stanzas::One(stanza, _)) if stanza.kind.is_answerable() => Some(1),
+        PeerMessage::Stanzas(Stanzas::One(stanza, _)) | PeerMessage::ForService(stanza, _)
+            if stanza.kind.is_answerable() =>
+        {
+            Some(1)
+        }
         PeerMessage::FromSession(_, FromSession::Submit(_)) => Some(1),
-        PeerMessage::Stanzas(_) => Some(4),
+        PeerMessage::Stanzas(_) | PeerMessage::ForService(..) => Some(4),
         _ => None,
     }
 }
@@ -20,6 +24,7 @@ pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
 pub(super) fn bytes(message: &PeerMessage) -> usize {
     let content = match message {
         PeerMessage::Stanzas(content) => content.size(),
+        PeerMessage::ForService(stanza, _) => stanza.size(),
         PeerMessage::FromSession(_, said) => match said {
             FromSession::Submit(batch) => batch.iter().map(|sent| sent.stanza.size()).sum(),
             FromSession::Unbind(batch)
@@ -42,7 +47,8 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
 /// How many stanzas a peer message has; one for several recipients is one.
 pub(super) fn stanzas(message: &PeerMessage) -> u64 {
     let count = match message {
-        PeerMessage::Stanzas(Stanzas::One(..) | Stanzas::Many(..)) => 1,
+        PeerMessage::Stanzas(Stanzas::One(..) | Stanzas::Many(..))
+        | PeerMessage::ForService(..) => 1,
         PeerMessage::FromSession(_, FromSession::Submit(batch)) => batch.len(),
         PeerMessage::FromSession(
             _,

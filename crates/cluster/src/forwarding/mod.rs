@@ -192,15 +192,6 @@ impl Forwarder {
         !forwarder.iter().any(waits)
     }
 
-    /// Whether the routing table says that a node is gone which has not been [closed](Self::close) yet.
-    pub fn is_any_gone(&self) -> bool {
-        let forwarder = self.shared.forwarder.read();
-        let table = &self.shared.table;
-        forwarder
-            .iter()
-            .any(|queue| table.address(queue.node).is_none())
-    }
-
     /// The routing table says that a node is gone: all peer messages that it has not settled, in order. Nothing comes from it any
     /// more.
     pub fn close(&self, node: NodeId) -> Vec<Envelope> {

@@ -161,6 +161,7 @@ impl Outstanding {
             let (message, is_empty) = entry.envelope.message.take(items);
             back.push(Envelope {
                 permit: entry.envelope.permit.clone(),
+                number: *number,
                 ..message.into()
             });
             if is_empty {

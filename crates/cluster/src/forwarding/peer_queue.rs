@@ -84,7 +84,7 @@ impl PeerQueue {
     }
 
     /// Takes a peer message: its number. It comes back if the run is over, or if it can be refused and too much waits.
-    pub(super) fn post(&self, envelope: Envelope) -> Result<u64, Box<Envelope>> {
+    pub(super) fn post(&self, mut envelope: Envelope) -> Result<u64, Box<Envelope>> {
         let bytes = load::bytes(&envelope.message);
         let mut posted = self.posted.lock();
         if posted.is_closed {
@@ -106,6 +106,7 @@ impl PeerQueue {
         posted.last += 1;
         posted.messages += 1;
         posted.bytes += bytes;
+        envelope.number = posted.last;
         posted.queue.push_back(Entry { envelope, bytes });
         let (number, waker) = (posted.last, posted.waker.take());
         drop(posted);

@@ -1,7 +1,6 @@
 //! What the log of the cluster means for this node, in the order of the log.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_delivery::{
@@ -106,15 +105,12 @@ impl ClusterView {
             }
             Event::Down(run) => {
                 self.decide_all();
-                self.is_falling.store(true, Ordering::Release);
                 let unsettled = self.forwarder.close(node_id(run));
                 if !unsettled.is_empty() {
                     let messages = unsettled.len();
                     tracing::info!(%run, messages, "a node is gone; peer messages to it find another way");
                 }
                 homes.fell(node_id(run), unsettled).await;
-                self.is_falling.store(false, Ordering::Release);
-                homes.recovered().await;
                 services.nodes_changed();
             }
             Event::Attached { .. }

@@ -19,7 +19,6 @@ pub(crate) mod rebalancing;
 mod service;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use rookery_delivery::{
     ClusterHandler, Envelope, LocalSessions, NodeId, Nodes, ServiceDirectory, Services, SessionId,
@@ -74,8 +73,6 @@ pub struct ClusterView {
     peers: Arc<dyn PeerApi>,
     exit: SessionsService,
     binding: Binding,
-    /// What a fallen node had is being handed back.
-    is_falling: AtomicBool,
     /// What this node takes, by the table.
     standing: watch::Sender<Standing>,
 }
@@ -96,7 +93,6 @@ impl ClusterView {
             peers: run.peers,
             exit: run.exit,
             binding: Binding::default(),
-            is_falling: AtomicBool::new(false),
             standing: watch::Sender::new(Standing::Joining),
         })
     }
@@ -188,6 +184,16 @@ impl Nodes for ClusterView {
         sessions
     }
 
+    fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
+        let routes = self.table.routes(account).into_iter();
+        let moved = routes.filter(|route| route.custodian.is_some());
+        moved.map(|route| route.place.session).collect()
+    }
+
+    fn is_alive(&self, node: NodeId) -> bool {
+        run_of(node).is_some_and(|run| self.table.members().is_alive(run))
+    }
+
     fn component(&self, domain: &str) -> Option<NodeId> {
         let streams = self.table.component(domain).into_iter().rev();
         let mut elsewhere = streams.filter(|stream| stream.run != self.run);
@@ -200,10 +206,6 @@ impl Nodes for ClusterView {
 
     fn settled(&self, by: NodeId) -> u64 {
         self.forwarder.settled(by)
-    }
-
-    fn is_any_falling(&self) -> bool {
-        self.is_falling.load(Ordering::Acquire) || self.forwarder.is_any_gone()
     }
 
     fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope> {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
 use rookery_delivery::{
-    HttpSessions, NodeId, Nodes as _, NotMoved, SessionId, SessionKey, SessionTransfer,
+    HttpSessions, NodeId, Nodes as _, NotMoved, Peers, SessionId, SessionKey, SessionTransfer,
 };
 use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, Standing};
 use rookery_stanza::BareJid;
@@ -25,6 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// How long the table of this node may be behind, and a session on its way may be with nobody who is asked.
 const DOUBT: Duration = Duration::from_secs(2);
+
+/// How long a node that starts waits for other members to restore their sessions.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How soon it is asked for again.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -46,51 +49,6 @@ impl PeerSessions {
     /// Whether no other node serves.
     pub fn are_none(&self) -> bool {
         self.view.others().is_empty()
-    }
-
-    /// Whether another member is starting, or has stopped in order. It may be about to restore sessions that it has saved.
-    pub fn is_any_returning(&self) -> bool {
-        let members = self.view.table.members();
-        let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
-        others.any(|(_, member)| member.standing != Standing::Serving)
-    }
-
-    /// Whether the home of an account is on this node.
-    pub fn is_home_here(&self, account: &BareJid) -> bool {
-        self.view.home(account).is_none()
-    }
-
-    /// Whether a session is on its way here from another node. Once this node drains, only those come that the log has given it before.
-    pub fn are_coming(&self) -> bool {
-        let ClusterView {
-            table, run, exit, ..
-        } = &*self.view;
-        let takes_more = table.members().takes_sessions(*run);
-        let is_given = |(account, id): &(BareJid, SessionId)| {
-            let is_here = |route: &Route| route.place.session == *id && route.acting() == *run;
-            table.routes(account).iter().any(is_here)
-        };
-        exit.arriving
-            .all()
-            .iter()
-            .any(|it| takes_more || is_given(it))
-    }
-
-    /// A session that lived on this node before it stopped is here again. False if its resource is somebody else's by now, or
-    /// the nodes do not agree: then it has ended.
-    pub async fn bring_back(&self, session: &SessionKey) -> bool {
-        let Some(named) = named(session) else {
-            return false;
-        };
-        let proposals = &self.view.proposals;
-        let change = Change::Bind(named.clone(), OnConflict::Yield);
-        let outcome = proposals.change(change).await;
-        if let Err(error) = &outcome {
-            tracing::warn!(session = %session.jid, %error, "the cluster does not take a session back");
-            // It may be in the log all the same.
-            proposals.tell(Change::Unbind(named));
-        }
-        matches!(outcome, Ok(Outcome::Done))
     }
 
     /// Has the run of a node answer a client whose session over HTTP is there; `None` if it is gone.
@@ -221,6 +179,65 @@ impl PeerSessions {
     fn lives_elsewhere(&self, session: &SessionKey) -> bool {
         let route = self.view.route(session);
         route.is_some_and(|route| route.acting() != self.view.run)
+    }
+}
+
+impl Peers for PeerSessions {
+    fn is_any_returning(&self) -> bool {
+        let members = self.view.table.members();
+        let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
+        others.any(|(_, member)| member.standing != Standing::Serving)
+    }
+
+    fn until_returned(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let (table, until) = (&self.view.table, Instant::now() + RETURN_TIMEOUT);
+            let mut absent: Vec<_> = table.members().iter().map(|(id, _)| id).collect();
+            while Instant::now() < until {
+                let members = table.members();
+                absent.retain(|id| *id != self.view.own && members.serving().all(|it| it != *id));
+                if absent.is_empty() {
+                    return;
+                }
+                sleep(PAUSE).await;
+            }
+        })
+    }
+
+    fn is_home_here(&self, account: &BareJid) -> bool {
+        self.view.home(account).is_none()
+    }
+
+    fn are_coming(&self) -> bool {
+        let ClusterView {
+            table, run, exit, ..
+        } = &*self.view;
+        let takes_more = table.members().takes_sessions(*run);
+        let is_given = |(account, id): &(BareJid, SessionId)| {
+            let is_here = |route: &Route| route.place.session == *id && route.acting() == *run;
+            table.routes(account).iter().any(is_here)
+        };
+        exit.arriving
+            .all()
+            .iter()
+            .any(|it| takes_more || is_given(it))
+    }
+
+    fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Some(named) = named(session) else {
+                return false;
+            };
+            let proposals = &self.view.proposals;
+            let change = Change::Bind(named.clone(), OnConflict::Yield);
+            let outcome = proposals.change(change).await;
+            if let Err(error) = &outcome {
+                tracing::warn!(session = %session.jid, %error, "the cluster does not take a session back");
+                // It may be in the log all the same.
+                proposals.tell(Change::Unbind(named));
+            }
+            matches!(outcome, Ok(Outcome::Done))
+        })
     }
 }
 

@@ -81,10 +81,6 @@ impl Service for UploadService {
         }
         Ok(())
     }
-
-    fn replaced(&self, _domain: &str) {}
-
-    fn set_draining(&self, _is_draining: bool) {}
 }
 
 impl fmt::Debug for UploadService {

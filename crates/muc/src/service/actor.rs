@@ -211,6 +211,7 @@ impl RoomActor {
                     stanza: Some(arrived.stanza),
                     ingress: arrived.ingress,
                     permit: arrived.permit,
+                    source: arrived.source,
                 };
                 home.handle(cause, now);
             }
@@ -280,6 +281,7 @@ impl RoomActor {
                             stanza: cause.stanza?,
                             permit: cause.permit,
                             ingress: cause.ingress,
+                            source: cause.source,
                         })
                     });
                     let late = std::mem::take(&mut self.late);

@@ -17,7 +17,9 @@ use std::sync::{Arc, OnceLock};
 use actix::{Addr, ArbiterHandle};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, Nodes, NotTaken, Routed, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{
+    ForService, Nodes, NotTaken, Placement, Routed, Service, ServiceInlet, Unreachable,
+};
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::Store;
@@ -185,7 +187,7 @@ impl Shared {
         world: &World,
         room: BareJid,
         stanza: ForService,
-    ) -> Result<(), ForService> {
+    ) -> Result<(), Box<ForService>> {
         let mut rooms = self.rooms.lock();
         let entry = rooms.entry(room.clone()).or_insert_with(|| {
             let mut hash = DefaultHasher::new();
@@ -200,7 +202,7 @@ impl Shared {
         entry
             .address
             .try_send(Arrives(stanza))
-            .map_err(|error| error.into_inner().0)?;
+            .map_err(|error| Box::new(error.into_inner().0))?;
         entry.sent += 1;
         Ok(())
     }
@@ -249,24 +251,18 @@ impl Service for Rooms {
             self.shared.answer_for_domain(world, outward);
             return Ok(());
         }
-        let room = to.bare();
-        let is_elsewhere = |nodes: &Arc<dyn Nodes>| nodes.home(&room).is_some();
-        if world.nodes.as_ref().is_some_and(is_elsewhere) {
-            return refused(outward, Unreachable::Absent);
-        }
-        match self.shared.hand_over(world, room, outward) {
+        match self.shared.hand_over(world, to.bare(), outward) {
             Ok(()) => Ok(()),
-            Err(outward) => refused(outward, Unreachable::Unread),
+            Err(outward) => refused(*outward, Unreachable::Unread),
         }
     }
 
-    fn has_homes(&self) -> bool {
-        true
+    fn placement(&self, to: &Jid) -> Placement {
+        match to.local() {
+            Some(_) => Placement::Home(to.bare()),
+            None => Placement::AnyNode,
+        }
     }
-
-    fn replaced(&self, _domain: &str) {}
-
-    fn set_draining(&self, _is_draining: bool) {}
 
     fn nodes_changed(&self) {
         let mut rooms = self.shared.rooms.lock();

@@ -11,18 +11,8 @@ impl RoomActor {
     /// try again.
     pub(super) fn return_all(&mut self, stanzas: Vec<ForService>) {
         if self.is_elsewhere() {
-            let Some(world) = self.shared.running.get() else {
-                return;
-            };
-            let routed = stanzas.into_iter().map(|it| {
-                world.inlet.written(it.stanza.kind);
-                Routed {
-                    content: Stanzas::One(it.stanza, it.ingress),
-                    permit: it.permit,
-                }
-            });
-            if let Some(passed) = self.shared.pass(routed.collect()) {
-                world.run("pass on what came for a room", passed);
+            if let Some(world) = self.shared.running.get() {
+                world.inlet.not_owner(stanzas);
             }
             return;
         }

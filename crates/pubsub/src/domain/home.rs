@@ -1,11 +1,13 @@
 //! The home of a domain: it reads which nodes there are, and handles what comes, one after the other.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use rookery_delivery::{ForService, Routed, Stanzas, Unreachable};
+use rookery_delivery::{ForService, Routed, Stanzas};
 use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
-use rookery_storage::records::refusal;
+use rookery_storage::message_log::Opened;
+use rookery_storage::records::{as_home, refusal};
 use rookery_storage::{Credentials, StoreError, removal};
 use rookery_xml::Element;
 use tokio::sync::mpsc;
@@ -24,8 +26,11 @@ use crate::{NODES, OWNER, PUBSUB};
 pub(super) struct Home {
     domain: BareJid,
     shared: Arc<Shared>,
-    /// What there is, since when this is the home.
-    nodes: Option<(u64, Nodes)>,
+    /// The nodes of the domain, once they are read.
+    nodes: Option<Nodes>,
+    /// The epoch in which they were read, and the count of membership changes then.
+    epoch: u64,
+    membership: u64,
     /// How many requests there were: ids are made from it.
     count: u64,
 }
@@ -41,6 +46,8 @@ impl Home {
             domain,
             shared,
             nodes: None,
+            epoch: 0,
+            membership: 0,
             count: 0,
         }
     }
@@ -51,40 +58,54 @@ impl Home {
             return;
         };
         while let Some(arrived) = waiting.recv().await {
-            let epoch = match &world.nodes {
-                None => Some(0),
-                Some(nodes) => nodes.epoch(&self.domain),
-            };
-            let Some(epoch) = epoch else {
-                // It belongs to another node by now.
+            let mut count = 1;
+            if let Some(unstarted) = self.handle(arrived, world).await {
                 self.nodes = None;
-                world
-                    .inlet
-                    .returned(vec![arrived], Unreachable::Unread)
-                    .await;
-                continue;
-            };
-            if self
-                .nodes
-                .as_ref()
-                .is_some_and(|(since, _)| *since != epoch)
-            {
-                self.nodes = None;
+                let later = std::iter::from_fn(|| waiting.try_recv().ok());
+                let batch: Vec<_> = [unstarted].into_iter().chain(later).collect();
+                count = batch.len();
+                world.inlet.not_owner(batch);
             }
-            self.handle(arrived, epoch, world).await;
+            shared.unhandled.fetch_sub(count, Ordering::AcqRel);
         }
     }
 
-    /// Handles a stanza, and sends what comes of it.
-    async fn handle(&mut self, arrived: ForService, epoch: u64, world: &World) {
-        let ForService { stanza, permit, .. } = arrived;
-        let handled = match self.load(epoch, world).await {
-            Ok(()) => self.answer(&stanza, world).await,
+    fn is_elsewhere(&self, world: &World) -> bool {
+        let nodes = world.nodes.as_ref();
+        nodes.is_some_and(|nodes| nodes.home(&self.domain).is_some())
+    }
+
+    /// Handles a stanza, and sends what comes of it. Gives it back if the home has moved.
+    async fn handle(&mut self, arrived: ForService, world: &World) -> Option<ForService> {
+        if self.is_elsewhere(world) {
+            return Some(arrived);
+        }
+        let handled = match self.open(world).await {
+            Ok(()) => {
+                let (domain, epoch) = (self.domain.clone(), self.epoch);
+                as_home(domain, epoch, Box::pin(self.answer(&arrived.stanza, world))).await
+            }
             Err(error) => {
                 tracing::warn!(domain = %self.domain, %error, "the nodes of a domain cannot be read");
                 Err(refusal(&error))
             }
         };
+        // The store has refused the home, which forgets its nodes then.
+        if handled.is_err() && self.nodes.is_none() && self.is_elsewhere(world) {
+            return Some(arrived);
+        }
+        self.reply(arrived, handled, world).await;
+        None
+    }
+
+    /// Sends the answer to a stanza, and the notifications.
+    async fn reply(
+        &self,
+        arrived: ForService,
+        handled: Result<Answer, StanzaError>,
+        world: &World,
+    ) {
+        let ForService { stanza, permit, .. } = arrived;
         if let Err(error) = &handled
             && matches!(
                 error.condition,
@@ -119,10 +140,25 @@ impl Home {
         world.inlet.written(stanza.kind);
     }
 
-    async fn load(&mut self, epoch: u64, world: &World) -> Result<(), StoreError> {
-        if self.nodes.is_some() {
+    /// Fences earlier homes and reads the nodes, unless this home has done so since the members of the cluster changed.
+    async fn open(&mut self, world: &World) -> Result<(), StoreError> {
+        let membership = self.shared.memberships.load(Ordering::Acquire);
+        if self.nodes.is_some() && self.membership == membership {
             return Ok(());
         }
+        (self.nodes, self.membership) = (None, membership);
+        if let Some(nodes) = &world.nodes {
+            let moved = || StoreError::Unavailable("its home is on another node".to_owned());
+            self.epoch = nodes.epoch(&self.domain).ok_or_else(moved)?;
+            if let Opened::Fenced { .. } = world.log.open(&self.domain, self.epoch).await? {
+                return Err(moved());
+            }
+        }
+        let (domain, epoch) = (self.domain.clone(), self.epoch);
+        as_home(domain, epoch, Box::pin(self.load(world))).await
+    }
+
+    async fn load(&mut self, world: &World) -> Result<(), StoreError> {
         let found = world.store.read_data(&self.domain, NODES, None).await?;
         let mut nodes = Nodes::read(&found)?;
         // Accounts that were removed while nobody asked for anything here.
@@ -135,7 +171,7 @@ impl Home {
                 self.forget(&mut nodes, &account, world).await?;
             }
         }
-        self.nodes = Some((epoch, nodes));
+        self.nodes = Some(nodes);
         Ok(())
     }
 
@@ -180,7 +216,7 @@ impl Home {
         let item = stanza.child("item", ns::ROSTER).ok().flatten();
         let account = item.and_then(|item| BareJid::parse(item.attribute("jid")?).ok());
         let is_host = |it: &BareJid| it.domain() == from.as_str() && it.local().is_some();
-        let Some((epoch, mut nodes)) = self.nodes.take() else {
+        let Some(mut nodes) = self.nodes.take() else {
             return;
         };
         if let Some(account) = account.filter(is_host)
@@ -190,7 +226,7 @@ impl Home {
             tracing::warn!(domain = %self.domain, %error, "a removed account is forgotten later");
             return;
         }
-        self.nodes = Some((epoch, nodes));
+        self.nodes = Some(nodes);
     }
 
     /// §8.6: an owner answers whether somebody may subscribe.
@@ -248,7 +284,7 @@ impl Home {
         self.count += 1;
         let now = self.shared.clock.unix_millis();
         let fresh = format!("{now:x}-{:x}", self.count);
-        let Some((_, nodes)) = &self.nodes else {
+        let Some(nodes) = &self.nodes else {
             return Err(Condition::ResourceConstraint.into());
         };
         let config = self.shared.config.get();
@@ -283,7 +319,7 @@ impl Home {
             }
             Work::Change(change) => change,
         };
-        let Some((epoch, mut nodes)) = self.nodes.take() else {
+        let Some(mut nodes) = self.nodes.take() else {
             return Err(Condition::ResourceConstraint.into());
         };
         if nodes.is_empty() {
@@ -297,13 +333,13 @@ impl Home {
         let (writes, changed) = match prepared {
             Ok(prepared) => prepared,
             Err(error) => {
-                self.nodes = Some((epoch, nodes));
+                self.nodes = Some(nodes);
                 return Err(error);
             }
         };
         world.records.write(self.domain.clone(), writes).await?;
         nodes.put(&changed.name, changed.node);
-        self.nodes = Some((epoch, nodes));
+        self.nodes = Some(nodes);
         Ok((changed.answer, changed.notices))
     }
 }

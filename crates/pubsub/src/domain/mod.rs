@@ -6,17 +6,24 @@ mod home;
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, Nodes, NotTaken, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{
+    ForService, Nodes, NotTaken, Placement, Service, ServiceInlet, Unreachable,
+};
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::Store;
+use rookery_storage::message_log::MessageLog;
 use rookery_storage::records::AccountRecords;
 use rookery_telemetry::{Counter, Registry};
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::config::Config;
 use home::Home;
@@ -25,6 +32,9 @@ use home::Home;
 const MOST_BYTES: u64 = 16 << 30;
 /// How many stanzas wait for a domain at most.
 const WAITING: usize = 4096;
+/// How often a node that stops looks whether all stanzas are handled.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The most addresses that belong to one node, or are subscribed to it.
 const PEOPLE: usize = 100_000;
 
@@ -48,6 +58,8 @@ pub struct Parts {
 pub struct Running {
     /// Where nodes are stored.
     pub store: Arc<dyn Store>,
+    /// Keeps the epoch of each domain's home.
+    pub log: Arc<dyn MessageLog>,
     /// Where stanzas go.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The other nodes of the cluster, if there are any.
@@ -72,10 +84,15 @@ struct Shared {
     running: OnceLock<World>,
     /// What waits for each domain whose home is here.
     queues: Mutex<HashMap<String, mpsc::Sender<ForService>>>,
+    /// How many stanzas are in those queues, or being handled.
+    unhandled: AtomicUsize,
+    /// Counts the changes of the cluster's members. A home may have been elsewhere between two of them.
+    memberships: AtomicU64,
 }
 
 struct World {
     store: Arc<dyn Store>,
+    log: Arc<dyn MessageLog>,
     records: AccountRecords,
     inlet: Arc<dyn ServiceInlet>,
     nodes: Option<Arc<dyn Nodes>>,
@@ -106,6 +123,8 @@ impl Pubsub {
                 ),
                 running: OnceLock::new(),
                 queues: Mutex::default(),
+                unhandled: AtomicUsize::new(0),
+                memberships: AtomicU64::new(0),
             }),
         }
     }
@@ -119,6 +138,7 @@ impl Pubsub {
     pub fn open(&self, running: Running) {
         let Running {
             store,
+            log,
             inlet,
             nodes,
             scope,
@@ -126,6 +146,7 @@ impl Pubsub {
         let world = World {
             records: AccountRecords::new(Arc::clone(&store), MOST_BYTES),
             store,
+            log,
             inlet,
             nodes,
             scope,
@@ -145,7 +166,7 @@ impl Shared {
         world: &World,
         domain: &BareJid,
         stanza: ForService,
-    ) -> Result<(), ForService> {
+    ) -> Result<(), Box<ForService>> {
         let mut queues = self.queues.lock();
         let mut begin = || {
             let (queue, waiting) = mpsc::channel(WAITING);
@@ -166,9 +187,11 @@ impl Shared {
             // It failed, by a mistake of its own.
             *queue = begin();
         }
-        queue
-            .try_send(stanza)
-            .map_err(mpsc::error::TrySendError::into_inner)
+        self.unhandled.fetch_add(1, Ordering::AcqRel);
+        queue.try_send(stanza).map_err(|error| {
+            self.unhandled.fetch_sub(1, Ordering::AcqRel);
+            Box::new(error.into_inner())
+        })
     }
 }
 
@@ -179,31 +202,40 @@ impl Service for Pubsub {
 
     fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
         let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
-        let to = outward.stanza.to.as_ref().map(Jid::bare);
-        let (Some(world), Some(to)) = (self.shared.running.get(), to) else {
+        let domain = outward.stanza.to.as_ref().and_then(domain_of);
+        let (Some(world), Some(domain)) = (self.shared.running.get(), domain) else {
             return refused(outward, Unreachable::Absent);
         };
-        let is_elsewhere = |nodes: &Arc<dyn Nodes>| nodes.home(&to).is_some();
-        if world.nodes.as_ref().is_some_and(is_elsewhere) {
-            return refused(outward, Unreachable::Absent);
-        }
-        match self.shared.hand_over(world, &to, outward) {
+        match self.shared.hand_over(world, &domain, outward) {
             Ok(()) => Ok(()),
-            Err(outward) => refused(outward, Unreachable::Unread),
+            Err(outward) => refused(*outward, Unreachable::Unread),
         }
     }
 
-    fn has_homes(&self) -> bool {
-        true
+    fn placement(&self, to: &Jid) -> Placement {
+        domain_of(to).map_or(Placement::AnyNode, Placement::Home)
     }
 
-    fn replaced(&self, _domain: &str) {}
+    fn nodes_changed(&self) {
+        self.shared.memberships.fetch_add(1, Ordering::AcqRel);
+    }
 
-    fn set_draining(&self, _is_draining: bool) {}
+    fn close(&self) -> BoxFuture<'static, ()> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move {
+            while shared.unhandled.load(Ordering::Acquire) > 0 {
+                sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
 }
 
 impl fmt::Debug for Pubsub {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(&self.shared.domains).finish()
     }
+}
+
+fn domain_of(jid: &Jid) -> Option<BareJid> {
+    BareJid::parse(jid.domain()).ok()
 }

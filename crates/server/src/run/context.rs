@@ -354,9 +354,10 @@ impl NodeContext {
         });
         self.pubsub.open(rookery_pubsub::Running {
             store: stores.store(),
+            log: stores.log(),
             inlet: Arc::new(router.clone()),
             nodes: cluster.map(Cluster::nodes),
-            scope: self.scopes.accounts.clone(),
+            scope: self.scopes.pubsub.clone(),
         });
         let (rooms, pubsub) = (self.rooms.clone(), self.pubsub.clone());
         let relay = self.relay.relay().clone();

@@ -351,6 +351,7 @@ fn to_session(lines: &mut Lines) {
 fn stanzas() -> (Single, FanOut, Probe) {
     let to = vec![text("a@b")];
     let single = Single {
+        for_service: false,
         stanza: Some(stanza()),
         ingress: Some(ingress()),
     };

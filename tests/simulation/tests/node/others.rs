@@ -8,8 +8,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
     ClusterHandler, Custody, Envelope, LocalSessions, MoveReason, NodeId, Nodes, NotMoved,
-    PeerMessage, ReceivedSession, Registration, SessionKey, SessionTransfer, Stanzas, ToSession,
-    Unprocessed,
+    PeerMessage, ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas,
+    ToSession, Unprocessed,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -76,6 +76,14 @@ impl Nodes for Others {
 
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)> {
         self.nodes.sessions(account)
+    }
+
+    fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId> {
+        self.nodes.moved_sessions(account)
+    }
+
+    fn is_alive(&self, node: NodeId) -> bool {
+        self.nodes.is_alive(node)
     }
 
     fn component(&self, domain: &str) -> Option<NodeId> {

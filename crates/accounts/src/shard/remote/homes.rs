@@ -1,40 +1,26 @@
 //! The home of an account on another node, as a node sees it that writes to it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use rookery_delivery::{
     Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Returned, SessionId,
 };
+use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::super::HomeShard;
 use super::{Behind, Location};
-use crate::account::{Cause, Input, Inputs, Waiting};
+use crate::account::{Cause, Input, Waiting};
 use crate::metrics::{Queue, Stale};
 
 /// The home of an account on another node.
 #[derive(Debug)]
 pub(super) struct RemoteHome {
-    /// Where peer messages about the account went, and go unless the home has moved.
-    pub(super) node: NodeId,
-    /// The number of the last one.
-    pub(super) last: u64,
+    pub(super) outbox: Outbox<Waiting>,
     /// The sessions of the account that live here.
     pub(super) sessions: Vec<SessionId>,
     /// What they have sent there.
     pub(super) sent: InFlight,
-    /// The home is not there any more.
-    moving: Option<Box<Moving>>,
-}
-
-/// A home that has moved: what it has not begun comes back.
-#[derive(Debug, Default)]
-struct Moving {
-    /// What has come back, in order.
-    back: VecDeque<Waiting>,
-    /// What goes behind it.
-    waiting: Inputs,
-    is_recalled: bool,
 }
 
 // === impl RemoteHome ===
@@ -42,35 +28,20 @@ struct Moving {
 impl RemoteHome {
     pub(super) fn new(node: NodeId) -> Self {
         Self {
-            node,
-            last: 0,
+            outbox: Outbox::new(node),
             sessions: Vec::new(),
             sent: InFlight::default(),
-            moving: None,
         }
-    }
-
-    pub(super) fn is_moving(&self) -> bool {
-        self.moving.is_some()
     }
 
     /// How many messages wait here.
     pub(super) fn messages(&self) -> i64 {
-        let Some(moving) = &self.moving else {
-            return 0;
-        };
-        let back = moving.back.iter().map(|(input, _)| input.messages());
-        back.sum::<i64>() + moving.waiting.messages()
-    }
-
-    /// Whether something that was written to it may still come back.
-    fn is_busy(&self, nodes: &dyn Nodes) -> bool {
-        self.last > nodes.settled(self.node)
+        self.outbox.items().map(|(input, _)| input.messages()).sum()
     }
 
     /// Whether it matters where it was.
     pub(super) fn is_needed(&self, nodes: &dyn Nodes) -> bool {
-        self.is_moving() || !self.sessions.is_empty() || self.is_busy(nodes)
+        !self.sessions.is_empty() || !self.outbox.is_idle(nodes.settled(self.outbox.owner()))
     }
 }
 
@@ -81,12 +52,12 @@ impl HomeShard {
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
         let remote = self.remote.as_mut()?;
         let home = remote.homes.get(account)?;
-        if home.is_moving() {
+        if home.outbox.is_moving() {
             return Some(Location::Waits);
         }
         let there = remote.nodes.home(account);
-        if there == Some(home.node) {
-            return Some(Location::There(home.node));
+        if there == Some(home.outbox.owner()) {
+            return there.map(Location::There);
         }
         if home.is_needed(&*remote.nodes) {
             self.recall(account);
@@ -104,14 +75,13 @@ impl HomeShard {
         let Some(home) = remote.homes.get_mut(account) else {
             return;
         };
-        let moving = home.moving.get_or_insert_default();
-        if std::mem::replace(&mut moving.is_recalled, true) {
+        if !home.outbox.recall() {
             return;
         }
         let recall = Envelope::from(PeerMessage::Recall(account.clone()));
         // If that node is gone, everything comes back.
-        if let Ok(number) = remote.nodes.post(home.node, recall) {
-            home.last = number;
+        if let Ok(number) = remote.nodes.post(home.outbox.owner(), recall) {
+            home.outbox.posted(number);
         }
     }
 
@@ -126,14 +96,14 @@ impl HomeShard {
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
         let remote = self.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get_mut(account));
-        let Some(moving) = home.and_then(|home| home.moving.as_mut()) else {
+        let Some(RemoteHome { outbox, .. }) = home.filter(|it| it.outbox.is_moving()) else {
             return self.input_by(account, input, cause);
         };
-        if input.may_be_refused() && !moving.waiting.has_room(&input, inputs, bytes) {
+        if input.may_be_refused() && !outbox.has_room(input.size(), inputs, bytes) {
             self.metrics.rejected.of(Queue::Account).increment();
             return self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }
-        moving.waiting.push_back((input, cause));
+        outbox.hold(input.size(), (input, cause));
     }
 
     /// A node that is not the home of an account gives back what it has not begun.
@@ -144,35 +114,35 @@ impl HomeShard {
         let envelopes = remote.nodes.take_back(from, &back.unbegun);
         for envelope in envelopes {
             self.metrics.stale.of(Stale::PassedOn).increment();
-            self.came_back(from, envelope, Some(&back.account));
+            self.came_back(from, envelope, Outbox::returned);
         }
         let remote = self.remote.as_mut();
-        let home = remote.and_then(|remote| remote.homes.get_mut(&back.account));
-        let Some(home) = home.filter(|home| home.node == from && home.is_moving()) else {
+        let home = remote.and_then(|remote| remote.homes.get_mut(&back.key));
+        let outbox = home.map(|home| &mut home.outbox);
+        let Some(outbox) = outbox.filter(|it| it.owner() == from && it.is_moving()) else {
             return;
         };
-        let is_recalled = home.moving.as_ref().is_some_and(|it| it.is_recalled);
-        if is_recalled && home.last <= back.upto {
-            self.go_on(&back.account);
+        outbox.answered(back.upto);
+        if outbox.is_recalled() {
+            self.go_on(&back.key);
         } else {
-            self.recall(&back.account);
+            self.recall(&back.key);
         }
     }
 
-    /// A peer message has come back from a node that is not the home of its account any more, or is gone. `about`: only this
-    /// account is concerned.
-    fn came_back(&mut self, from: NodeId, envelope: Envelope, about: Option<&BareJid>) {
+    /// Puts a peer message that has come back from a node into the outboxes of its accounts.
+    fn came_back(
+        &mut self,
+        from: NodeId,
+        envelope: Envelope,
+        put: fn(&mut Outbox<Waiting>, u64, Waiting),
+    ) {
+        let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
-            if about.is_some_and(|about| *about != account) {
-                continue;
-            }
             let remote = self.remote.as_mut();
             let home = remote.and_then(|remote| remote.homes.get_mut(&account));
-            match home.filter(|home| home.node == from) {
-                Some(home) => {
-                    let moving = home.moving.get_or_insert_default();
-                    moving.back.push_back((input, cause));
-                }
+            match home.filter(|home| home.outbox.owner() == from) {
+                Some(home) => put(&mut home.outbox, number, (input, cause)),
                 None => self.input_by(&account, input, cause),
             }
         }
@@ -185,17 +155,7 @@ impl HomeShard {
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
             return;
         };
-        let RemoteHome {
-            sessions,
-            sent,
-            moving,
-            ..
-        } = home;
-        let Moving {
-            back, mut waiting, ..
-        } = moving.map(|it| *it).unwrap_or_default();
-        let waiting: VecDeque<Waiting> = back.into_iter().chain(waiting.take()).collect();
-        self.register_and_send(account, sessions, sent, waiting);
+        self.register_and_send(account, home.sessions, home.sent, home.outbox.into_items());
     }
 
     /// The home of an account was somewhere else, or here: its sessions here register with the next one, and what waits follows
@@ -261,16 +221,16 @@ impl HomeShard {
             return;
         };
         remote.fallen.insert(node);
-        remote.returning.retain(|(by, _)| *by != node);
+        remote.returns.forget(node);
         for envelope in unsettled {
             if let Some(envelope) = self.answer_request(envelope) {
                 let stale = self.metrics.stale.of(Stale::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
-                self.came_back(node, envelope, None);
+                self.came_back(node, envelope, Outbox::unsettled);
             }
         }
         let homes = self.remote.iter().flat_map(|remote| &remote.homes);
-        let moved = homes.filter(|(_, home)| home.node == node);
+        let moved = homes.filter(|(_, home)| home.outbox.owner() == node);
         let mut moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
         // The same order in each run, so that the simulation can play a history again.
         moved.sort_unstable();
@@ -289,14 +249,13 @@ impl HomeShard {
         let Some(remote) = &mut self.remote else {
             return Vec::new();
         };
-        let moving = remote
-            .homes
-            .values_mut()
-            .filter_map(|it| it.moving.as_mut());
-        let waiting = moving.map(|moving| &mut moving.waiting);
-        let behind = remote.behind.values_mut().map(|it| &mut it.waiting);
-        let all = waiting.chain(behind);
-        all.flat_map(|waiting| waiting.take_overdue(before))
+        let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
+        let moving = remote.homes.iter_mut();
+        let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
+        let held = moving.into_values();
+        let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
+        let behind = remote.behind.values_mut();
+        held.chain(behind.flat_map(|it| it.waiting.take_overdue(before)))
             .collect()
     }
 }

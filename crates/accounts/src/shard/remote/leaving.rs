@@ -3,59 +3,23 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_delivery::{Delivery, Envelope, PeerMessage, Permit, Returned, SessionId, Unprocessed};
+use rookery_delivery::{Delivery, Permit, SessionId, Source};
 use rookery_stanza::{BareJid, Jid};
 
 use super::super::HomeShard;
-use super::Remote;
-use crate::account::Source;
 use crate::account::{Cause, Input, Waiting};
 use crate::metrics::{HomeMove, Outcome};
 
 /// What a session was not handed any more, and who sent it: it is not settled before the next home has it.
 type Late = (Vec<Delivery>, Vec<Permit>);
 
-/// What a node gets back about an account.
-#[derive(Debug, Default)]
-pub(super) struct Back {
-    unbegun: Vec<Unprocessed>,
-    /// The last of its peer messages that was looked at.
-    upto: u64,
-    /// Of those who caused them: they are not settled before their node has them back.
-    permits: Vec<Permit>,
-}
-
-// === impl Remote ===
-
-impl Remote {
-    /// All that a node has sent about an account before this has begun, or is given back.
-    pub(in crate::shard) fn answer_recall(&mut self, account: &BareJid, by: Source) {
-        if let Source::Node { node, number, .. } = by {
-            let back = self.back.entry((node, account.clone())).or_default();
-            back.upto = back.upto.max(number);
-        }
-    }
-}
-
 // === impl HomeShard ===
 
 impl HomeShard {
     /// Something came from another node for an account whose home is elsewhere.
     pub(super) fn give_back(&mut self, account: &BareJid, cause: &Cause) {
-        let (Some(remote), Source::Node { node, number, item }) = (&mut self.remote, cause.source)
-        else {
-            return;
-        };
-        remote.returning.insert((node, account.clone()));
-        let back = remote.back.entry((node, account.clone())).or_default();
-        back.upto = back.upto.max(number);
-        back.permits.extend(cause.permit.clone());
-        match back.unbegun.last_mut() {
-            Some(last) if last.number == number => last.items.push(item),
-            _ => back.unbegun.push(Unprocessed {
-                number,
-                items: vec![item],
-            }),
+        if let Some(remote) = &mut self.remote {
+            (remote.returns).give_back(account, cause.source, cause.permit.clone());
         }
     }
 
@@ -72,17 +36,11 @@ impl HomeShard {
                     self.give_back_unbegun(account, &input, &cause);
                 }
             }
-            Some(_) => {
-                if let Some(remote) = &mut self.remote {
-                    remote.returning.remove(&(node, account.clone()));
-                }
-                return self.enter(account, Input::Recall, cause);
-            }
+            Some(_) => return self.enter(account, Input::Recall, cause),
             None => {}
         }
         if let Some(remote) = &mut self.remote {
-            remote.returning.remove(&(node, account.clone()));
-            remote.answer_recall(account, cause.source);
+            remote.returns.answer_recall(account, cause.source);
         }
     }
 
@@ -103,26 +61,8 @@ impl HomeShard {
 
     /// Tells other nodes what they get back.
     pub(in crate::shard) fn send_back(&mut self) {
-        let Some(remote) = self.remote.as_mut().filter(|it| !it.back.is_empty()) else {
-            return;
-        };
-        for ((node, account), back) in std::mem::take(&mut remote.back) {
-            let Back {
-                unbegun,
-                upto,
-                permits,
-            } = back;
-            let message = PeerMessage::Returned(Returned {
-                account,
-                unbegun,
-                upto,
-            });
-            let envelope = Envelope {
-                permit: Permit::of_all(permits),
-                ..message.into()
-            };
-            // If that node is gone, nobody waits for it.
-            drop(remote.nodes.post(node, envelope));
+        if let Some(remote) = &mut self.remote {
+            remote.returns.post(&*remote.nodes);
         }
     }
 
@@ -319,7 +259,7 @@ impl HomeShard {
         let mut own = VecDeque::new();
         for (input, mut cause) in waiting {
             if let (Input::Recall, Some(remote)) = (&input, &mut self.remote) {
-                remote.answer_recall(account, cause.source);
+                remote.returns.answer_recall(account, cause.source);
             } else if cause.source == Source::Here {
                 if let Input::Sent { .. } = &input {
                     cause.permit = cause.permit.map(Permit::back);

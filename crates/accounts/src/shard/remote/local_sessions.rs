@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use rookery_delivery::{
     Custody, Delivery, FromSession, NodeId, PeerMessage, Permit, ReceivedSession, Refusal,
-    Registration, SessionId, SessionKey, ToSession,
+    Registration, SessionId, SessionKey, Source, ToSession,
 };
 use rookery_stanza::{BareJid, Kind, RowId};
 
@@ -13,7 +13,6 @@ use super::super::outbox::Port;
 use super::super::{HomeShard, Todo};
 use super::Location;
 use super::homes::RemoteHome;
-use crate::account::Source;
 use crate::account::{Cause, Input, Unconfirmed, Waiting};
 use crate::metrics::{SessionState, Stale};
 

@@ -4,7 +4,8 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 
 use rookery_delivery::{
-    Envelope, FromSession, NodeId, PeerMessage, Permit, Sent, SessionId, SessionKey, Stanzas,
+    Envelope, FromSession, NodeId, PeerMessage, Permit, Sent, SessionId, SessionKey, Source,
+    Stanzas,
 };
 use rookery_stanza::{BareJid, Condition, Jid, Kind};
 
@@ -12,7 +13,6 @@ use super::super::{Binding, HomeShard};
 use super::Location;
 use super::homes::RemoteHome;
 use super::returned::input_of;
-use crate::account::Source;
 use crate::account::{Cause, Input, messages};
 use crate::metrics::{Queue, SessionState};
 
@@ -134,10 +134,10 @@ impl HomeShard {
             Ok(number) => {
                 for account in about {
                     if let Some(home) = remote.homes.get_mut(account.borrow()) {
-                        home.last = number;
+                        home.outbox.posted(number);
                     } else {
                         let mut home = RemoteHome::new(node);
-                        home.last = number;
+                        home.outbox.posted(number);
                         remote.homes.insert(account.borrow().clone(), home);
                     }
                 }
@@ -199,6 +199,8 @@ impl HomeShard {
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
             PeerMessage::Returned(back) => self.given_back(from, &back),
+            // The service router takes these.
+            PeerMessage::ForService(..) => {}
             PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
         }
     }

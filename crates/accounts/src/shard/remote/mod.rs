@@ -28,16 +28,16 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_delivery::{
-    Close, InFlight, NodeId, Nodes, PeerMessage, Permit, SessionId, SessionKey,
+    Close, InFlight, NodeId, Nodes, PeerMessage, Permit, SessionId, SessionKey, Source,
 };
+use rookery_homes::Returns;
 use rookery_stanza::BareJid;
 
 use super::HomeShard;
-use crate::account::{Cause, Ingress, Input, Inputs, Source};
+use crate::account::{Cause, Ingress, Input, Inputs};
 
 pub(super) use far_session::FarSession;
 use homes::RemoteHome;
-use leaving::Back;
 pub(super) use local_sessions::Known;
 
 /// What a shard knows of other nodes.
@@ -54,10 +54,7 @@ pub(super) struct Remote {
     /// Homes here that wait until sessions have registered.
     gathering: BTreeSet<BareJid>,
     /// What goes back to its senders at the end of the message in hand.
-    back: BTreeMap<(NodeId, BareJid), Back>,
-    /// Nodes that have got something back about an account, and do not know it yet: whatever they still send about it goes back,
-    /// too, also if its home is here again.
-    returning: BTreeSet<(NodeId, BareJid)>,
+    pub(super) returns: Returns,
     /// Accounts whose homes wait for the sessions here to register, also when there are none.
     asked: BTreeSet<BareJid>,
     /// Nodes that are gone: what still comes from them is nothing to anybody.
@@ -111,8 +108,7 @@ impl Remote {
             behind: BTreeMap::new(),
             leaving: BTreeSet::new(),
             gathering: BTreeSet::new(),
-            back: BTreeMap::new(),
-            returning: BTreeSet::new(),
+            returns: Returns::default(),
             asked: BTreeSet::new(),
             fallen: BTreeSet::new(),
             released: Vec::new(),
@@ -137,7 +133,7 @@ impl Remote {
 
     /// Whether a home is about to leave, or anything waits to be sent elsewhere.
     pub(super) fn is_sending(&self) -> bool {
-        self.is_waiting() || self.homes.values().any(RemoteHome::is_moving)
+        self.is_waiting() || self.homes.values().any(|it| it.outbox.is_moving())
     }
 
     /// How many messages lie here.
@@ -181,8 +177,7 @@ impl HomeShard {
             return location;
         }
         if let (Some(remote), Source::Node { node, .. }) = (&self.remote, source)
-            && !remote.returning.is_empty()
-            && remote.returning.contains(&(node, account.clone()))
+            && remote.returns.is_returning(node, account)
         {
             return Location::Back;
         }

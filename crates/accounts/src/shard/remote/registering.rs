@@ -3,13 +3,12 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, SessionKey};
+use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, SessionKey, Source};
 use rookery_stanza::{BareJid, RowId};
 
 use super::super::HomeShard;
 use super::Location;
 use super::local_sessions::Known;
-use crate::account::Source;
 use crate::account::{Input, PendingSteps, Waiting};
 use crate::metrics::HomeMove;
 

@@ -23,8 +23,6 @@ impl Service for Component {
         vec!["irc.example.com".to_owned()]
     }
 
-    fn set_draining(&self, _: bool) {}
-
     fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
         if self.absent.load(Ordering::SeqCst) {
             let why = Unreachable::Absent;

@@ -61,7 +61,12 @@ fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable>
     Ok(match content {
         Written::Stanza(single) => {
             let ingress = single.ingress.map(ingress);
-            PeerMessage::Stanzas(Stanzas::One(stanza(single.stanza)?, ingress))
+            let stanza = stanza(single.stanza)?;
+            if single.for_service {
+                PeerMessage::ForService(stanza, ingress)
+            } else {
+                PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
+            }
         }
         Written::FanOut(many) => {
             PeerMessage::Stanzas(Stanzas::Many(stanza(many.stanza)?, addresses(&many.to)?))
@@ -84,7 +89,7 @@ fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable>
         Written::AskToRegister(it) => PeerMessage::AskToRegister(account(&it)?),
         Written::Recall(it) => PeerMessage::Recall(account(&it)?),
         Written::Returned(it) => PeerMessage::Returned(Returned {
-            account: account(&it.account)?,
+            key: account(&it.account)?,
             unbegun: it.unbegun.into_iter().map(unbegun).collect(),
             upto: it.upto,
         }),

@@ -207,7 +207,7 @@ fn given_back() -> impl Strategy<Value = Returned> {
     let unbegun = (any::<u64>(), vec(any::<u32>(), 0..4));
     let unbegun = unbegun.prop_map(|(number, items)| Unprocessed { number, items });
     (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| Returned {
-        account: jid.bare(),
+        key: jid.bare(),
         unbegun,
         upto,
     })
@@ -232,6 +232,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
         accounts().prop_map(PeerMessage::AskToRegister),
         accounts().prop_map(PeerMessage::Recall),
         given_back().prop_map(PeerMessage::Returned),
+        stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),
     ]
     .boxed()

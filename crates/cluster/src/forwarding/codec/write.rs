@@ -75,9 +75,11 @@ impl Writer {
 
     fn content(&mut self, message: &PeerMessage) -> Written {
         match message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => Written::Stanza(wire::Single {
+            PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
+            | PeerMessage::ForService(stanza, ingress) => Written::Stanza(wire::Single {
                 stanza: Some(self.stanza(stanza)),
                 ingress: ingress.map(recognised),
+                for_service: matches!(message, PeerMessage::ForService(..)),
             }),
             PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => Written::FanOut(wire::FanOut {
                 stanza: Some(self.stanza(stanza)),
@@ -102,7 +104,7 @@ impl Writer {
             PeerMessage::AskToRegister(account) => Written::AskToRegister(self.account(account)),
             PeerMessage::Recall(account) => Written::Recall(self.account(account)),
             PeerMessage::Returned(back) => Written::Returned(wire::Returned {
-                account: self.account(&back.account),
+                account: self.account(&back.key),
                 unbegun: back.unbegun.iter().map(unbegun).collect(),
                 upto: back.upto,
             }),

@@ -6,10 +6,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_accounts::Router;
+use rookery_accounts::{Router, SavedSessions};
 use rookery_admin::{Operations, Sessions};
 use rookery_c2s::Listening;
-use rookery_delivery::Homes;
+use rookery_cluster::PeerSessions;
+use rookery_delivery::{Homes, Peers};
 use rookery_lifecycle::{Drain, WaitStatus};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::Registry;
@@ -26,11 +27,10 @@ use super::error::StartError;
 use super::federation::StreamsOf;
 use super::handover::Handover;
 use super::rooms::RoomsOf;
-use super::saved_sessions::SavedSessions;
 use super::stopwatch::Stopwatch;
 use super::stores::Stores;
 use super::threads::Arbiters;
-use super::{systemd, web};
+use super::{saved_sessions, systemd, web};
 use crate::build;
 use crate::config::{Config, Loaded};
 
@@ -139,7 +139,7 @@ impl Node {
         let router = context.router(&features, stores, cluster.as_ref(), arbiters);
         let homes = homes(&router, cluster.as_ref().zip(events), context)?;
         let others = cluster.as_ref().map(Cluster::peer_sessions);
-        let saved_sessions = SavedSessions::new(others.clone());
+        let saved_sessions = SavedSessions::new(others.clone().map(peers));
         watch.lap(Phase::Runtime);
         let sessions = SessionsOf(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
@@ -148,12 +148,12 @@ impl Node {
         let ways: Ways = (homes, Some(Arc::new(saved_sessions.clone())), lease);
         let clients = context.clients(arbiters, authenticator, certificates, features, ways)?;
         router.admit(clients.local_sessions());
+        let expected = router.expect_saved_sessions().await;
         let parts = (&*stores, &*arbiters);
         context.open_services(parts, certificates, &router, cluster.as_ref())?;
         context.open_upload(files.clone(), stores, &router);
         let component = context.components(arbiters, &router, cluster.as_ref())?;
-        wait.begin("the saved sessions to be restored");
-        saved_sessions.wake(&context.directory, &router).await?;
+        saved_sessions::restore(&saved_sessions, expected, &router, context).await?;
         let listening = clients.let_in()?;
         let web = web::listen(context, listening.web(), certificates, files, others)?;
         administration.open(operations.clone());
@@ -255,6 +255,10 @@ impl Node {
             Err(error) => tracing::error!(%error, "nothing could be reloaded"),
         }
     }
+}
+
+fn peers(others: PeerSessions) -> Arc<dyn Peers> {
+    Arc::new(others)
 }
 
 /// Where the sessions of accounts are: here, or on any node.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rookery_accounts::SessionsToSave;
 use rookery_c2s::Listener;
 use rookery_delivery::Close;
 use rookery_web::State;
@@ -11,7 +12,7 @@ use super::Node;
 use crate::run::context::NodeContext;
 use crate::run::drained::Drained;
 use crate::run::quiet::until_quiet;
-use crate::run::saved_sessions::{self, SessionsToSave};
+use crate::run::saved_sessions;
 
 /// How often the remaining sessions and connections are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -104,6 +105,13 @@ impl Node {
 
     /// Waits until the stanzas in flight are stored or forwarded, and saves the sessions.
     async fn settle(&self, asleep: Option<SessionsToSave>, within: Duration) {
+        self.wait().begin("the rooms and pubsub services to close");
+        if timeout(within, self.context.services.close())
+            .await
+            .is_err()
+        {
+            tracing::info!("some rooms did not close in time, and will resend their last messages");
+        }
         if let Some(handover) = &self.handover {
             self.wait()
                 .begin("the other nodes to acknowledge forwarded stanzas");
@@ -126,6 +134,7 @@ impl Node {
             self.wait().begin("the sessions to be saved");
             self.hibernate(asleep, within).await;
         }
+        self.context.scopes.pubsub.close(Duration::ZERO).await;
         self.context.scopes.accounts.close(TASK_GRACE).await;
     }
 

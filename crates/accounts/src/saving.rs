@@ -1,0 +1,319 @@
+//! Sessions that wait for their clients while the node is not there (XEP-0198 §5).
+//!
+//! A node that stops when no other serves has nobody to give its sessions to. It writes down those whose streams can be
+//! resumed, with what the homes of their accounts know, and goes on with them when it starts again. Their clients lose their
+//! connections, and not their streams; their contacts notice nothing. What was written down is used once. After a crash
+//! there is nothing: clients log in anew, and get what they have not confirmed from the log.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+use std::{fmt, mem};
+
+use bytes::{Buf, Bytes};
+use futures_util::future::{BoxFuture, join_all, ready};
+use futures_util::{FutureExt, StreamExt, stream};
+use parking_lot::Mutex;
+use rookery_delivery::{
+    LocalSessions, MoveReason, NodeId, NotMoved, Peers, SessionKey, SessionTransfer,
+};
+use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_stanza::BareJid;
+use rookery_storage::record::Record;
+use tokio::sync::SetOnce;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{Router, SavedAccount};
+
+/// Where these sessions go: no node has this number.
+const NOWHERE: NodeId = NodeId(0);
+
+/// How often is looked whether all is settled.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// So many accounts come back at once: the nodes agree on many in one go.
+const AT_ONCE: usize = 1024;
+
+/// For this time after its start, a node does not refuse a resumption while another node may still restore the session. After a
+/// full stop the nodes return seconds apart. Less than the default of `stream.negotiation_timeout_seconds`.
+const RESTORE_WINDOW: Duration = Duration::from_secs(20);
+
+/// How often the other nodes are asked again during that time.
+const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Where sessions go that leave this node: to the others, or nowhere. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct SavedSessions {
+    state: Arc<State>,
+    others: Option<Arc<dyn Peers>>,
+    started: Instant,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The node stops, and no other one serves.
+    has_begun: AtomicBool,
+    /// How many sessions have parted with their clients, and know what became of all that these had sent.
+    settled: AtomicUsize,
+    /// Nothing is under way any more.
+    is_quiet: SetOnce<()>,
+    written: Mutex<Vec<(SessionKey, Bytes)>>,
+}
+
+/// Sessions that are about to be written down.
+pub struct SessionsToSave {
+    saved: SavedSessions,
+    local_sessions: Arc<dyn LocalSessions>,
+    /// The streams of those that were asked.
+    asked: HashSet<Box<str>>,
+    sessions: Vec<BoxFuture<'static, Result<(), NotMoved>>>,
+}
+
+/// The accounts in what was written down: each record behind its length.
+struct Records(Bytes);
+
+// === impl SavedSessions ===
+
+impl SavedSessions {
+    /// For a node that is alone, or has these peers.
+    pub fn new(others: Option<Arc<dyn Peers>>) -> Self {
+        let state = Arc::default();
+        Self {
+            state,
+            others,
+            started: Instant::now(),
+        }
+    }
+
+    /// Has all sessions whose streams can be resumed part with their clients.
+    pub fn begin(&self, local_sessions: Arc<dyn LocalSessions>) -> SessionsToSave {
+        self.state.has_begun.store(true, Ordering::Release);
+        let mut asleep = SessionsToSave {
+            saved: self.clone(),
+            local_sessions,
+            asked: HashSet::new(),
+            sessions: Vec::new(),
+        };
+        asleep.ask();
+        asleep
+    }
+
+    /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must end before any client is let in.
+    pub async fn restore(&self, contents: Bytes, router: &Router) {
+        let accounts = stream::iter(Records(contents));
+        let woken = accounts.map(|account| self.bring_back(account, router));
+        let count: usize = woken
+            .buffer_unordered(AT_ONCE)
+            .fold(0, async |sum, count| sum + count)
+            .await;
+        if count > 0 {
+            tracing::info!(
+                count,
+                "sessions wait for their clients, as before the node stopped"
+            );
+        }
+    }
+
+    /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds apart.
+    pub fn await_others(
+        &self,
+        expected: impl Send + 'static,
+        scope: &TaskScope,
+    ) -> Result<(), ScopeClosed> {
+        let Some(others) = self.others.clone() else {
+            return Ok(());
+        };
+        scope.spawn("saved sessions of other nodes", async move {
+            others.until_returned().await;
+            drop(expected);
+        })
+    }
+
+    /// Goes on with the sessions of an account that are not somebody else's by now: how many they are.
+    async fn bring_back(&self, mut account: SavedAccount, router: &Router) -> usize {
+        if let Some(others) = &self.others {
+            let asked = account
+                .sessions
+                .iter()
+                .map(|(key, _)| others.bring_back(key));
+            let mut here = join_all(asked).await.into_iter();
+            account.sessions.retain(|_| here.next().unwrap_or(false));
+        }
+        let count = account.sessions.len();
+        if count > 0 {
+            router.wake(account).await;
+        }
+        count
+    }
+}
+
+impl SessionTransfer for SavedSessions {
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
+        let Some(others) = self.others.clone() else {
+            return ready(Err(NotMoved::Unknown)).boxed();
+        };
+        let (account, stream) = (account.clone(), stream.to_owned());
+        let until = self.started + RESTORE_WINDOW;
+        Box::pin(async move {
+            loop {
+                let may_come = Instant::now() < until && others.is_any_returning();
+                match others.fetch(&account, &stream).await {
+                    Err(NotMoved::Unknown) if may_come => sleep(RESTORE_POLL_INTERVAL).await,
+                    fetched => return fetched,
+                }
+            }
+        })
+    }
+
+    /// One whose home is on another node ends: what that knows is not here.
+    fn saves(&self, account: &BareJid) -> bool {
+        let is_home = |others: &Arc<dyn Peers>| others.is_home_here(account);
+        self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
+    }
+
+    fn ready(&self, to: NodeId) -> BoxFuture<'static, ()> {
+        if to != NOWHERE {
+            return ready(()).boxed();
+        }
+        let state = Arc::clone(&self.state);
+        state.settled.fetch_add(1, Ordering::Relaxed);
+        async move {
+            state.is_quiet.wait().await;
+        }
+        .boxed()
+    }
+
+    fn go(
+        &self,
+        session: &SessionKey,
+        to: NodeId,
+        written: Bytes,
+    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+        match &self.others {
+            Some(others) if to != NOWHERE => others.go(session, to, written),
+            _ => {
+                self.state.written.lock().push((session.clone(), written));
+                ready(Ok(())).boxed()
+            }
+        }
+    }
+}
+
+// === impl SessionsToSave ===
+
+impl SessionsToSave {
+    /// Waits until every session of the node has ended or waits for nothing but this. Who still waits for something else after
+    /// this time logs in anew.
+    pub async fn gather(&mut self, router: &Router, within: Duration) {
+        if timeout(within, self.until_settled(router)).await.is_err() {
+            tracing::info!(
+                "not all sessions can be kept: something that their clients sent is not settled"
+            );
+        }
+    }
+
+    async fn until_settled(&mut self, router: &Router) {
+        loop {
+            let are_coming = self.saved.others.as_ref().is_some_and(|it| it.are_coming());
+            let sessions = router.sessions().await;
+            if !are_coming && sessions <= self.saved.state.settled.load(Ordering::Relaxed) {
+                return;
+            }
+            sleep(LOOK).await;
+            // Some may still come from other nodes that stop as well.
+            self.ask();
+        }
+    }
+
+    /// Asks those that were not asked yet.
+    fn ask(&mut self) {
+        for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
+            if !self.asked.contains(&stream) && self.saved.saves(&account) {
+                let why = MoveReason::GivenAway;
+                let asked = self.local_sessions.give(&account, &stream, NOWHERE, why);
+                self.sessions.push(asked);
+                self.asked.insert(stream);
+            }
+        }
+    }
+
+    /// Writes them down, when nothing is under way any more: what goes into the file, and how many they are.
+    pub async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
+        if self.saved.state.is_quiet.set(()).is_err() {
+            tracing::error!("the sessions of this node are written down twice");
+        }
+        if timeout(within, join_all(self.sessions)).await.is_err() {
+            tracing::info!("some sessions are not written down in time");
+        }
+        let written = mem::take(&mut *self.saved.state.written.lock());
+        let count = written.len();
+        let mut sessions: BTreeMap<BareJid, Vec<_>> = BTreeMap::new();
+        for session in written {
+            let account = session.0.jid.bare();
+            sessions.entry(account).or_default().push(session);
+        }
+        let mut contents = Vec::new();
+        for (account, sessions) in sessions {
+            let hibernating = SavedAccount {
+                account,
+                known: Bytes::new(),
+                sessions,
+            };
+            let record = hibernating.to_record();
+            contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
+            contents.extend_from_slice(&record);
+        }
+        (contents, count)
+    }
+}
+
+// === impl Records ===
+
+impl Records {
+    /// The next record, without its length.
+    fn record(&mut self) -> Option<Bytes> {
+        let length = usize::try_from(self.0.try_get_u64().ok()?).ok()?;
+        (length <= self.0.len()).then(|| self.0.split_to(length))
+    }
+}
+
+impl fmt::Debug for SessionsToSave {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SessionsToSave").finish_non_exhaustive()
+    }
+}
+
+impl Iterator for Records {
+    type Item = SavedAccount;
+
+    fn next(&mut self) -> Option<SavedAccount> {
+        while !self.0.is_empty() {
+            let Some(record) = self.record() else {
+                tracing::error!("the end of what was written down is missing");
+                return None;
+            };
+            match SavedAccount::from_record(&record) {
+                Ok(account) => return Some(account),
+                Err(error) => {
+                    tracing::error!(%error, "sessions are lost: their clients log in anew");
+                }
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_found_by_their_lengths_and_a_part_of_one_is_none() {
+        let contents = b"\0\0\0\0\0\0\0\x03one\0\0\0\0\0\0\0\x03tw";
+        let mut records = Records(Bytes::from_static(contents));
+        assert_eq!(records.record().unwrap(), b"one"[..]);
+        assert_eq!(records.record(), None);
+        assert_eq!(Records(Bytes::from_static(b"\0\0")).record(), None);
+    }
+}

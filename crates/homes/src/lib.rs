@@ -1,0 +1,18 @@
+//! Keeps stanzas in order while homes move between nodes.
+//!
+//! A *key* names an account, a room, a pubsub service, a remote domain or a component. One node is its *owner*.
+//!
+//! 1. Only the owner handles a stanza. The sender looks the owner up first.
+//! 2. A node that is not the owner returns what it has not started ([`Returns`]).
+//! 3. The sender resends returned and unsettled stanzas, in order, before anything later ([`Outbox`]).
+//! 4. A timeout may bounce a stanza. It never lets a later one overtake it.
+//!
+//! The account shards use the two state machines directly. [`ServiceRouter`] runs them for all other keys.
+
+mod outbox;
+mod returns;
+mod service_router;
+
+pub use outbox::Outbox;
+pub use returns::Returns;
+pub use service_router::{Accounting, Parts, ServiceRouter};

@@ -1,0 +1,258 @@
+//! The sender's side: stanzas for one key go to one owner at a time.
+
+use std::collections::VecDeque;
+
+use rookery_delivery::NodeId;
+
+/// The traffic of this node for one key.
+///
+/// While the owner stays the same, the outbox only notes the last peer message; the peer queue keeps the unsettled ones. When the
+/// owner changes, the outbox is *moving*: it recalls what the former owner has not started, and holds everything new.
+#[derive(Debug)]
+pub struct Outbox<T> {
+    owner: NodeId,
+    /// The number of the last peer message to the owner.
+    last: u64,
+    moving: Option<Box<Moving<T>>>,
+}
+
+#[derive(Debug)]
+struct Moving<T> {
+    recall: Recall,
+    /// In the order in which they came back.
+    returned: Vec<(Position, T)>,
+    /// New items with their sizes.
+    held: VecDeque<(usize, T)>,
+    held_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Recall {
+    Due,
+    Posted,
+    Answered,
+}
+
+/// The place of an item among those that were sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    number: u64,
+    /// An owner starts the items of a peer message in order, so the ones that it returns come after the others.
+    was_returned: bool,
+}
+
+// === impl Outbox ===
+
+impl<T> Outbox<T> {
+    /// An outbox that has sent nothing yet.
+    pub fn new(owner: NodeId) -> Self {
+        Self {
+            owner,
+            last: 0,
+            moving: None,
+        }
+    }
+
+    /// The node that it sends to; while it is moving, the former owner.
+    pub fn owner(&self) -> NodeId {
+        self.owner
+    }
+
+    /// Notes a peer message to the owner.
+    pub fn posted(&mut self, number: u64) {
+        self.last = number;
+    }
+
+    /// Whether new items must be [held](Self::hold).
+    pub fn is_moving(&self) -> bool {
+        self.moving.is_some()
+    }
+
+    /// Whether it can be dropped, given that the owner has settled all peer messages up to `settled`.
+    pub fn is_idle(&self, settled: u64) -> bool {
+        !self.is_moving() && self.last <= settled
+    }
+
+    fn moving(&mut self) -> &mut Moving<T> {
+        self.moving.get_or_insert_with(|| {
+            Box::new(Moving {
+                recall: Recall::Due,
+                returned: Vec::new(),
+                held: VecDeque::new(),
+                held_bytes: 0,
+            })
+        })
+    }
+
+    /// The owner has changed. Returns true if the caller must post a recall to the former owner now.
+    #[must_use]
+    pub fn recall(&mut self) -> bool {
+        let moving = self.moving();
+        let is_due = moving.recall == Recall::Due;
+        if is_due {
+            moving.recall = Recall::Posted;
+        }
+        is_due
+    }
+
+    /// The former owner has looked at all peer messages up to this number.
+    pub fn answered(&mut self, upto: u64) {
+        if let Some(moving) = &mut self.moving
+            && moving.recall == Recall::Posted
+            && self.last <= upto
+        {
+            moving.recall = Recall::Answered;
+        }
+    }
+
+    /// No answer is to be waited for: the former owner is down, or is this node.
+    pub fn skip_recall(&mut self) {
+        self.moving().recall = Recall::Answered;
+    }
+
+    /// Whether the recall was answered.
+    pub fn is_recalled(&self) -> bool {
+        let moving = self.moving.as_ref();
+        moving.is_some_and(|it| it.recall == Recall::Answered)
+    }
+
+    /// The owner returned an item of this peer message. It returns all later ones too, until the next recall.
+    pub fn returned(&mut self, number: u64, item: T) {
+        let moving = self.moving();
+        if moving.recall == Recall::Answered {
+            moving.recall = Recall::Due;
+        }
+        let was_returned = true;
+        let position = Position {
+            number,
+            was_returned,
+        };
+        moving.returned.push((position, item));
+    }
+
+    /// The owner went down without settling an item of this peer message.
+    pub fn unsettled(&mut self, number: u64, item: T) {
+        let was_returned = false;
+        let position = Position {
+            number,
+            was_returned,
+        };
+        self.moving().returned.push((position, item));
+    }
+
+    /// Whether one more item of this size stays within the limits. An item that exceeds `max_bytes` may be held alone.
+    pub fn has_room(&self, size: usize, max_items: usize, max_bytes: usize) -> bool {
+        self.moving.as_ref().is_none_or(|moving| {
+            let fits = moving.held_bytes.saturating_add(size) <= max_bytes;
+            moving.held.len() < max_items && (fits || moving.held.is_empty())
+        })
+    }
+
+    /// Holds a new item of this size until the move is over.
+    pub fn hold(&mut self, size: usize, item: T) {
+        let moving = self.moving();
+        moving.held_bytes += size;
+        moving.held.push_back((size, item));
+    }
+
+    /// Takes out the held items that have waited too long, for the caller to bounce.
+    pub fn take_overdue(&mut self, is_overdue: impl Fn(&T) -> bool) -> Vec<T> {
+        let moving = self.moving.as_mut();
+        let Some(moving) = moving.filter(|it| it.held.iter().any(|(_, item)| is_overdue(item)))
+        else {
+            return Vec::new();
+        };
+        let held = moving.held.drain(..);
+        let (overdue, left): (VecDeque<_>, _) = held.partition(|(_, item)| is_overdue(item));
+        moving.held_bytes = left.iter().map(|(size, _)| size).sum();
+        moving.held = left;
+        overdue.into_iter().map(|(_, item)| item).collect()
+    }
+
+    /// All items that wait here, in any order.
+    pub fn items(&self) -> impl Iterator<Item = &T> {
+        self.moving.iter().flat_map(|moving| {
+            let returned = moving.returned.iter().map(|(_, item)| item);
+            returned.chain(moving.held.iter().map(|(_, item)| item))
+        })
+    }
+
+    /// Ends the move. Returns what the caller must send to the next owner, in order.
+    pub fn into_items(self) -> VecDeque<T> {
+        let Some(mut moving) = self.moving else {
+            return VecDeque::new();
+        };
+        moving.returned.sort_by_key(|(position, _)| *position);
+        let returned = moving.returned.into_iter().map(|(_, item)| item);
+        let held = moving.held.into_iter().map(|(_, item)| item);
+        returned.chain(held).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn one_recall_is_posted_and_only_its_answer_ends_the_wait() {
+        let mut outbox = Outbox::<u8>::new(NodeId(1));
+        outbox.posted(5);
+        assert!(!outbox.is_idle(4) && outbox.is_idle(5));
+        assert!(outbox.recall() && !outbox.recall());
+        outbox.posted(6);
+        outbox.answered(5);
+        assert!(!outbox.is_recalled() && !outbox.is_idle(6));
+        outbox.answered(6);
+        assert!(outbox.is_recalled());
+    }
+
+    #[test]
+    fn a_return_after_the_answer_needs_another_recall() {
+        let mut outbox = Outbox::new(NodeId(1));
+        assert!(outbox.recall());
+        outbox.answered(0);
+        outbox.returned(1, 'a');
+        assert!(!outbox.is_recalled() && outbox.recall());
+    }
+
+    #[test]
+    fn the_unsettled_part_of_a_batch_goes_before_its_returned_part() {
+        let mut outbox = Outbox::new(NodeId(1));
+        outbox.returned(7, 'c');
+        outbox.unsettled(7, 'a');
+        outbox.unsettled(7, 'b');
+        assert_eq!(outbox.into_items(), ['a', 'b', 'c']);
+    }
+
+    #[test]
+    fn a_timeout_frees_room_and_keeps_the_order_of_the_rest() {
+        let mut outbox = Outbox::new(NodeId(1));
+        outbox.returned(1, 0);
+        (1..=3).for_each(|item| outbox.hold(10, item));
+        assert!(!outbox.has_room(10, 3, 100) && !outbox.has_room(10, 9, 39));
+        assert_eq!(outbox.take_overdue(|item| item % 2 == 0), [2]);
+        assert!(outbox.has_room(10, 3, 30));
+        assert_eq!(outbox.into_items(), [0, 1, 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn items_are_resent_in_order_however_they_come_back(
+            back in Just((0..20_u64).collect::<Vec<_>>()).prop_shuffle(),
+            is_returned in prop::collection::vec(any::<bool>(), 20),
+        ) {
+            let mut outbox = Outbox::new(NodeId(1));
+            for ((number, is_returned), new) in back.into_iter().zip(is_returned).zip(20..) {
+                outbox.hold(1, new);
+                if is_returned {
+                    outbox.returned(number, number);
+                } else {
+                    outbox.unsettled(number, number);
+                }
+            }
+            prop_assert!(outbox.into_items().into_iter().eq(0..40));
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! The receiver's side: a node that is not the owner of a key returns what it has not started.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rookery_delivery::{
+    Envelope, NodeId, Nodes, PeerMessage, Permit, Returned, Source, Unprocessed,
+};
+use rookery_stanza::BareJid;
+
+/// What this node returns to its senders.
+#[derive(Debug, Default)]
+pub struct Returns {
+    /// Collected until the next [`post`](Self::post).
+    batches: BTreeMap<(NodeId, BareJid), Batch>,
+    /// Senders that got something back and have not recalled the rest yet.
+    unrecalled: BTreeSet<(NodeId, BareJid)>,
+}
+
+#[derive(Debug, Default)]
+struct Batch {
+    unstarted: Vec<Unprocessed>,
+    /// The last peer message that was looked at.
+    upto: u64,
+    /// The peer messages must not count as settled before their sender has them back.
+    permits: Vec<Permit>,
+}
+
+// === impl Returns ===
+
+impl Returns {
+    /// Whether everything from this sender must go back, even if this node is the owner again: it would overtake a returned item.
+    pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
+        !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
+    }
+
+    /// Returns an item to the node that sent it.
+    pub fn give_back(&mut self, key: &BareJid, source: Source, permit: Option<Permit>) {
+        let Source::Node { node, number, item } = source else {
+            return;
+        };
+        self.unrecalled.insert((node, key.clone()));
+        let batch = self.batches.entry((node, key.clone())).or_default();
+        batch.upto = batch.upto.max(number);
+        batch.permits.extend(permit);
+        match batch.unstarted.last_mut() {
+            Some(last) if last.number == number => last.items.push(item),
+            _ => batch.unstarted.push(Unprocessed {
+                number,
+                items: vec![item],
+            }),
+        }
+    }
+
+    /// Answers a recall: everything that its sender sent before has been started or given back.
+    pub fn answer_recall(&mut self, key: &BareJid, recall: Source) {
+        if let Source::Node { node, number, .. } = recall {
+            self.unrecalled.remove(&(node, key.clone()));
+            let batch = self.batches.entry((node, key.clone())).or_default();
+            batch.upto = batch.upto.max(number);
+        }
+    }
+
+    /// Forgets a sender that is down.
+    pub fn forget(&mut self, sender: NodeId) {
+        self.unrecalled.retain(|(node, _)| *node != sender);
+    }
+
+    /// Posts what was collected.
+    pub fn post(&mut self, nodes: &dyn Nodes) {
+        while let Some(((node, key), batch)) = self.batches.pop_first() {
+            let message = PeerMessage::Returned(Returned {
+                key,
+                unbegun: batch.unstarted,
+                upto: batch.upto,
+            });
+            let envelope = Envelope {
+                permit: Permit::of_all(batch.permits),
+                ..message.into()
+            };
+            // A sender that is down needs nothing back.
+            drop(nodes.post(node, envelope));
+        }
+    }
+}

@@ -1,0 +1,392 @@
+//! Routes stanzas to rooms, pubsub services, remote domains and components in a cluster.
+//!
+//! An outbox turns to the next owner when the former one has answered the recall and has settled or returned every stanza. So the
+//! effects of one sender's stanzas keep their order too, such as pubsub notifications.
+
+mod receiving;
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rookery_delivery::{
+    Credit, Envelope, ForService, InFlight, Load, NodeId, Nodes, NotTaken, PeerMessage, Permit,
+    Placement, Services, Source, Unreachable,
+};
+use rookery_lifecycle::{Clock, TaskScope};
+use rookery_stanza::{BareJid, IqType, Jid, Kind};
+use rookery_telemetry::{Counter, Gauge};
+use tokio::time::{Instant, sleep};
+
+use crate::{Outbox, Returns};
+
+/// How many stanzas all outboxes together may hold.
+const MAX_HELD_STANZAS: usize = 100_000;
+
+/// How many bytes one outbox may hold.
+const MAX_HELD_BYTES: usize = 64 << 20;
+
+/// How long a stanza is held before it bounces. Longer than it takes to declare a frozen node dead.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How often moving outboxes are looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Idle outboxes are dropped only when there are more than this.
+const MIN_ROUTES: usize = 1024;
+
+const NO_LOAD: Load = Load {
+    stanzas: 0,
+    bytes: 0,
+};
+
+/// Counts the stanzas that the router takes and passes on, and answers those that it cannot deliver.
+pub trait Accounting: Send + Sync + fmt::Debug {
+    /// A stanza came from another node, or came back from one.
+    fn received(&self, kind: Kind);
+
+    /// A stanza went to another node.
+    fn forwarded(&self, kind: Kind);
+
+    /// Sends an error to the sender of a stanza.
+    fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()>;
+}
+
+/// What a [`ServiceRouter`] is made of.
+#[derive(Debug)]
+pub struct Parts {
+    /// The services of this node.
+    pub services: Services,
+    /// The cluster.
+    pub nodes: Arc<dyn Nodes>,
+    /// Owns the task that watches moving outboxes.
+    pub scope: TaskScope,
+    /// The time.
+    pub clock: Clock,
+    /// Stanzas that wait in outboxes.
+    pub held: Gauge,
+    /// Stanzas that were refused because too many wait.
+    pub rejected: Counter,
+}
+
+/// The outboxes of this node for all keys other than accounts.
+pub struct ServiceRouter {
+    parts: Parts,
+    accounting: OnceLock<Arc<dyn Accounting>>,
+    /// For stanzas that have no permit.
+    credit: Arc<Credit>,
+    /// Held while a stanza is handed on, which keeps the order. Services must not call the router from `deliver`.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    routes: HashMap<BareJid, Route>,
+    /// How many routes the last sweep left.
+    swept: usize,
+    /// The keys whose outboxes are moving.
+    moving: BTreeSet<BareJid>,
+    /// How many stanzas wait in them.
+    held: usize,
+    /// Whether a task watches them.
+    is_watched: bool,
+    /// The number of the last stanza for a local owner.
+    last_local: u64,
+    returns: Returns,
+    /// Stanzas for that task to bounce.
+    refused: Vec<NotTaken>,
+}
+
+#[derive(Debug)]
+struct Route {
+    outbox: Outbox<Held>,
+    /// The stanzas that the owner has neither settled nor returned.
+    in_flight: InFlight,
+}
+
+#[derive(Debug)]
+struct Held {
+    stanza: ForService,
+    since: Instant,
+}
+
+// === impl Route ===
+
+impl Route {
+    fn new(owner: NodeId) -> Self {
+        Self {
+            outbox: Outbox::new(owner),
+            in_flight: InFlight::default(),
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.outbox.is_moving() && self.in_flight.is_over()
+    }
+}
+
+// === impl ServiceRouter ===
+
+impl ServiceRouter {
+    /// A router that needs to be [opened](Self::open) before use.
+    pub fn new(parts: Parts) -> Arc<Self> {
+        Arc::new(Self {
+            parts,
+            accounting: OnceLock::new(),
+            credit: Credit::new(NO_LOAD),
+            state: Mutex::default(),
+        })
+    }
+
+    /// Sets who counts and bounces stanzas.
+    pub fn open(&self, accounting: Arc<dyn Accounting>) {
+        self.accounting.get_or_init(|| accounting);
+    }
+
+    /// Sends a stanza of this node to the owner of its recipient, or holds it while the owner changes.
+    ///
+    /// # Errors
+    /// Gives the stanza back if there is no owner, or a queue is full.
+    pub fn send(self: &Arc<Self>, stanza: ForService) -> Result<(), Box<NotTaken>> {
+        let Some(key) = self.key_of(&stanza) else {
+            return self.parts.services.deliver(stanza);
+        };
+        let state = &mut *self.state.lock();
+        let sent = self.send_to(state, &key, stanza);
+        self.watch(state);
+        sent
+    }
+
+    /// Whether a stanza waits for a home to move.
+    pub fn is_moving(&self) -> bool {
+        !self.state.lock().moving.is_empty()
+    }
+
+    /// The key of a stanza's recipient; `None` if any node can handle it.
+    fn key_of(&self, stanza: &ForService) -> Option<BareJid> {
+        let to = stanza.stanza.to.as_ref()?;
+        match self.parts.services.placement(to) {
+            Placement::AnyNode => None,
+            Placement::Home(key) => Some(key),
+            Placement::Connection { .. } => BareJid::parse(to.domain()).ok(),
+        }
+    }
+
+    /// The owner of a key. For a component that is connected nowhere it is this node, which refuses the stanza.
+    fn owner(&self, key: &BareJid) -> NodeId {
+        let (nodes, jid): (_, &Jid) = (&self.parts.nodes, key.as_jid());
+        let other = match self.parts.services.placement(jid) {
+            Placement::AnyNode | Placement::Connection { is_here: true } => None,
+            Placement::Connection { is_here: false } => nodes.component(key.domain()),
+            Placement::Home(_) => nodes.home(key),
+        };
+        other.unwrap_or_else(|| nodes.own())
+    }
+
+    fn send_to(
+        &self,
+        state: &mut State,
+        key: &BareJid,
+        stanza: ForService,
+    ) -> Result<(), Box<NotTaken>> {
+        if state.routes.len() >= MIN_ROUTES.max(2 * state.swept) {
+            state.routes.retain(|_, route| !route.is_idle());
+            state.swept = state.routes.len();
+        }
+        let owner = self.owner(key);
+        let route = state.routes.entry(key.clone());
+        let route = route.or_insert_with(|| Route::new(owner));
+        if route.outbox.owner() != owner && route.is_idle() {
+            *route = Route::new(owner);
+        }
+        if route.outbox.owner() != owner || route.outbox.is_moving() {
+            return self.hold(state, key, stanza);
+        }
+        let mut stanza = stanza;
+        let permit = stanza.permit.take();
+        let now = || self.parts.clock.now().into_std();
+        let permit = permit.unwrap_or_else(|| self.credit.take(NO_LOAD, now()));
+        stanza.permit = Some(permit.by(&route.in_flight));
+        let sent = if owner == self.parts.nodes.own() {
+            state.last_local += 1;
+            stanza.source = Source::Node {
+                node: owner,
+                number: state.last_local,
+                item: 0,
+            };
+            self.parts.services.deliver(stanza)
+        } else {
+            self.post(&mut route.outbox, stanza)
+        };
+        let Err(mut refused) = sent else {
+            return Ok(());
+        };
+        refused.outward.permit = refused.outward.permit.map(Permit::back);
+        if self.owner(key) == owner {
+            return Err(refused);
+        }
+        self.send_to(state, key, refused.outward)
+    }
+
+    fn post(&self, outbox: &mut Outbox<Held>, stanza: ForService) -> Result<(), Box<NotTaken>> {
+        let kind = stanza.stanza.kind;
+        let envelope = Envelope {
+            permit: stanza.permit,
+            ..PeerMessage::ForService(stanza.stanza, stanza.ingress).into()
+        };
+        match self.parts.nodes.post(outbox.owner(), envelope) {
+            Ok(number) => {
+                outbox.posted(number);
+                self.count(|it| it.forwarded(kind));
+                Ok(())
+            }
+            Err(envelope) => stanza_of(*envelope).map_or(Ok(()), |outward| {
+                let why = Unreachable::Unread;
+                Err(Box::new(NotTaken { outward, why }))
+            }),
+        }
+    }
+
+    fn hold(
+        &self,
+        state: &mut State,
+        key: &BareJid,
+        mut stanza: ForService,
+    ) -> Result<(), Box<NotTaken>> {
+        self.recall(state, key);
+        let size = stanza.stanza.size();
+        let has_room = |route: &&mut Route| {
+            let outbox = &route.outbox;
+            state.held < MAX_HELD_STANZAS && outbox.has_room(size, usize::MAX, MAX_HELD_BYTES)
+        };
+        let Some(route) = state.routes.get_mut(key).filter(has_room) else {
+            self.parts.rejected.increment();
+            let (outward, why) = (stanza, Unreachable::Unread);
+            return Err(Box::new(NotTaken { outward, why }));
+        };
+        if is_answer(stanza.stanza.kind) {
+            // An answer has the permit of its cause, which may be a stanza that this outbox waits for.
+            stanza.permit = None;
+        }
+        let since = self.parts.clock.now();
+        route.outbox.hold(size, Held { stanza, since });
+        self.count_held(state, 1);
+        Ok(())
+    }
+
+    /// Asks the former owner of a key for what it has not started, unless that was done.
+    fn recall(&self, state: &mut State, key: &BareJid) {
+        let Some(Route { outbox, .. }) = state.routes.get_mut(key) else {
+            return;
+        };
+        if !outbox.recall() {
+            return;
+        }
+        state.moving.insert(key.clone());
+        let (nodes, recall) = (&self.parts.nodes, PeerMessage::Recall(key.clone()));
+        let former = Some(outbox.owner()).filter(|it| *it != nodes.own());
+        match former.and_then(|it| nodes.post(it, recall.into()).ok()) {
+            Some(number) => outbox.posted(number),
+            None => outbox.skip_recall(),
+        }
+    }
+
+    /// Starts the task that ends moves, if one is needed.
+    fn watch(self: &Arc<Self>, state: &mut State) {
+        if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
+            return;
+        }
+        let router = Arc::clone(self);
+        let task = async move {
+            while let Some(refused) = router.advance() {
+                router.bounce(refused).await;
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let spawned = self.parts.scope.spawn("service-outboxes", task);
+        state.is_watched = spawned.is_ok();
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "stanzas for a moved home are held until the next one is sent");
+        }
+    }
+
+    /// Ends the moves that can end. Returns the stanzas to bounce, or `None` when there is nothing left to watch.
+    fn advance(&self) -> Option<Vec<NotTaken>> {
+        let state = &mut *self.state.lock();
+        let now = self.parts.clock.now();
+        for key in std::mem::take(&mut state.moving) {
+            let Some(route) = state.routes.get_mut(&key) else {
+                continue;
+            };
+            if route.outbox.is_recalled() && route.in_flight.is_over() {
+                self.resend(state, &key);
+                continue;
+            }
+            let overdue = route.outbox.take_overdue(|held| {
+                held.stanza.stanza.kind.is_answerable() && now - held.since >= HOLD_TIMEOUT
+            });
+            for Held { stanza, .. } in overdue {
+                self.count_held(state, -1);
+                let (outward, why) = (stanza, Unreachable::Unread);
+                state.refused.push(NotTaken { outward, why });
+            }
+            state.moving.insert(key);
+        }
+        state.is_watched = !state.moving.is_empty() || !state.refused.is_empty();
+        state.is_watched.then(|| std::mem::take(&mut state.refused))
+    }
+
+    /// Sends everything that an outbox has to the present owner.
+    fn resend(&self, state: &mut State, key: &BareJid) {
+        let route = state.routes.remove(key);
+        for Held { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
+            self.count_held(state, -1);
+            if let Err(refused) = self.send_to(state, key, stanza) {
+                state.refused.push(*refused);
+            }
+        }
+    }
+
+    async fn bounce(&self, refused: Vec<NotTaken>) {
+        let Some(accounting) = self.accounting.get() else {
+            return;
+        };
+        for refused in refused {
+            accounting.bounce(refused).await;
+        }
+    }
+
+    fn count(&self, count: impl FnOnce(&dyn Accounting)) {
+        if let Some(accounting) = self.accounting.get() {
+            count(&**accounting);
+        }
+    }
+
+    fn count_held(&self, state: &mut State, change: i8) {
+        state.held = state.held.saturating_add_signed(change.into());
+        self.parts.held.add(change.into());
+    }
+}
+
+impl fmt::Debug for ServiceRouter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceRouter").finish_non_exhaustive()
+    }
+}
+
+/// The stanza of a peer message for a service.
+fn stanza_of(envelope: Envelope) -> Option<ForService> {
+    match envelope.message {
+        PeerMessage::ForService(stanza, ingress) => {
+            Some(ForService::new(stanza, ingress, envelope.permit))
+        }
+        _ => None,
+    }
+}
+
+fn is_answer(kind: Kind) -> bool {
+    kind.is_error() || kind == Kind::Iq(IqType::Result)
+}

@@ -1,0 +1,186 @@
+//! Peer messages about services, and stanzas that come back from an owner.
+
+use std::sync::Arc;
+
+use rookery_delivery::{
+    Envelope, ForService, NodeId, NotTaken, PeerMessage, Permit, Returned, Source, Stanzas,
+    Unreachable,
+};
+use rookery_stanza::{BareJid, Jid};
+
+use super::{Held, Parts, Route, ServiceRouter, State, stanza_of};
+
+impl ServiceRouter {
+    /// Whether a peer message is for this router, and not for an account shard.
+    pub fn takes(&self, message: &PeerMessage) -> bool {
+        let domain = match message {
+            PeerMessage::ForService(..) => return true,
+            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => stanza.to.as_ref().map(Jid::domain),
+            PeerMessage::Recall(key) | PeerMessage::Returned(Returned { key, .. }) => {
+                Some(key.domain())
+            }
+            _ => None,
+        };
+        domain.is_some_and(|domain| self.parts.services.serves(domain))
+    }
+
+    /// Handles the peer messages of a node that it [takes](Self::takes), in order.
+    pub async fn receive(self: &Arc<Self>, from: NodeId, messages: Vec<Envelope>) {
+        let mut refused = Vec::new();
+        for envelope in messages {
+            refused.extend(self.receive_one(from, envelope).err().map(|it| *it));
+        }
+        self.state.lock().returns.post(&*self.parts.nodes);
+        self.bounce(refused).await;
+    }
+
+    fn receive_one(
+        self: &Arc<Self>,
+        node: NodeId,
+        envelope: Envelope,
+    ) -> Result<(), Box<NotTaken>> {
+        let (number, permit) = (envelope.number, envelope.permit);
+        let source = Source::Node {
+            node,
+            number,
+            item: 0,
+        };
+        match envelope.message {
+            PeerMessage::ForService(stanza, ingress) => {
+                let stanza = ForService::new(stanza, ingress, permit);
+                return self.deliver_or_return(node, ForService { source, ..stanza });
+            }
+            PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
+                return self.deliver_or_forward(ForService::new(stanza, ingress, permit));
+            }
+            PeerMessage::Recall(key) => self.state.lock().returns.answer_recall(&key, source),
+            PeerMessage::Returned(returned) => self.take_back(node, &returned),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn deliver_or_return(&self, from: NodeId, stanza: ForService) -> Result<(), Box<NotTaken>> {
+        let mut state = self.state.lock();
+        if let Some(key) = self.key_of(&stanza)
+            && (self.owner(&key) != self.parts.nodes.own()
+                || state.returns.is_returning(from, &key))
+        {
+            state.returns.give_back(&key, stanza.source, stanza.permit);
+            return Ok(());
+        }
+        self.count(|it| it.received(stanza.stanza.kind));
+        self.parts.services.deliver(stanza)
+    }
+
+    /// Handles a stanza that its sender cannot take back: one of an older node, or a notice of the s2s service to all nodes, which is
+    /// addressed from a remote domain to itself.
+    fn deliver_or_forward(self: &Arc<Self>, stanza: ForService) -> Result<(), Box<NotTaken>> {
+        self.count(|it| it.received(stanza.stanza.kind));
+        let Parts {
+            services, nodes, ..
+        } = &self.parts;
+        let addresses = stanza.stanza.from.as_ref().zip(stanza.stanza.to.as_ref());
+        let is_notice = addresses.is_some_and(|(from, to)| {
+            from.domain() == to.domain() && services.is_of_others(to.domain())
+        });
+        let is_elsewhere = |key: BareJid| self.owner(&key) != nodes.own();
+        if !is_notice && self.key_of(&stanza).is_some_and(is_elsewhere) {
+            return self.send(stanza);
+        }
+        services.deliver(stanza)
+    }
+
+    /// A former owner returns stanzas, or answers a recall.
+    fn take_back(self: &Arc<Self>, from: NodeId, returned: &Returned) {
+        let (state, key) = (&mut *self.state.lock(), &returned.key);
+        for envelope in self.parts.nodes.take_back(from, &returned.unbegun) {
+            let number = envelope.number;
+            if let Some(stanza) = stanza_of(envelope) {
+                self.count(|it| it.received(stanza.stanza.kind));
+                let (route, held) = self.came_back(state, key, from, stanza);
+                route.outbox.returned(number, held);
+            }
+        }
+        let route = state.routes.get_mut(key);
+        if let Some(route) = route.filter(|it| it.outbox.owner() == from && it.outbox.is_moving()) {
+            route.outbox.answered(returned.upto);
+            self.recall(state, key);
+        }
+        self.watch(state);
+    }
+
+    /// A local service has not started these stanzas, and their home has moved.
+    pub fn not_owner(self: &Arc<Self>, batch: Vec<ForService>) {
+        let (state, own) = (&mut *self.state.lock(), self.parts.nodes.own());
+        for mut stanza in batch {
+            let Some(key) = self.key_of(&stanza) else {
+                let (outward, why) = (stanza, Unreachable::Unread);
+                state.refused.push(NotTaken { outward, why });
+                continue;
+            };
+            match std::mem::take(&mut stanza.source) {
+                Source::Node { node, number, .. } if node == own => {
+                    let (route, held) = self.came_back(state, &key, own, stanza);
+                    route.outbox.returned(number, held);
+                    self.recall(state, &key);
+                }
+                source @ Source::Node { .. } => {
+                    self.count(|it| it.forwarded(stanza.stanza.kind));
+                    state.returns.give_back(&key, source, stanza.permit);
+                }
+                Source::Here => {
+                    let refused = self.send_to(state, &key, stanza).err();
+                    state.refused.extend(refused.map(|it| *it));
+                }
+            }
+        }
+        state.returns.post(&*self.parts.nodes);
+        self.watch(state);
+    }
+
+    /// A node is down, and has not settled these peer messages. Requests bounce, because they may have been carried out; the rest
+    /// is resent.
+    pub fn node_down(self: &Arc<Self>, node: NodeId, unsettled: Vec<Envelope>) {
+        let state = &mut *self.state.lock();
+        state.returns.forget(node);
+        for envelope in unsettled {
+            let number = envelope.number;
+            let Some(mut stanza) = stanza_of(envelope) else {
+                continue;
+            };
+            self.count(|it| it.received(stanza.stanza.kind));
+            if let Some(key) = self.key_of(&stanza).filter(|_| !stanza.stanza.is_request()) {
+                let (route, held) = self.came_back(state, &key, node, stanza);
+                route.outbox.unsettled(number, held);
+            } else {
+                stanza.permit = stanza.permit.map(Permit::back);
+                let (outward, why) = (stanza, Unreachable::NodeDown);
+                state.refused.push(NotTaken { outward, why });
+            }
+        }
+        for (key, Route { outbox, .. }) in &mut state.routes {
+            if outbox.owner() == node && outbox.is_moving() {
+                outbox.skip_recall();
+                state.moving.insert(key.clone());
+            }
+        }
+        self.watch(state);
+    }
+
+    /// Prepares a stanza that is no longer in flight to `owner` for the outbox of its key.
+    fn came_back<'a>(
+        &self,
+        state: &'a mut State,
+        key: &BareJid,
+        owner: NodeId,
+        mut stanza: ForService,
+    ) -> (&'a mut Route, Held) {
+        self.count_held(state, 1);
+        stanza.permit = stanza.permit.map(Permit::back);
+        let since = self.parts.clock.now();
+        let route = state.routes.entry(key.clone());
+        let route = route.or_insert_with(|| Route::new(owner));
+        (route, Held { stanza, since })
+    }
+}
