@@ -12,9 +12,9 @@ use crate::connection::{Down, Up, management};
 use crate::hazard::Hazard;
 use crate::history::History;
 use crate::mistake::Mistake;
-use crate::node::hall;
+use crate::node::{PUBSUB, ROOMS, rooms};
 use crate::promises::StreamId;
-use crate::reading;
+use crate::{reading, stanzas};
 
 /// When a client acknowledges what it was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct Client {
     pub(crate) carbons: bool,
     pub(crate) priority: i8,
     pub(crate) acks: Acks,
-    /// It meets others in a room.
+    /// It joins the rooms and subscribes to the pubsub node.
     pub(crate) is_guest: bool,
     /// It does not read now.
     pub(crate) is_stalled: bool,
@@ -80,15 +80,18 @@ impl Client {
         Stanza::presence(PresenceType::Available).with_payload(priority)
     }
 
-    /// Enters the room. What was said there before is of no interest.
+    /// Joins the rooms and subscribes to the pubsub node, as far as the world has them.
     fn enter(&mut self, up: &mut VecDeque<Up>) {
-        let nick = self.jid.as_str().replace(['@', '/'], " ");
-        let to = hall().with_resource(&nick).unwrap();
-        let muc = "http://jabber.org/protocol/muc";
-        let history = Element::new("history", muc).with_attribute("maxstanzas", "0");
-        let x = Element::new("x", muc).with_child(history);
-        let presence = Stanza::presence(PresenceType::Available);
-        self.say(presence.with_to(to).with_payload(x), up);
+        let setup = self.history.setup;
+        for room in rooms().iter().filter(|_| setup.has_rooms) {
+            self.say(stanzas::join(room, &self.jid), up);
+            if let Some(stream) = &self.stream {
+                self.history.promises().joins(room, stream.id, &self.jid);
+            }
+        }
+        if setup.has_services {
+            self.say(stanzas::subscribe(&self.jid), up);
+        }
     }
 
     /// Sends a stanza.
@@ -238,6 +241,7 @@ impl Client {
             let Some(stanza) = stream.sent.pop_front() else {
                 return promises.break_with(|| format!("{handled} stanzas were not sent"));
             };
+            promises.acknowledged_outgoing(&stanza);
             let number = reading::number(&stanza);
             let message = number.and_then(|number| promises.messages.get_mut(&number));
             if let Some(message) = message {
@@ -255,13 +259,16 @@ impl Client {
         let number = reading::number(stanza);
         let mut promises = self.history.promises();
         promises.note(|| format!("{} reads {}", self.jid, reading::brief(stanza)));
-        if stanza
-            .from
-            .as_ref()
-            .is_some_and(|from| from.bare() == hall())
-        {
-            return promises.room_says(id, &self.jid, stanza);
+        promises.trace_read(id, stanza);
+        let hazard = match stanza.from.as_ref().map(Jid::domain) {
+            Some(ROOMS) => Some(promises.room_says(id, stanza)),
+            Some(PUBSUB) => Some(promises.pubsub_says(id, stanza)),
+            _ => None,
+        };
+        if let Some(hazard) = hazard {
+            return self.history.met_all(hazard.into_iter().collect());
         }
+        promises.outgoing_bounced(stanza);
         match (stanza.kind, number) {
             (Kind::Message(_), _) if stanza.is_error() => {}
             (Kind::Message(_), number) => match (reading::carbon(stanza), number) {
@@ -286,7 +293,7 @@ impl Client {
                 drop(promises);
                 self.say(stanza.result_reply(None), up);
             }
-            (Kind::Iq(_), Some(number)) => promises.answered(number),
+            (Kind::Iq(_), Some(number)) => promises.answered(number, stanza),
             _ => {}
         }
     }

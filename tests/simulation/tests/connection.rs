@@ -126,6 +126,10 @@ impl Connection {
         });
     }
 
+    pub(crate) fn has_session(&self) -> bool {
+        self.session.is_some()
+    }
+
     /// Passes on what the client has written. After the end of the stream nothing is taken.
     pub(crate) fn pass_on(&mut self, written: Vec<Up>) {
         if self.is_over {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use rookery_stanza::{BareJid, RowId};
+use rookery_stanza::{BareJid, RowId, Stanza};
 use rookery_storage::message_log::{
     Appended, MemoryLog, MessageLog as _, NewMessage, PageQuery, Paged, Row,
 };
@@ -92,16 +92,20 @@ impl Disk {
         self.0.lock().rows.contains_key(&(account.clone(), row))
     }
 
-    /// What is in the archive of a room.
-    pub(crate) fn archive(&self, room: &BareJid) -> Vec<RowId> {
+    /// The rows in the archive of a room, with the numbers of their messages.
+    pub(crate) fn archive(&self, room: &BareJid) -> Vec<(RowId, u64)> {
         let all = PageQuery {
             limit: usize::MAX,
             ..PageQuery::default()
         };
-        match now(self.log().page(room, all)) {
-            Paged::Page(page) => page.rows.iter().map(|row| row.id).collect(),
-            Paged::NoSuchRow(_) => Vec::new(),
-        }
+        let Paged::Page(page) = now(self.log().page(room, all)) else {
+            return Vec::new();
+        };
+        let numbered = |row: Row| {
+            let stanza = Stanza::parse_again(row.payload).unwrap();
+            Some((row.id, reading::numbered(&stanza, "said")?))
+        };
+        page.rows.into_iter().filter_map(numbered).collect()
     }
 
     /// All rows of all accounts, in their order.

@@ -66,6 +66,15 @@ pub(crate) enum Hazard {
     NodeCutOff,
     NodeFrozen,
     NodeDrained,
+    AllNodesRestarted,
+    SessionRestored,
+    SlowNameResolution,
+    // Services.
+    ServiceHomeRecalled,
+    RoomMessageHeard,
+    NotificationRead,
+    SentToRemoteDomain,
+    SentToComponent,
 }
 
 /// Each hazard, and how often it must happen at least in ten thousand runs.
@@ -129,6 +138,14 @@ pub(crate) const LEAST: &[(Hazard, u64)] = &[
     (Hazard::NodeCutOff, 250),
     (Hazard::NodeFrozen, 250),
     (Hazard::NodeDrained, 500),
+    (Hazard::AllNodesRestarted, 500),
+    (Hazard::SessionRestored, 1000),
+    (Hazard::SlowNameResolution, 500),
+    (Hazard::ServiceHomeRecalled, 50),
+    (Hazard::RoomMessageHeard, 10000),
+    (Hazard::NotificationRead, 5000),
+    (Hazard::SentToRemoteDomain, 2500),
+    (Hazard::SentToComponent, 2500),
 ];
 
 /// How often each happened.

@@ -13,11 +13,13 @@ use crate::hazard::{Hazard, Hazards};
 use crate::mistake::Mistake;
 use crate::promises::Promises;
 use crate::random::Random;
+use crate::setup::Setup;
 
 /// One history.
 #[derive(Debug)]
 pub(crate) struct History {
     seed: u64,
+    pub(crate) setup: Setup,
     mistake: Option<Mistake>,
     /// The store and the log fail now and then.
     is_failing: AtomicBool,
@@ -27,20 +29,13 @@ pub(crate) struct History {
     hazards: Mutex<Hazards>,
 }
 
-/// How many nodes there are in each of four histories.
-const NODES: [usize; 4] = [1, 1, 2, 3];
-
-/// How many nodes a history has.
-pub(crate) fn nodes(seed: u64) -> usize {
-    NODES[usize::try_from(seed / 2 % 4).unwrap()]
-}
-
 // === impl History ===
 
 impl History {
-    pub(crate) fn new(seed: u64, mistake: Option<Mistake>) -> Arc<Self> {
+    pub(crate) fn new(seed: u64, setup: Setup, mistake: Option<Mistake>) -> Arc<Self> {
         Arc::new(Self {
             seed,
+            setup,
             mistake,
             is_failing: AtomicBool::new(false),
             chances: Mutex::default(),
@@ -55,16 +50,6 @@ impl History {
         self.mistake == Some(mistake)
     }
 
-    /// Whether little may wait for an account. What is more is answered with errors.
-    pub(crate) fn is_narrow(&self) -> bool {
-        self.seed % 2 == 1
-    }
-
-    /// Whether people meet in a room.
-    pub(crate) fn has_room(&self) -> bool {
-        self.seed.is_multiple_of(3)
-    }
-
     pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
@@ -72,6 +57,10 @@ impl History {
     pub(crate) fn set_failing(&self, is_failing: bool) {
         self.promises().has_failed = true;
         self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stop_failing(&self) {
+        self.is_failing.store(false, Ordering::Relaxed);
     }
 
     /// Has chance decide something about an account. What it decides for one account does not depend on others: what
@@ -107,6 +96,15 @@ impl History {
             _ => chance.below(8),
         });
         if millis > 0 {
+            sleep(Duration::from_millis(millis as u64)).await;
+        }
+    }
+
+    /// Resolves a name, which takes up to `slowest` milliseconds in a world with slow DNS.
+    pub(crate) async fn resolve(&self, node: usize, slowest: usize) {
+        if self.setup.has_slow_dns {
+            self.met(Hazard::SlowNameResolution);
+            let millis = self.node_chance("dns", node, |chance| chance.below(slowest));
             sleep(Duration::from_millis(millis as u64)).await;
         }
     }

@@ -1,14 +1,14 @@
 //! The simulation: the server's own homes and sessions on one thread and a paused clock, in a world where chance decides what
 //! clients do and what goes wrong. The server's promises must hold all the while. One seed is one history.
 //!
-//! `SIMULATION_SEED=N` plays one history and prints what happened; `SIMULATION_SEEDS=N` plays as many.
+//! `SIMULATION_SEED=N` plays one run and prints what happened. `SIMULATION_SEEDS=N` plays that many, from `SIMULATION_FIRST` on.
 //!
 //! * [`world`]: clients, what they do, and what befalls them
 //! * [`node`]: a process, with the server's parts in it. What these tell each other passes through wrappers: there the promises
 //!   hear it, and there mistakes are made
 //! * [`disk`]: the log, which outlives processes
 //! * [`promises`]: what must hold
-//!
+//! * [`scenarios`]: scripted runs for faults that a seed once found
 //! * [`cluster`]: what joins several nodes
 //!
 //! Half of the histories have one node, the others two or three, which share the stores.
@@ -27,8 +27,12 @@ mod node;
 mod promises;
 mod random;
 mod reading;
+mod scenarios;
+mod setup;
+mod stanzas;
 mod world;
 
+use std::ops::Range;
 use std::thread;
 
 use actix_rt::System;
@@ -37,6 +41,7 @@ use tokio::runtime::Builder;
 use crate::hazard::{Hazards, LEAST};
 use crate::history::History;
 use crate::mistake::Mistake;
+use crate::setup::Setup;
 use crate::world::World;
 
 /// Histories in each run of the tests.
@@ -46,7 +51,7 @@ const SEEDS: u64 = 5_000;
 const ENOUGH: u64 = 2500;
 
 /// As many are played twice.
-const TWICE: u64 = 20;
+const TWICE: u64 = 100;
 
 /// What came of a history.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,17 +62,30 @@ struct Outcome {
     trace: u64,
 }
 
-/// Plays a history on this thread, on which time passes when there is nothing else to do.
+/// Plays a generated run.
 fn play(seed: u64, mistake: Option<Mistake>, is_noted: bool) -> Outcome {
-    let history = History::new(seed, mistake);
-    history.promises().has_failed = history.is_narrow();
+    run(seed, Setup::of(seed), mistake, is_noted, World::generate)
+}
+
+/// Plays a script and then the end of a run on this thread, on which time passes when there is nothing else to do.
+fn run(
+    seed: u64,
+    setup: Setup,
+    mistake: Option<Mistake>,
+    is_noted: bool,
+    script: impl AsyncFnOnce(&mut World),
+) -> Outcome {
+    let history = History::new(seed, setup, mistake);
+    history.promises().has_failed = setup.is_narrow;
     history.promises().is_noted = is_noted;
     let runtime = || {
         let mut runtime = Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap()
     };
     System::with_tokio_rt(runtime).block_on(async {
-        World::new(seed, &history).await.play().await;
+        let mut world = World::new(seed, &history).await;
+        script(&mut world).await;
+        world.end().await;
     });
     let mut promises = history.promises();
     let broken = promises.broken.take();
@@ -87,10 +105,10 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 /// Plays these histories, on two threads.
-fn play_all(seeds: u64) -> (Vec<String>, Hazards) {
-    let part = |first: u64| {
+fn play_all(seeds: &Range<u64>) -> (Vec<String>, Hazards) {
+    let part = |first: usize| {
         let (mut broken, mut hazards) = (Vec::new(), Hazards::default());
-        for seed in (first..seeds).step_by(2) {
+        for seed in seeds.clone().skip(first).step_by(2) {
             let outcome = play(seed, None, false);
             broken.extend(outcome.broken);
             hazards.add(&outcome.hazards);
@@ -112,8 +130,9 @@ fn every_promise_holds_whatever_happens() {
     if let Some(seed) = setting("SIMULATION_SEED") {
         return assert_eq!(play(seed, None, true).broken, None);
     }
+    let first = setting("SIMULATION_FIRST").unwrap_or(0);
     let seeds = setting("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let (broken, hazards) = play_all(seeds);
+    let (broken, hazards) = play_all(&(first..first + seeds));
     let mut rare = Vec::new();
     for (hazard, least) in LEAST {
         let (times, least) = (hazards.of(*hazard), least * seeds / 10_000);
@@ -122,7 +141,7 @@ fn every_promise_holds_whatever_happens() {
             rare.push(*hazard);
         }
     }
-    for broken in broken.iter().take(60) {
+    for broken in &broken {
         println!("{broken}");
     }
     assert!(

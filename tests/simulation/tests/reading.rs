@@ -1,10 +1,28 @@
 //! What is read of a stanza: which message it is, which row, and whether it is a copy.
 
-use rookery_stanza::{BareJid, Jid, Kind, RowId, Stanza, ns};
+use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza, ns};
 
 /// The number of a message or request, as its id says.
 pub(crate) fn number(stanza: &Stanza) -> Option<u64> {
-    stanza.id.as_deref()?.strip_prefix('m')?.parse().ok()
+    numbered(stanza, "m")
+}
+
+/// The number in an id with this prefix.
+pub(crate) fn numbered(stanza: &Stanza, prefix: &str) -> Option<u64> {
+    stanza.id.as_deref()?.strip_prefix(prefix)?.parse().ok()
+}
+
+/// The numbers of the pubsub items in a stanza.
+pub(crate) fn items(stanza: &Stanza) -> impl Iterator<Item = u64> {
+    let text = std::str::from_utf8(stanza.payload()).unwrap_or_default();
+    let items = text.split(" id='item").skip(1);
+    items.filter_map(|rest| rest.split_once('\'')?.0.parse().ok())
+}
+
+/// Whether it is the error for a request that was on a node that crashed.
+pub(crate) fn is_timeout(stanza: &Stanza) -> bool {
+    let text = std::str::from_utf8(stanza.payload()).unwrap_or_default();
+    stanza.is_error() && text.contains("<remote-server-timeout")
 }
 
 /// The number of the message that is written here, or in here. Ids of rows have no `m`.
@@ -68,18 +86,26 @@ pub(crate) fn brief(stanza: &Stanza) -> String {
         (Kind::Message(_), Some(_)) => "copy of message",
         (Kind::Message(_), None) if stanza.is_error() => "error about message",
         (Kind::Message(_), None) => "message",
-        (Kind::Presence(_), _) => "presence",
+        (Kind::Presence(PresenceType::Available), _) => "presence",
+        (Kind::Presence(PresenceType::Error), _) => "presence error",
+        (Kind::Presence(_), _) => "unavailable",
         (Kind::Iq(kind), _) => kind.as_str(),
     };
-    let number = number(stanza).or_else(|| number_in(stanza.payload()));
-    let number = number
-        .map(|number| format!(" {number}"))
-        .unwrap_or_default();
+    let inner = || number_in(stanza.payload()).map(|number| format!("m{number}"));
+    let item = || items(stanza).next().map(|number| format!("item{number}"));
+    let id = item()
+        .or_else(|| stanza.id.as_deref().map(str::to_owned))
+        .or_else(inner);
+    let number = id.map(|id| format!(" {id}")).unwrap_or_default();
     let to = stanza.to.as_ref().map(Jid::as_str).unwrap_or_default();
     let late = if stanza.has("delay", ns::DELAY) {
         ", delayed"
     } else {
         ""
     };
-    format!("{kind}{number} for {to}{late}")
+    let from = stanza.from.as_ref().map(Jid::as_str).unwrap_or_default();
+    let error = stanza.child("error", ns::CLIENT).ok().flatten();
+    let error = error.and_then(|it| Some(format!(": {}", it.children().next()?.name())));
+    let error = error.unwrap_or_default();
+    format!("{kind}{number} from {from} for {to}{late}{error}")
 }

@@ -14,7 +14,7 @@ pub(super) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 pub(super) struct Agreed {
     log: Mutex<Vec<Command>>,
     length: Count,
-    table: Table,
+    pub(super) table: Table,
 }
 
 /// A number that grows, and that others wait for. It wakes them in the order in which they came, so that a history can be

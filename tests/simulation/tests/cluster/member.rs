@@ -6,6 +6,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_cluster::{AgreedLog, Applied, ProposeError, TableView};
 use rookery_delivery::NodeId;
+use rookery_lifecycle::TaskScope;
 use rookery_routing::{Answer, Command, MemberId, RunId, Table};
 use tokio::sync::mpsc;
 
@@ -61,9 +62,26 @@ impl Member {
         })
     }
 
+    /// Starts to follow the log. The node handles the events of an entry some time after its table has the entry.
+    pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<Applied> {
+        let (applied, mut unhandled) = mpsc::channel(4096);
+        let (delayed, events) = mpsc::channel(4096);
+        let member = Arc::clone(self);
+        let delay = async move {
+            while let Some(applied) = unhandled.recv().await {
+                member.history.pause("events", member.node).await;
+                delayed.send(applied).await.unwrap();
+            }
+        };
+        scope.spawn("events", delay).unwrap();
+        let follow = Arc::clone(self).follow(applied);
+        scope.spawn("table", follow).unwrap();
+        events
+    }
+
     /// Applies what is agreed on, sooner or later.
     #[expect(clippy::infinite_loop, reason = "it ends with the history")]
-    pub(super) async fn follow(self: Arc<Self>, applied: mpsc::Sender<Applied>) {
+    async fn follow(self: Arc<Self>, applied: mpsc::Sender<Applied>) {
         loop {
             let index = self.applied.get() + 1;
             let command = self.agreed.entry(index).await;

@@ -12,9 +12,10 @@ use rookery_cluster::{
     Applied, ClusterView, Contest, Forwarder, PeerSessions, Proposals, QueueLimits, Run,
     SessionsService,
 };
-use rookery_delivery::{ClusterHandler, Services};
+use rookery_delivery::{ClusterHandler, Services, SessionId};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::{Command, MemberId};
+use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 use tokio::sync::mpsc;
 
@@ -69,7 +70,7 @@ impl Cluster {
         let member = Member::register(&self.history, &self.agreed, life, (node, id));
         let (run, table) = (member.run, Arc::clone(&member.table));
         let peers = self.network.of(&self.history, life, node, run);
-        let settings = if self.history.is_narrow() {
+        let settings = if self.history.setup.is_narrow {
             QueueLimits {
                 messages: 40,
                 ..QueueLimits::default()
@@ -91,10 +92,7 @@ impl Cluster {
             exit: exit.clone(),
         };
         self.network.connect(node, endpoint);
-        let (applied, events) = mpsc::channel(4096);
-        scope
-            .spawn("table", Arc::clone(&member).follow(applied))
-            .unwrap();
+        let events = member.start(scope);
         let proposals = Proposals::start(member.clone(), run, scope).unwrap();
         let view = ClusterView::new(Run {
             member: id,
@@ -119,6 +117,12 @@ impl Cluster {
             .promises()
             .note(|| format!("node {node} is given up"));
         self.agreed.add(Command::Down(joined.member.run));
+    }
+
+    /// The sessions of an account that the agreed table has on living nodes.
+    pub(crate) fn sessions(&self, account: &BareJid) -> Vec<SessionId> {
+        let routes = self.agreed.table.routes(account).into_iter();
+        routes.map(|route| route.place.session).collect()
     }
 
     /// A node takes what is new, or does not any more.

@@ -1,7 +1,7 @@
 //! The network between the nodes. What a node says takes its time, connections break, and who is cut off or dead hears nothing
 //! and says nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub(super) struct Peers {
     life: Arc<Life>,
     node: usize,
     caller: Caller,
+    /// The addresses that this run has resolved.
+    resolved: Arc<Mutex<BTreeSet<String>>>,
 }
 
 // === impl Network ===
@@ -63,6 +65,7 @@ impl Network {
             network: Arc::clone(self),
             life: Arc::clone(life),
             node,
+            resolved: Arc::default(),
             caller: Caller {
                 cluster: String::new(),
                 member: 0,
@@ -78,6 +81,10 @@ impl Network {
 impl Peers {
     /// The node at an address, when something has got there.
     async fn reach(&self, address: &str) -> Endpoint {
+        if !self.resolved.lock().contains(address) {
+            self.history.resolve(self.node, 1500).await;
+            self.resolved.lock().insert(address.to_owned());
+        }
         let there = self.network.0.lock()[address].clone();
         self.pass(&there.life).await;
         there

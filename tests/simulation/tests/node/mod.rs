@@ -8,29 +8,41 @@ mod homes;
 mod life;
 mod log;
 mod others;
+mod outside;
 mod port;
+mod services;
+mod stopping;
 mod store;
 
+use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use rookery_accounts::{Parts, Router};
-use rookery_delivery::{Close, LocalSessions, Nodes, Service, Services, SessionTransfer};
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use rookery_accounts::{Parts, Router, SavedSessions};
+use rookery_delivery::{
+    Credit, Load, LocalSessions, Nodes, Peers, ServiceDirectory as _, ServiceInlet as _,
+};
 use rookery_extension::{Host, Hosts, Registry};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_muc::Rooms;
-use rookery_session::SessionContext;
-use rookery_stanza::BareJid;
+use rookery_session::{NodeSessions, SessionContext};
+use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry as Metrics;
 use tokio::runtime::Handle;
+use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
 use homes::Homes;
 pub(crate) use life::{Life, State};
 use log::Log;
 use others::{Moving, Others, Receiving, Sessions};
+use services::{NodeServices, Running};
+pub(crate) use stopping::Stopped;
 use store::Store;
 
 use crate::calls::Calls;
@@ -40,11 +52,16 @@ use crate::history::History;
 use crate::mistake::Mistake;
 
 pub(crate) const HOST: &str = "sim.example";
-const ROOMS: &str = "rooms.sim.example";
+pub(crate) const ROOMS: &str = "rooms.sim.example";
+pub(crate) const PUBSUB: &str = "pubsub.sim.example";
+pub(crate) const COMPONENT: &str = "gate.sim.example";
 
-/// The room where people meet.
-pub(crate) fn hall() -> BareJid {
-    BareJid::parse(&format!("hall@{ROOMS}")).unwrap()
+/// A user of another server.
+pub(crate) const REMOTE_USER: &str = "tybalt@far.example/one";
+
+/// The rooms where people meet.
+pub(crate) fn rooms() -> [BareJid; 3] {
+    ["hall", "crypt", "garden"].map(|name| BareJid::parse(&format!("{name}@{ROOMS}")).unwrap())
 }
 
 /// How long a session waits for its client.
@@ -72,17 +89,19 @@ pub(crate) struct Node {
     router: Router,
     /// What its sessions share.
     pub(crate) sessions: Arc<SessionContext>,
+    /// Its sessions, as other nodes see them.
+    local_sessions: Arc<dyn LocalSessions>,
+    saved: SavedSessions,
+    /// Held until the saved sessions are restored.
+    expected: Cell<Option<OwnedRwLockWriteGuard<()>>>,
     metrics: Metrics,
+    scope: TaskScope,
+    account_tasks: TaskScope,
     /// Its part among others, if there are any.
-    pub(crate) among: Option<Among>,
-    pub(crate) rooms: Rooms,
-}
-
-/// A node among others.
-pub(crate) struct Among {
-    pub(crate) joined: Joined,
-    /// Its sessions, as the others see them.
-    pub(crate) local_sessions: Arc<dyn LocalSessions>,
+    pub(crate) joined: Option<Joined>,
+    pub(crate) services: NodeServices,
+    /// Whether clients can connect.
+    pub(crate) is_open: Cell<bool>,
 }
 
 /// What the homes of a node say of themselves, as operators see it.
@@ -110,116 +129,114 @@ impl Measured {
     }
 }
 
-// === impl Among ===
-
-impl Among {
-    /// The homes and sessions of a node are there for the others.
-    fn new(
-        joined: Joined,
-        sessions: &Arc<SessionContext>,
-        homes: Homes,
-        router: &Router,
-        (services, scope): (Services, &TaskScope),
-    ) -> Self {
-        let local_sessions = rookery_session::NodeSessions::new(Arc::clone(sessions));
-        let local_sessions: Arc<dyn LocalSessions> = Arc::new(Sessions {
-            homes: homes.clone(),
-            local_sessions,
-        });
-        router.admit(Arc::clone(&local_sessions));
-        joined.view.admit(Arc::clone(&local_sessions));
-        let handler = Arc::new(Receiving {
-            homes,
-            handler: Arc::new(router.clone()),
-        });
-        joined.open(handler, services, scope);
-        Self {
-            joined,
-            local_sessions,
-        }
-    }
-}
-
 // === impl Node ===
 
 impl Node {
-    /// Starts a process of this node, which may be one of several.
+    /// Starts a process of this node, which may be one of several. It needs to [restore](Self::restore) its sessions next.
     pub(crate) fn start(
         history: &Arc<History>,
         stores: &Stores,
         (node, shards): (usize, usize),
         cluster: Option<&Cluster>,
-    ) -> Self {
+    ) -> Rc<Self> {
         let life = Arc::new(Life::of(node));
         let wall = Duration::from_millis(BEGINNING) + stores.since.elapsed();
-        let clock = Clock::with_source(move || wall);
-        let metrics = Metrics::new();
-        let scope = TaskScope::new("node", Handle::current(), 1000);
+        let (clock, metrics) = (Clock::with_source(move || wall), Metrics::new());
+        let [scope, account_tasks] =
+            ["node", "accounts"].map(|name| TaskScope::new(name, Handle::current(), 1000));
         let joined = cluster.map(|cluster| cluster.join(node, &life, &metrics, &scope));
-        let others = |joined: &Joined| -> Arc<dyn Nodes> {
-            Arc::new(Others {
-                history: Arc::clone(history),
-                node,
-                nodes: joined.view.clone(),
-            })
-        };
-        let rooms = rooms(&clock, &metrics);
-        let service: Arc<dyn Service> = Arc::new(rooms.clone());
-        let services = Services::new(history.has_room().then_some(service));
-        let parts = Parts {
-            config: router_config(history),
-            hosts: hosts(history.has_room()),
-            services: services.clone(),
-            nodes: joined.as_ref().map(others),
-            features: features(history, &life),
+        let services = NodeServices::new(history, &life, &clock, &metrics);
+        let running = Running {
             store: Arc::new(Store::new(history, &life, stores)),
             log: Arc::new(Log::new(history, &life, &stores.disk)),
+            arbiters: vec![Arbiter::current(); shards],
+            nodes: joined.as_ref().map(|joined| others(history, node, joined)),
             scope: scope.clone(),
+        };
+        let parts = Parts {
+            config: router_config(history),
+            hosts: hosts(),
+            services: services.all.clone(),
+            nodes: running.nodes.clone(),
+            features: features(history, &life),
+            store: Arc::clone(&running.store),
+            log: Arc::clone(&running.log),
+            scope: account_tasks.clone(),
             clock: clock.clone(),
             registry: metrics.clone(),
         };
-        let arbiters = vec![Arbiter::current(); shards];
-        let (store, log) = (Arc::clone(&parts.store), Arc::clone(&parts.log));
-        let router = Router::start(parts, &arbiters);
-        if history.has_room() {
-            rooms.open(rookery_muc::Running {
-                store,
-                log,
-                arbiters,
-                inlet: Arc::new(router.clone()),
-                nodes: joined.as_ref().map(others),
-                scope: scope.clone(),
-                secret: b"simulated".to_vec(),
-            });
-        }
-        let shards: Arc<dyn rookery_delivery::Homes> = Arc::new(router.clone());
-        let inner = joined.as_ref().map_or(shards.clone(), |joined| {
-            let view = Arc::clone(&joined.view);
-            let sessions = rookery_cluster::ClusterHomes::new(view, shards, CONTEST, scope.clone());
-            Arc::new(sessions)
-        });
+        let router = Router::start(parts, &running.arbiters);
+        let expected = Cell::new(router.expect_saved_sessions().now_or_never());
+        services.open(&router, running);
+        let inner = session_homes(&router, joined.as_ref(), &scope);
         let homes = Homes::new((history, node), &life, &stores.disk, inner);
-        let sessions = sessions(history, &homes, joined.as_ref(), (clock, &metrics));
-        let among =
-            joined.map(|joined| Among::new(joined, &sessions, homes, &router, (services, &scope)));
-        Self {
+        let peers = |joined: &Joined| -> Arc<dyn Peers> { Arc::new(joined.peer_sessions()) };
+        let saved = SavedSessions::new(joined.as_ref().map(peers));
+        let sessions = sessions(history, &homes, &saved, (clock, &metrics));
+        let local_sessions = Arc::new(Sessions {
+            homes: homes.clone(),
+            local_sessions: NodeSessions::new(Arc::clone(&sessions)),
+        });
+        let node = Self {
             life,
             router,
             sessions,
+            local_sessions,
+            saved,
+            expected,
             metrics,
-            among,
-            rooms,
+            scope,
+            account_tasks,
+            joined,
+            services,
+            is_open: Cell::new(false),
+        };
+        node.admit(homes);
+        Rc::new(node)
+    }
+
+    /// The homes and sessions of the node are there for the others.
+    fn admit(&self, homes: Homes) {
+        self.router.admit(Arc::clone(&self.local_sessions));
+        if let Some(joined) = &self.joined {
+            joined.view.admit(Arc::clone(&self.local_sessions));
+            let handler = Arc::new(self.router.clone());
+            let receiving = Arc::new(Receiving { homes, handler });
+            joined.open(receiving, self.services.all.clone(), &self.scope);
         }
+    }
+
+    /// Restores the sessions that the last process of the node has saved, and lets clients in.
+    pub(crate) async fn restore(&self, saved: Bytes) {
+        self.saved.restore(saved, &self.router).await;
+        let waiting = self.saved.await_others(self.expected.take(), &self.scope);
+        waiting.unwrap();
+        self.is_open.set(true);
     }
 
     /// The process is killed.
     pub(crate) fn kill(&self) {
+        self.is_open.set(false);
         self.life.set(State::IsOver);
     }
 
-    /// Its sessions are told to end.
-    pub(crate) async fn close_all(&self) {
-        self.router.close_all(Close::SystemShutdown).await;
+    /// The component connects to this node.
+    pub(crate) fn connect_component(&self, stream: u64) {
+        let component = &self.services.component;
+        component.is_connected.store(true, Ordering::Relaxed);
+        if let Some(joined) = &self.joined {
+            joined.view.attached(COMPONENT, stream);
+        }
+    }
+
+    /// Takes a stanza that no session has sent.
+    pub(crate) fn submit(&self, stanza: Stanza) {
+        let load = Load {
+            stanzas: 1,
+            bytes: 1,
+        };
+        let permit = Credit::new(load).take(load, Instant::now().into_std());
+        self.router.submit(vec![(stanza, None)], permit);
     }
 
     /// What its homes say of themselves. They do so once a second.
@@ -255,51 +272,63 @@ fn features(history: &Arc<History>, life: &Arc<Life>) -> rookery_extension::Feat
     features.freeze().unwrap()
 }
 
+fn others(history: &Arc<History>, node: usize, joined: &Joined) -> Arc<dyn Nodes> {
+    Arc::new(Others {
+        history: Arc::clone(history),
+        node,
+        nodes: joined.view.clone(),
+    })
+}
+
+/// The homes of all accounts, as the sessions of a node reach them.
+fn session_homes(
+    router: &Router,
+    joined: Option<&Joined>,
+    scope: &TaskScope,
+) -> Arc<dyn rookery_delivery::Homes> {
+    let shards = Arc::new(router.clone());
+    let Some(joined) = joined else {
+        return shards;
+    };
+    let view = Arc::clone(&joined.view);
+    let homes = rookery_cluster::ClusterHomes::new(view, shards, CONTEST, scope.clone());
+    Arc::new(homes)
+}
+
 /// What the sessions of a node share.
 fn sessions(
     history: &Arc<History>,
     homes: &Homes,
-    joined: Option<&Joined>,
+    saved: &SavedSessions,
     (clock, metrics): (Clock, &Metrics),
 ) -> Arc<SessionContext> {
-    let session_transfer = |joined: &Joined| -> Arc<dyn SessionTransfer> {
-        Arc::new(Moving {
-            history: Arc::clone(history),
-            session_transfer: Arc::new(joined.peer_sessions()),
-        })
-    };
+    let session_transfer = Arc::new(Moving {
+        history: Arc::clone(history),
+        session_transfer: Arc::new(saved.clone()),
+    });
     SessionContext::new(
         Arc::new(homes.clone()),
-        joined.map(session_transfer),
+        Some(session_transfer),
         session_config(history),
         clock,
         metrics,
     )
 }
 
-/// The rooms of a node, which are not open yet.
-fn rooms(clock: &Clock, metrics: &Metrics) -> Rooms {
-    Rooms::new(rookery_muc::Parts {
-        config: rookery_muc::Config::default(),
-        domains: vec![ROOMS.to_owned()],
-        hosts: vec![HOST.to_owned()],
-        clock: clock.clone(),
-        registry: metrics.clone(),
-    })
-}
-
-fn hosts(has_room: bool) -> Hosts {
+fn hosts() -> Hosts {
     let host = Host {
         archive: true,
         ..Host::new(BareJid::parse(HOST).unwrap())
     };
-    Hosts::new([host]).with_components(has_room.then(|| ROOMS.to_owned()))
+    let components = [ROOMS, PUBSUB, COMPONENT].map(str::to_owned);
+    let hosts = Hosts::new([host]).with_components(components);
+    hosts.with_other_servers(true)
 }
 
 fn router_config(history: &History) -> rookery_accounts::Config {
     let config = rookery_accounts::Config::default();
     rookery_accounts::Config {
-        waiting_stanzas: if history.is_narrow() {
+        waiting_stanzas: if history.setup.is_narrow {
             24
         } else {
             config.waiting_stanzas

@@ -54,6 +54,23 @@ pub(super) struct Sessions {
 // === impl Others ===
 
 impl Others {
+    /// Tells the checker of errors, which may be lost on their way.
+    fn observe(&self, message: &PeerMessage) {
+        let mut promises = self.history.promises();
+        match message {
+            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => promises.may_be_refusal(stanza),
+            PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
+                for delivery in batch {
+                    promises.may_be_refusal(&delivery.stanza);
+                }
+            }
+            PeerMessage::Recall(key) if key.domain() != super::HOST => {
+                self.history.met(Hazard::ServiceHomeRecalled);
+            }
+            _ => {}
+        }
+    }
+
     /// Whether this mistake is made now.
     fn makes(&self, mistake: Mistake) -> bool {
         self.history.has(mistake)
@@ -97,6 +114,7 @@ impl Nodes for Others {
             let again = PeerMessage::Stanzas(Stanzas::One(stanza.clone(), None));
             drop(self.nodes.post(to, again.into()));
         }
+        self.observe(&envelope.message);
         let posted = self.nodes.post(to, envelope);
         if posted.is_err() {
             self.history.met(Hazard::QueueOfNodeFull);
@@ -223,6 +241,10 @@ impl ClusterHandler for Receiving {
 impl SessionTransfer for Moving {
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
         self.session_transfer.fetch(account, stream)
+    }
+
+    fn saves(&self, account: &BareJid) -> bool {
+        self.session_transfer.saves(account)
     }
 
     fn ready(&self, to: NodeId) -> BoxFuture<'static, ()> {

@@ -85,11 +85,12 @@ impl Promises {
         let is_second = copied.made.contains(&to);
         copied.made.push(to);
         let has_it = copied.direct.contains(&to);
-        self.hold(!has_it, || {
-            format!("{to:?} of {account} has message {number}, and gets a copy")
+        // After a crash a home may hand over a copy again, and the session must drop it: see `copy`.
+        self.hold(!has_it || self.has_fallen, || {
+            format!("{to:?} of {account} has message {number}, and is handed a copy")
         });
         self.hold(!is_second || self.has_fallen, || {
-            format!("{to:?} of {account} gets message {number} copied twice")
+            format!("{to:?} of {account} is handed two copies of message {number}")
         });
     }
 
@@ -108,11 +109,14 @@ impl Promises {
         }
         let seen = self.seen.entry(stream).or_default();
         let is_new = seen.copies.insert((number, is_sent));
-        let is_excused = self.has_fallen;
-        self.hold(is_new || is_excused, || {
-            format!("{at} got message {number} copied twice")
+        let has_it = !is_sent && seen.read.contains(&number);
+        self.hold(is_new, || {
+            format!("{stream:?} of {at} gets message {number} copied twice")
         });
-        if let (Some(row), true, false) = (row, is_new, is_excused) {
+        self.hold(!has_it, || {
+            format!("{stream:?} has message {number}, and gets a copy")
+        });
+        if let Some(row) = row {
             self.live(stream, row);
         }
     }
@@ -148,7 +152,8 @@ impl Promises {
                     .iter()
                     .any(|way| seen.copies.contains(&(*number, *way)));
                 let message = self.messages.get(number);
-                if !has_read && message.is_some_and(|message| message.is_owed) {
+                // Exception: a crash may lose a copy. The session drops one that is older than a message that it has.
+                if !has_read && !self.has_fallen && message.is_some_and(|it| it.is_owed) {
                     missed.push((*stream, *number));
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Promises, StreamId};
+use super::{Promises, Sent, StreamId};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 
@@ -27,7 +27,9 @@ impl Promises {
             }
             // Whose sender was told that it failed has no place.
             let sent = self.messages.get(&number);
-            let Some(sent) = sent.filter(|sent| !sent.is_told) else {
+            // Exception: a message whose refusal was lost in a crash is resent, and may then follow later ones.
+            let is_resent = |sent: &Sent| sent.is_refused && self.has_fallen;
+            let Some(sent) = sent.filter(|sent| !sent.is_told && !is_resent(sent)) else {
                 continue;
             };
             let before = last.insert((account.clone(), sent.stream, sent.to.clone()), number);
@@ -61,7 +63,7 @@ impl Promises {
         }
         for (number, asked) in &self.requests {
             let may_stay = asked.is_left_to_client || !asked.is_read;
-            if !may_stay && living.contains(&asked.stream) && asked.answers == 0 {
+            if !may_stay && living.contains(&asked.stream) && asked.answers.is_none() {
                 let stream = asked.stream;
                 broken.push(format!("request {number} of {stream:?} was not answered"));
             }

@@ -47,10 +47,9 @@ impl Promises {
                 continue;
             };
             self.late.insert((row.account.clone(), number));
-            if let Some(message) = self.messages.get_mut(&number)
-                && message.from.bare_str() == row.account.as_str()
-            {
-                message.is_uncopied = true;
+            if let Some(message) = self.messages.get_mut(&number) {
+                message.is_refused = true;
+                message.is_uncopied |= message.from.bare_str() == row.account.as_str();
             }
             if is_in_vain {
                 self.waits_in_vain(&row.account);

@@ -9,7 +9,10 @@
 //! * P7: what waits for a session is bounded.
 //! * Whoever is in a room hears all that is said there, once and in the order of its archive, and whoever speaks hears himself or an error
 //!   (see [`rooms`]).
+//! * Pubsub, the remote domain and the component lose nothing and keep the order (see [`services`]).
 //! * Each other client that wants copies gets one (XEP-0280), and clients are called for what waits (XEP-0357).
+//!
+//! A comment that starts with "Exception" marks an exception that `docs/architecture/guarantees.md` states.
 //!
 //! They know of the server what its ports hear: sessions say what they want of homes, homes hand over stanzas, the log
 //! says what is durable. What a home knows at a moment can only be told from that: see [`sessions`].
@@ -20,6 +23,7 @@ mod end;
 mod log;
 mod order;
 mod rooms;
+mod services;
 mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +37,7 @@ use copies::Copied;
 pub(crate) use log::Appending;
 use order::Seen;
 use rooms::{Guest, Speech};
+use services::Traffic;
 use sessions::Session;
 
 use crate::disk::Disk;
@@ -42,6 +47,16 @@ use crate::reading;
 /// A stream of a client: from binding, over all resumptions, to its end. It has the number of its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId(pub(crate) u64);
+
+/// Stands for the user of another server.
+pub(crate) const REMOTE_STREAM: StreamId = StreamId(0);
+
+/// The answers that a request has got.
+#[derive(Debug, Default)]
+struct Answers {
+    timeouts: u32,
+    others: u32,
+}
 
 /// A message.
 #[derive(Debug)]
@@ -60,6 +75,8 @@ pub(crate) struct Sent {
     pub(crate) is_counted: bool,
     /// Its sender heard of an error, or would have if he were there.
     is_told: bool,
+    /// A home has refused it. The error may have been lost in a crash.
+    is_refused: bool,
     /// The log failed to keep its sender's copy.
     is_uncopied: bool,
     /// A client of the recipient has it.
@@ -76,7 +93,7 @@ pub(crate) struct Asked {
     handed: Option<StreamId>,
     /// A client has it, and nothing is known of its answer: that may have been lost with its connection.
     is_left_to_client: bool,
-    answers: u32,
+    answers: Answers,
 }
 
 /// Everything that was promised.
@@ -110,12 +127,15 @@ pub(crate) struct Promises {
     /// Accounts whose homes have begun.
     begun: BTreeSet<BareJid>,
     /// What each stream has heard in the room since it entered, and what was said there by whom.
-    guests: BTreeMap<StreamId, Guest>,
+    guests: BTreeMap<(BareJid, StreamId), Guest>,
     speeches: BTreeMap<u64, Speech>,
+    traffic: Traffic,
     /// Something has failed. Before that nobody is told of errors.
     pub(crate) has_failed: bool,
     /// One of several nodes has fallen, and what it knew of what clients have.
     pub(crate) has_fallen: bool,
+    /// Any node has crashed.
+    has_crashed: bool,
     /// There are several nodes.
     pub(crate) is_shared: bool,
     /// What was broken first.
@@ -125,6 +145,25 @@ pub(crate) struct Promises {
     since: Option<Instant>,
     /// What has happened, as a number that tells one history from another.
     pub(crate) trace: u64,
+}
+
+// === impl Answers ===
+
+impl Answers {
+    /// Counts an answer, and returns whether the request may have got so many.
+    fn add(&mut self, answer: &Stanza, has_fallen: bool) -> bool {
+        // Exception: a request that was on a crashed node gets a timeout error, and may be answered all the same.
+        if reading::is_timeout(answer) && has_fallen && self.timeouts == 0 {
+            self.timeouts += 1;
+        } else {
+            self.others += 1;
+        }
+        self.others <= 1
+    }
+
+    fn is_none(&self) -> bool {
+        self.timeouts + self.others == 0
+    }
 }
 
 // === impl Sent ===
@@ -145,6 +184,7 @@ impl Sent {
             credit: None,
             is_counted: false,
             is_told: false,
+            is_refused: false,
             is_uncopied: false,
             has_arrived: false,
         }
@@ -166,7 +206,7 @@ impl Asked {
             is_read: false,
             handed: None,
             is_left_to_client: false,
-            answers: 0,
+            answers: Answers::default(),
         }
     }
 }
@@ -195,6 +235,28 @@ impl Promises {
 
     fn trace(&mut self, number: u64) {
         self.trace = (self.trace.rotate_left(5) ^ number).wrapping_mul(0x517c_c1b7_2722_0a95);
+    }
+
+    /// Adds what a client reads, and when, to the trace.
+    pub(crate) fn trace_read(&mut self, stream: StreamId, stanza: &Stanza) {
+        let at = self.since.get_or_insert_with(Instant::now).elapsed();
+        self.trace(u64::try_from(at.as_millis()).unwrap() ^ stream.0 << 48);
+        let from = stanza.from.as_ref().map(Jid::as_str).unwrap_or_default();
+        self.trace(from.bytes().map(u64::from).sum());
+    }
+
+    /// A stanza leaves a node. If it is an error, the message that it is about was refused.
+    pub(crate) fn may_be_refusal(&mut self, stanza: &Stanza) {
+        if !stanza.is_error() {
+            return;
+        }
+        self.outgoing_refused(stanza);
+        if let Some(number) = reading::numbered(stanza, "said") {
+            self.speech_refused(number);
+        }
+        if let Some(message) = reading::number(stanza).and_then(|it| self.messages.get_mut(&it)) {
+            message.is_refused = true;
+        }
     }
 
     /// A session hands over what its client sent, for which its home may have no room.
@@ -254,6 +316,7 @@ impl Promises {
             format!("   {to:?} is handed {}, {row:?}", reading::brief(stanza))
         });
         self.is_known(to);
+        self.may_be_refusal(stanza);
         if let Kind::Presence(PresenceType::Available) = stanza.kind {
             self.is_told_of(to, stanza);
         }
@@ -358,16 +421,13 @@ impl Promises {
     }
 
     /// A client reads an answer.
-    pub(crate) fn answered(&mut self, number: u64) {
+    pub(crate) fn answered(&mut self, number: u64, answer: &Stanza) {
         let Some(asked) = self.requests.get_mut(&number) else {
             return self.break_with(|| format!("nobody has asked {number}"));
         };
-        asked.answers += 1;
-        let answers = asked.answers;
-        // Who waits for the answer of a home that has fallen is told that, and may get it all the same.
-        let most = 1 + u32::from(self.has_fallen);
-        self.hold(answers <= most, || {
-            format!("request {number} was answered {answers} times")
+        let is_allowed = asked.answers.add(answer, self.has_fallen);
+        self.hold(is_allowed, || {
+            format!("request {number} was answered twice")
         });
     }
 
@@ -381,17 +441,17 @@ impl Promises {
     /// knows any more what was under way there.
     pub(crate) fn crashed(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.copied.clear();
+        self.has_crashed = true;
+        self.has_fallen |= !is_alone;
+        self.exited((node, is_alone), disk)
+    }
+
+    /// The process of a node has ended, in order or not.
+    pub(crate) fn exited(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
         self.forget_calls(|_| true);
         self.fall_with(node);
-        for asked in self.requests.values_mut() {
-            // It has reached a client that will say nothing.
-            let is_lost = |stream| !self.sessions.contains_key(&stream);
-            asked.is_left_to_client |= asked.handed.is_some_and(is_lost);
-        }
-        let living: BTreeSet<_> = self.sessions.values().map(|it| it.jid.clone()).collect();
-        self.had.retain(|(jid, _)| living.contains(jid));
+        self.forget_lost_sessions();
         self.unnoted.clear();
-        self.has_fallen |= !is_alone;
         self.are_unknown();
         if is_alone {
             self.begun.clear();

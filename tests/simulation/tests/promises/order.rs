@@ -13,8 +13,10 @@ pub(super) struct Seen {
     /// The last message and the last request of each stream that came when they were sent.
     messages: BTreeMap<StreamId, u64>,
     requests: BTreeMap<StreamId, u64>,
-    /// How often it was handed each row, and read it.
-    rows: BTreeMap<RowId, (u32, u32)>,
+    /// The rows that it was handed.
+    rows: BTreeSet<RowId>,
+    /// The messages that it has read.
+    pub(super) read: BTreeSet<u64>,
     /// Copies that it was handed, and read.
     pub(super) given_copies: BTreeSet<u64>,
     pub(super) copies: BTreeSet<(u64, bool)>,
@@ -32,7 +34,7 @@ pub(super) struct Seen {
 
 impl Seen {
     pub(super) fn is_given(&mut self, row: RowId) {
-        self.rows.entry(row).or_default().0 += 1;
+        self.rows.insert(row);
     }
 
     /// A client reads a row, which has come before another one that it has. `None`: there is none.
@@ -79,12 +81,7 @@ impl Promises {
         is_kept: bool,
     ) {
         let seen = self.seen.entry(stream).or_default();
-        let message = if is_kept || !self.is_shared {
-            seen.messages.insert(from, number)
-        } else {
-            // One that nobody keeps may get ahead of those that the next home sends.
-            None
-        };
+        let message = seen.messages.insert(from, number);
         let request = seen.requests.get(&from).copied().filter(|_| is_kept);
         self.is_behind(stream, (from, number), message.max(request));
     }
@@ -125,10 +122,15 @@ impl Promises {
         sent.has_arrived |= is_for;
         self.hold(is_for, || format!("message {number} came to {at}"));
         let seen = self.seen.entry(stream).or_default();
-        let has_read = |row: RowId| seen.rows.get(&row).is_some_and(|(_, read)| *read > 0);
-        let is_told = self.messages.get(&number).is_some_and(|it| it.is_told);
-        if self.has_fallen && (is_told || row.is_none_or(has_read)) {
-            // Its home did not live to hear that it has it. A client knows it by its id, if it is kept.
+        if !seen.read.insert(number) {
+            // Exception: an unstored message may come again after a crash, or when another session has ended without reading it.
+            let may_repeat = row.is_none() && (self.has_fallen || is_delayed);
+            return self.hold(may_repeat, || {
+                format!("{stream:?} gets message {number} twice")
+            });
+        }
+        // Exception: a message whose refusal was lost in a crash is resent, and may then follow later ones.
+        if self.has_fallen && self.messages[&number].is_refused {
             return;
         }
         if !is_delayed {
@@ -139,15 +141,10 @@ impl Promises {
         };
         self.one_id(at, number, row);
         let seen = self.seen.entry(stream).or_default();
-        let (handed, read) = seen.rows.entry(row).or_default();
-        *read += 1;
-        let (is_new, is_again) = (read <= handed, *read > 1);
-        self.hold(is_new, || {
-            format!("row {row} (message {number}) came more often than it was handed over")
+        let was_handed = seen.rows.contains(&row);
+        self.hold(was_handed, || {
+            format!("row {row} (message {number}) came, and was not handed over")
         });
-        if is_again {
-            return;
-        }
         if !is_delayed {
             self.live(stream, row);
         }

@@ -1,149 +1,157 @@
-//! What holds of a room, wherever its home is: its occupants are those who think so, and each hears all that the archive has
-//! since he entered, once and in order.
+//! Rooms, wherever their homes are: nobody has to rejoin, and each occupant hears every archived message once and in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_stanza::{Jid, Kind, PresenceType, RowId, Stanza};
+use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza};
 
-use super::{Promises, StreamId};
-use crate::node::hall;
+use super::{Promises, REMOTE_STREAM, StreamId};
+use crate::hazard::Hazard;
 use crate::reading;
 
 const USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// A stream that is in the room.
+/// A stream that has asked to join a room.
 #[derive(Debug)]
 pub(super) struct Guest {
     jid: Jid,
-    heard: Vec<RowId>,
-    /// What came behind something newer.
-    late: Option<RowId>,
+    /// While the room has told it that it is in: the number of the last message that anybody had sent by then.
+    inside_since: Option<u64>,
+    heard: BTreeSet<RowId>,
 }
 
-/// Something that was said in the room.
+/// A message to a room.
 #[derive(Debug)]
 pub(super) struct Speech {
+    room: BareJid,
     stream: StreamId,
-    /// The speaker has heard himself, or an error.
+    /// The sender has read its reflection, or an error.
     is_answered: bool,
+    is_refused: bool,
 }
 
 impl Promises {
-    /// A client says something in the room.
-    pub(crate) fn speaks(&mut self, stream: StreamId, number: u64) {
+    pub(crate) fn joins(&mut self, room: &BareJid, stream: StreamId, jid: &Jid) {
+        let guest = Guest {
+            jid: jid.clone(),
+            inside_since: None,
+            heard: BTreeSet::new(),
+        };
+        self.guests.insert((room.clone(), stream), guest);
+    }
+
+    /// A client sends a message to a room.
+    pub(crate) fn speaks(&mut self, room: BareJid, stream: StreamId, number: u64) {
         let speech = Speech {
+            room,
             stream,
             is_answered: false,
+            is_refused: false,
         };
         self.speeches.insert(number, speech);
     }
 
-    /// A client reads something that comes from the room.
-    pub(crate) fn room_says(&mut self, stream: StreamId, client: &Jid, stanza: &Stanza) {
-        match stanza.kind {
-            Kind::Presence(kind) => {
-                let x = stanza.child("x", USER).unwrap();
-                let is_own = x.is_some_and(|x| {
-                    let mut codes = x.children().filter_map(|it| it.attribute("code"));
-                    codes.any(|code| code == "110")
-                });
-                if is_own {
-                    self.note(|| format!("{stream:?} is {kind:?} in the room"));
-                }
-                if is_own && kind == PresenceType::Available {
-                    let guest = || Guest {
-                        jid: client.clone(),
-                        heard: Vec::new(),
-                        late: None,
-                    };
-                    if self.has_failed {
-                        // He may have been out of the room in between, and his home could not take that.
-                        self.guests.remove(&stream);
-                    }
-                    self.guests.entry(stream).or_insert_with(guest);
-                } else if is_own {
-                    self.guests.remove(&stream);
-                }
-            }
-            Kind::Message(_) => {
-                let number = stanza.id.as_deref().and_then(|id| id.strip_prefix("said"));
-                let speech = number.and_then(|number| self.speeches.get_mut(&number.parse().ok()?));
-                if let Some(speech) = speech.filter(|speech| speech.stream == stream) {
-                    speech.is_answered = true;
-                }
-                if let Some(row) = reading::row(stanza, &hall()) {
-                    self.hears_in_room(stream, row);
-                }
-            }
-            Kind::Iq(_) => {}
-        }
+    pub(super) fn speech_refused(&mut self, number: u64) {
+        let speech = self.speeches.entry(number);
+        speech.and_modify(|speech| speech.is_refused = true);
     }
 
-    fn hears_in_room(&mut self, stream: StreamId, row: RowId) {
-        self.note(|| format!("{stream:?} hears {row} in the room"));
-        // The room may take it for an earlier stream with its address.
-        let Some(guest) = self.guests.get_mut(&stream) else {
-            return;
-        };
-        let before = guest.heard.last().copied();
-        guest.heard.push(row);
-        // Whose home could not take something may still hear it late, before he is told that he is not in the room any more.
-        if before.is_some_and(|before| before >= row) {
-            guest.late.get_or_insert(row);
+    /// A client reads a stanza of a room.
+    pub(crate) fn room_says(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
+        let room = stanza.from.as_ref()?.bare();
+        if let Kind::Presence(kind) = stanza.kind {
+            let x = stanza.child("x", USER).unwrap()?;
+            let mut codes = x.children().filter_map(|it| it.attribute("code"));
+            let last = self.speeches.keys().next_back().copied().unwrap_or(0);
+            let guest = self.guests.get_mut(&(room, stream))?;
+            if codes.any(|code| code == "110") {
+                // With full queues the room may have removed it in between, and its home refused the news.
+                let since = guest.inside_since.filter(|_| !self.has_failed);
+                guest.inside_since =
+                    (kind == PresenceType::Available).then(|| since.unwrap_or(last));
+            }
+            return None;
         }
+        let number = reading::numbered(stanza, "said")?;
+        if let Some(speech) = self
+            .speeches
+            .get_mut(&number)
+            .filter(|it| it.stream == stream)
+        {
+            speech.is_answered = true;
+            speech.is_refused |= stanza.is_error();
+            self.hold(!stanza.is_error() || self.has_failed, || {
+                format!("{stream:?} is told that said{number} failed, and nothing has failed")
+            });
+        }
+        let row = reading::row(stanza, &room)?;
+        let guest = self.guests.get_mut(&(room, stream))?;
+        // Until then the room may take it for an earlier stream with its address.
+        guest.inside_since?;
+        let newest = guest.heard.last().copied();
+        let is_new = guest.heard.insert(row);
+        // Exception: occupants on other servers may get a message again after a crash or a store failure.
+        let may_repeat = stream == REMOTE_STREAM && (self.has_crashed || self.has_failed);
+        self.hold(is_new || may_repeat, || {
+            format!("{stream:?} hears said{number} twice")
+        });
+        self.hold(!is_new || newest < Some(row), || {
+            format!("{stream:?} hears said{number} after a newer message")
+        });
+        Some(Hazard::RoomMessageHeard)
     }
 
     /// Everybody has read everything. The room has this archive and these occupants, and these streams live.
     pub(crate) fn room_at_the_end(
         &mut self,
-        archive: &[RowId],
+        room: &BareJid,
+        archive: &[(RowId, u64)],
         occupants: &BTreeSet<Jid>,
         living: &BTreeSet<StreamId>,
     ) {
-        self.guests.retain(|stream, _| living.contains(stream));
-        let guests: BTreeSet<Jid> = self
-            .guests
-            .values()
-            .map(|guest| guest.jid.clone())
-            .collect();
-        let mut broken = None;
-        if let Some(ghost) = occupants.iter().find(|it| !guests.contains(*it)) {
-            broken = Some(format!("{ghost} is in the room, and does not know it"));
-        }
-        // Whose home could take nothing for a while is not in the room any more, and may not have heard of that either. He hears it when
-        // he asks (XEP-0410).
-        if let Some(lost) = guests.iter().find(|it| !occupants.contains(*it))
-            && !self.has_failed
-        {
-            broken = Some(format!("{lost} takes himself to be in the room"));
-        }
-        self.guests
-            .retain(|_, guest| occupants.contains(&guest.jid));
-        for (stream, guest) in &self.guests {
-            if let Some(late) = guest.late {
-                broken.get_or_insert(format!(
-                    "{stream:?} hears {late} too late in the room: {:?}",
-                    guest.heard
-                ));
+        let guests = self.guests.iter();
+        let guests = guests.filter(|((it, stream), _)| it == room && living.contains(stream));
+        let (mut broken, mut known) = (Vec::new(), BTreeSet::new());
+        for ((_, stream), guest) in guests {
+            let Some(since) = guest
+                .inside_since
+                .filter(|_| occupants.contains(&guest.jid))
+            else {
+                // Exception: a room removes an occupant whose home refuses a stanza. Its client finds out by XEP-0410.
+                if !self.has_failed {
+                    broken.push(format!("{stream:?} has to rejoin {room}"));
+                }
+                continue;
+            };
+            known.insert(&guest.jid);
+            let mut due = archive.iter().filter(|(_, number)| *number > since);
+            if let Some((_, number)) = due.find(|(row, _)| !guest.heard.contains(row)) {
+                broken.push(format!("{stream:?} has missed said{number}"));
             }
-            let missed = guest.heard.first().and_then(|first| {
-                let since = archive.iter().filter(|row| *row >= first);
-                since.copied().find(|row| !guest.heard.contains(row))
-            });
-            if let Some(missed) = missed {
-                broken.get_or_insert(format!("{stream:?} has missed {missed} in the room"));
+            let is_open = |it: &Speech| it.room == *room && it.stream == *stream && !it.is_answered;
+            if let Some((number, _)) = self.speeches.iter().find(|(_, it)| is_open(it)) {
+                broken.push(format!("{stream:?} gets no answer to its said{number}"));
             }
         }
-        for (number, speech) in &self.speeches {
-            if self.guests.contains_key(&speech.stream) && !speech.is_answered {
-                let stream = speech.stream;
-                broken.get_or_insert(format!(
-                    "{stream:?} does not hear what it has said: {number}"
-                ));
-            }
+        if let Some(ghost) = occupants.iter().find(|it| !known.contains(it)) {
+            broken.push(format!("{ghost} is in {room}, and does not know it"));
         }
-        if let Some(broken) = broken {
+        broken.extend(self.disorder_in(archive));
+        if let Some(broken) = broken.into_iter().next() {
             self.break_with(|| broken);
         }
+    }
+
+    /// The archive has each sender's messages once, and in order.
+    fn disorder_in(&self, archive: &[(RowId, u64)]) -> Option<String> {
+        let mut last = BTreeMap::new();
+        archive.iter().find_map(|(_, number)| {
+            let speech = self.speeches.get(number).filter(|it| !it.is_refused)?;
+            let before = last
+                .insert(speech.stream, *number)
+                .filter(|it| it >= number)?;
+            Some(format!(
+                "said{number} is behind said{before} in the archive"
+            ))
+        })
     }
 }

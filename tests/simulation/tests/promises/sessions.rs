@@ -1,6 +1,8 @@
 //! What can be known of the sessions of an account from what they and their homes tell each other. What a home has been told
 //! and may not have handled yet is uncertain, and excuses it.
 
+use std::collections::BTreeSet;
+
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
 use rookery_storage::message_log::Purpose;
 
@@ -131,7 +133,9 @@ impl Promises {
     /// Its client has lost its connection, or is back.
     pub(crate) fn is_away(&mut self, (stream, node): (StreamId, usize), is_away: bool) {
         self.note(|| format!("   {stream:?} is away: {is_away}"));
-        if let Some(session) = self.sessions.get_mut(&stream) {
+        // The node that it has left may still say so.
+        let is_there = |it: &&mut Session| it.is_going || it.node.is_none_or(|it| it == node);
+        if let Some(session) = self.sessions.get_mut(&stream).filter(is_there) {
             session.is_away = is_away;
             session.has_arrived_at(node);
         }
@@ -192,6 +196,23 @@ impl Promises {
         going.for_each(|session| session.node = None);
     }
 
+    /// Resolves the sessions that were on their way when a node ended, by whether the routing table still has them.
+    pub(crate) fn locate(&mut self, is_listed: impl Fn(&Jid, StreamId) -> bool) {
+        self.sessions
+            .retain(|id, session| session.node.is_some() || is_listed(&session.jid, *id));
+        self.forget_lost_sessions();
+    }
+
+    pub(super) fn forget_lost_sessions(&mut self) {
+        for asked in self.requests.values_mut() {
+            // Exception: a request stays unanswered if the session that has it is lost with its node.
+            let is_lost = |stream| self.has_crashed && !self.sessions.contains_key(&stream);
+            asked.is_left_to_client |= asked.handed.is_some_and(is_lost);
+        }
+        let living: BTreeSet<_> = self.sessions.values().map(|it| it.jid.clone()).collect();
+        self.had.retain(|(jid, _)| living.contains(jid));
+    }
+
     /// A client says what priority it has.
     pub(super) fn says_priority(&mut self, presence: &Stanza) {
         let mut sessions = self.sessions.values_mut();
@@ -217,7 +238,7 @@ impl Promises {
 
     /// How many sessions there are, and how many of them wait for their clients.
     pub(crate) fn sessions(&self) -> (u64, u64) {
-        let sessions = self.sessions.values().filter(|it| it.node.is_some());
+        let sessions = self.sessions.values();
         let away = sessions.clone().filter(|session| session.is_away);
         (sessions.count() as u64, away.count() as u64)
     }

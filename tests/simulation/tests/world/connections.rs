@@ -17,13 +17,22 @@ use crate::promises::StreamId;
 impl World {
     /// A client connects to any node that answers.
     pub(super) fn connect(&mut self, at: usize) {
-        let answers = |node: &usize| !self.nodes[*node].life.is_frozen();
-        let nodes: Vec<_> = (0..self.nodes.len()).filter(answers).collect();
-        if nodes.is_empty() {
-            return;
+        let nodes = self.open_nodes();
+        if !nodes.is_empty() {
+            let node = self.random.pick(&nodes);
+            self.connect_to(at, node);
         }
+    }
+
+    /// The nodes that take connections.
+    pub(super) fn open_nodes(&self) -> Vec<usize> {
+        let nodes = self.nodes.iter();
+        let open = nodes.filter(|node| node.is_open.get() && !node.life.is_frozen());
+        open.map(|node| node.life.node).collect()
+    }
+
+    pub(crate) fn connect_to(&mut self, at: usize, node: usize) {
         self.connected += 1;
-        let node = self.random.pick(&nodes);
         let connection = Connection::new(&self.history, at, node);
         let client = &mut self.clients[at];
         client.is_stalled = false;
@@ -57,6 +66,18 @@ impl World {
         let lost = lost.filter(|(_, connection)| connection.borrow().node == node);
         for link in lost.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.forget(link);
+        }
+    }
+
+    /// A node that stops closes the connections that have no session yet.
+    pub(super) fn close_unbound_at(&mut self, node: usize) {
+        for (link, connection) in self.connections.clone() {
+            let mut connection = connection.borrow_mut();
+            if connection.node == node && !connection.has_session() {
+                connection.let_session_go(false);
+                drop(connection);
+                self.forget(link);
+            }
         }
     }
 

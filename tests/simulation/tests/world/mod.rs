@@ -3,6 +3,7 @@
 mod connections;
 mod nodes;
 mod people;
+mod script;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Jid};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore as _, Credentials, ScramKeys};
 use tokio::task::yield_now;
@@ -20,11 +21,12 @@ use crate::client::{Acks, Client};
 use crate::cluster::Cluster;
 use crate::connection::Connection;
 use crate::disk::Disk;
-use crate::history::{History, nodes};
-use crate::node::{HOST, Measured, Node, RESUMABLE, Stores, hall};
-use crate::promises::StreamId;
+use crate::history::History;
+use crate::node::{HOST, Measured, Node, REMOTE_USER, RESUMABLE, Stores, rooms};
+use crate::promises::{REMOTE_STREAM, StreamId};
 use crate::random::Random;
-use nodes::Event;
+use crate::stanzas;
+use nodes::{Event, Stop};
 
 const ACCOUNTS: [&str; 3] = ["romeo", "juliet", "nurse"];
 
@@ -39,7 +41,13 @@ pub(crate) struct World {
     history: Arc<History>,
     random: Random,
     stores: Stores,
-    nodes: Vec<Node>,
+    nodes: Vec<Rc<Node>>,
+    /// The orderly stop of each node, from its beginning to the next start.
+    stops: BTreeMap<usize, Stop>,
+    /// All nodes stop, and none starts before the last has ended.
+    is_restarting: bool,
+    /// The node to which the component is connected.
+    component: Option<usize>,
     /// What joins them, if there are several.
     cluster: Option<Arc<Cluster>>,
     /// What will happen to them.
@@ -52,15 +60,12 @@ pub(crate) struct World {
     sessions: u64,
     connected: Link,
     numbers: u64,
-    /// People meet in a room.
-    has_room: bool,
 }
 
 // === impl World ===
 
 impl World {
     pub(crate) async fn new(seed: u64, history: &Arc<History>) -> Self {
-        let mut random = Random::new(seed);
         let accounts = Arc::new(MemoryStore::new());
         let created = ACCOUNTS.map(|name| (account(name), credentials()));
         accounts.create_accounts(created.into()).await.unwrap();
@@ -69,25 +74,17 @@ impl World {
             disk: Arc::new(Disk::default()),
             since: Instant::now(),
         };
-        let count = nodes(seed);
-        let cluster = (count > 1).then(|| Cluster::new(history, count));
+        let count = history.setup.nodes;
         history.promises().is_shared = count > 1;
-        let start = |node| {
-            let shards = 1 + random.below(2);
-            Node::start(history, &stores, (node, shards), cluster.as_deref())
-        };
-        let nodes = (0..count).map(start).collect();
-        for node in 0..count {
-            if let Some(cluster) = &cluster {
-                cluster.serve(node, true);
-            }
-        }
         let mut world = Self {
             history: Arc::clone(history),
-            random,
+            random: Random::new(seed),
             stores,
-            nodes,
-            cluster,
+            nodes: Vec::new(),
+            stops: BTreeMap::new(),
+            is_restarting: false,
+            component: None,
+            cluster: (count > 1).then(|| Cluster::new(history, count)),
             planned: Vec::new(),
             clients: Vec::new(),
             links: Vec::new(),
@@ -95,26 +92,43 @@ impl World {
             sessions: 0,
             connected: 0,
             numbers: 0,
-            has_room: history.has_room(),
         };
-        if world.has_room {
-            let (hall, owner) = (hall(), account(ACCOUNTS[0]));
-            let made = world.nodes[0].rooms.create(&hall, &owner, None);
-            made.await.unwrap();
-        }
-        world.begin();
+        (0..count).for_each(|node| world.start(node));
+        world.prepare_services().await;
         world
     }
 
-    /// Plays a history to its end, or until a promise is broken.
-    pub(crate) async fn play(&mut self) {
+    /// Creates the rooms with their remote occupant, and the pubsub node.
+    async fn prepare_services(&self) {
+        let (setup, node, owner) = (self.history.setup, &self.nodes[0], account(ACCOUNTS[0]));
+        if !setup.has_rooms && !setup.has_services {
+            return;
+        }
+        sleep(Duration::from_secs(1)).await;
+        let remote = Jid::parse(REMOTE_USER).unwrap();
+        for room in rooms().iter().filter(|_| setup.has_rooms) {
+            node.services
+                .rooms
+                .create(room, &owner, None)
+                .await
+                .unwrap();
+            self.history.promises().joins(room, REMOTE_STREAM, &remote);
+            node.submit(stanzas::join(room, &remote).with_from(remote.clone()));
+        }
+        if setup.has_services {
+            node.submit(stanzas::create_node().with_from(owner.to_jid()));
+        }
+        sleep(Duration::from_secs(4)).await;
+    }
+
+    /// Lets chance decide what happens, until a promise is broken.
+    pub(crate) async fn generate(&mut self) {
+        self.begin();
         for _ in 0..STEPS {
-            self.step().await;
-            if self.is_broken() {
-                return;
+            if !self.is_broken() {
+                self.step().await;
             }
         }
-        self.end().await;
     }
 
     fn is_broken(&self) -> bool {
@@ -125,7 +139,7 @@ impl World {
         if self.random.happens(500) {
             let client = self.random.below(self.clients.len());
             self.client_acts(client);
-        } else if self.random.happens(30) {
+        } else if self.random.happens(42) {
             self.fault();
         } else {
             self.connection_acts();
@@ -149,7 +163,9 @@ impl World {
     }
 
     fn fault(&mut self) {
-        match self.random.below(10) {
+        match self.random.below(12) {
+            _ if self.history.setup.is_orderly => self.orderly_stop(),
+            10.. => self.orderly_stop(),
             0..=2 => self.node_fault(),
             3..=7 => self.history.set_failing(!self.history.is_failing()),
             _ => self.stores.disk.sync(),
@@ -158,8 +174,11 @@ impl World {
 
     /// No more faults: everybody reads and acknowledges all; whoever is away expires; each account gets one more client
     /// that takes what is left.
-    async fn end(&mut self) {
-        self.history.set_failing(false);
+    pub(crate) async fn end(&mut self) {
+        if self.is_broken() {
+            return;
+        }
+        self.history.stop_failing();
         self.until_as_planned().await;
         for client in &mut self.clients {
             client.is_stalled = false;
@@ -179,21 +198,31 @@ impl World {
             self.links.push(None);
             self.connect(self.clients.len() - 1);
         }
-        self.settle(Duration::from_secs(3)).await;
+        if self.history.setup.has_services {
+            let remote = Jid::parse(REMOTE_USER).unwrap();
+            self.nodes[0].submit(stanzas::list_items().with_from(remote));
+        }
+        let quiet = if self.history.setup.has_slow_dns {
+            8
+        } else {
+            3
+        };
+        self.settle(Duration::from_secs(quiet)).await;
         self.at_rest().await;
         let streams = self.clients.iter().zip(&self.links);
         let streams = streams.filter(|(client, link)| client.is_online() && link.is_some());
         let streams = streams.filter_map(|(client, _)| client.stream.as_ref());
-        let living: BTreeSet<StreamId> = streams.map(|stream| stream.id).collect();
+        let streams = streams.map(|stream| stream.id).chain([REMOTE_STREAM]);
+        let living: BTreeSet<StreamId> = streams.collect();
         let disk = &self.stores.disk;
         let hazards = self.history.promises().at_the_end(disk, &living);
         self.history.met_all(hazards);
-        if self.has_room {
-            let room = self.nodes[0].rooms.read(&hall()).await.unwrap();
+        self.history.promises().services_at_the_end(&living);
+        for jid in rooms().iter().filter(|_| self.history.setup.has_rooms) {
+            let room = self.nodes[0].services.rooms.read(jid).await.unwrap();
             let occupants = room.clients().into_iter().collect();
-            let said = disk.archive(&hall());
             let mut promises = self.history.promises();
-            promises.room_at_the_end(&said, &occupants, &living);
+            promises.room_at_the_end(jid, &disk.archive(jid), &occupants, &living);
         }
     }
 
@@ -225,7 +254,11 @@ impl World {
             self.history.promises().note(|| format!("{of_node:?}"));
             measured.add(&of_node);
         }
-        let promises = self.history.promises();
+        let mut promises = self.history.promises();
+        promises.locate(|jid, stream| {
+            let mut sessions = self.cluster.iter().flat_map(|it| it.sessions(&jid.bare()));
+            sessions.any(|it| it.0 == stream.0)
+        });
         let (sessions, detached) = promises.sessions();
         // What another node had taken up and comes back counts once more.
         let is_uneven = promises.has_fallen;

@@ -1,18 +1,27 @@
 //! What befalls nodes.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::World;
 use crate::hazard::Hazard;
-use crate::node::{Node, State};
+use crate::node::{Node, State, Stopped};
 
 /// So long a node acts that nobody hears.
 const LEASE: Duration = Duration::from_secs(10);
 
 /// After so long the others give it up.
 const GIVEN_UP: Duration = Duration::from_secs(15);
+
+/// How often the world looks whether a node has stopped or opened.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The outcome of an orderly stop, once there is one.
+pub(super) type Stop = Rc<RefCell<Option<Stopped>>>;
 
 /// Something that will happen to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,20 +34,24 @@ pub(super) enum Event {
     IsGivenUp,
     /// Its process is started again.
     Starts,
-    /// Its sessions have had time to go, and those that are left end.
+    /// It begins to stop in order.
     Stops,
+    /// Its process ends, if it has stopped.
+    Exits,
+    /// It serves, if it has restored its sessions.
+    Serves,
 }
 
 impl World {
     /// Something goes wrong with a node.
     pub(super) fn node_fault(&mut self) {
         let node = self.random.below(self.nodes.len());
-        if self.cluster.is_none() {
-            return self.crash(node);
-        }
         // One thing after the other.
         if !self.planned.is_empty() {
             return;
+        }
+        if self.cluster.is_none() {
+            return self.crash(node);
         }
         match self.random.below(10) {
             0..=1 => {
@@ -67,8 +80,7 @@ impl World {
                     let after = Duration::from_millis(self.random.below(9000) as u64);
                     self.plan(after, node, Event::Recovers);
                 } else {
-                    self.plan(LEASE, node, Event::Ends);
-                    self.replace(node, GIVEN_UP);
+                    self.give_up_later(node);
                 }
             }
             _ => self.drain(node),
@@ -81,28 +93,92 @@ impl World {
         self.plan(after, node, Event::Starts);
     }
 
-    /// The node gives all sessions away that others can take, and stops.
-    fn drain(&mut self, node: usize) {
-        let (Some(cluster), Some(among)) = (&self.cluster, &self.nodes[node].among) else {
+    /// A silent node loses its lease, is declared dead and is replaced.
+    pub(super) fn give_up_later(&mut self, node: usize) {
+        self.plan(LEASE, node, Event::Ends);
+        self.replace(node, GIVEN_UP);
+    }
+
+    /// Drains one node, or restarts all of them.
+    pub(super) fn orderly_stop(&mut self) {
+        if !self.planned.is_empty() {
             return;
-        };
+        }
+        let node = self.random.below(self.nodes.len());
+        if self.cluster.is_some() && self.random.happens(800) {
+            self.drain(node);
+        } else {
+            self.restart_all();
+        }
+    }
+
+    pub(crate) fn drain(&mut self, node: usize) {
         self.history.met(Hazard::NodeDrained);
-        self.history
-            .promises()
-            .note(|| format!("node {node} drains"));
-        cluster.serve(node, false);
-        let (peer_sessions, local_sessions) =
-            (among.joined.peer_sessions(), among.local_sessions.clone());
-        #[expect(clippy::disallowed_methods, reason = "it ends with the history")]
-        actix_rt::spawn(async move {
-            let within = Duration::from_secs(1);
-            peer_sessions
-                .give_all(&*local_sessions, within, || {})
-                .await;
-        });
-        self.plan(Duration::from_secs(4), node, Event::Stops);
-        self.plan(Duration::from_secs(5), node, Event::Ends);
-        self.replace(node, Duration::from_millis(5001));
+        self.plan(Duration::ZERO, node, Event::Stops);
+    }
+
+    pub(crate) fn restart_all(&mut self) {
+        self.history.met(Hazard::AllNodesRestarted);
+        self.is_restarting = true;
+        for node in 0..self.nodes.len() {
+            let after = Duration::from_millis(self.random.below(30) as u64);
+            self.plan(after, node, Event::Stops);
+        }
+    }
+
+    fn stop(&mut self, index: usize) {
+        let (node, stop) = (Rc::clone(&self.nodes[index]), Stop::default());
+        node.is_open.set(false);
+        self.close_unbound_at(index);
+        self.cluster.as_ref().inspect(|it| it.serve(index, false));
+        self.move_component_from(index);
+        self.stops.insert(index, Rc::clone(&stop));
+        #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
+        actix_rt::spawn(async move { stop.replace(Some(node.stop().await)) });
+        self.plan(POLL_INTERVAL, index, Event::Exits);
+    }
+
+    fn exit(&mut self, node: usize) {
+        let late_step = self.stops[&node].borrow().as_ref().map(|it| it.late_step);
+        let Some(late_step) = late_step else {
+            return self.plan(POLL_INTERVAL, node, Event::Exits);
+        };
+        if let Some(step) = late_step {
+            let mut promises = self.history.promises();
+            if !promises.has_failed && !self.history.setup.has_slow_dns {
+                promises.break_with(|| format!("node {node} stops too slowly: {step}"));
+            }
+        }
+        self.end_process(node, late_step.is_some());
+        self.give_up(node);
+        if !self.is_restarting {
+            let after = Duration::from_millis(self.random.below(20_000) as u64);
+            self.plan(after, node, Event::Starts);
+        } else if self.nodes.iter().all(|it| it.life.is_over()) {
+            self.is_restarting = false;
+            for node in 0..self.nodes.len() {
+                let after = Duration::from_millis(self.random.below(3000) as u64);
+                self.plan(after, node, Event::Starts);
+            }
+        }
+    }
+
+    fn give_up(&self, node: usize) {
+        if let (Some(cluster), Some(joined)) = (&self.cluster, &self.nodes[node].joined) {
+            cluster.give_up(node, joined);
+        }
+    }
+
+    /// The component connects to another node, if it was connected to this one or to none.
+    fn move_component_from(&mut self, node: usize) {
+        if self.history.setup.has_services && self.component.is_none_or(|it| it == node) {
+            let nodes = self.open_nodes();
+            self.component = (!nodes.is_empty()).then(|| self.random.pick(&nodes));
+            self.connected += 1;
+            if let Some(node) = self.component {
+                self.nodes[node].connect_component(self.connected);
+            }
+        }
     }
 
     fn plan(&mut self, after: Duration, node: usize, event: Event) {
@@ -123,7 +199,7 @@ impl World {
             }
             sleep_until(at).await;
             let (_, node, event) = self.planned.remove(place);
-            self.happens(node, event).await;
+            self.happens(node, event);
         }
         sleep_until(until).await;
     }
@@ -136,51 +212,76 @@ impl World {
         }
     }
 
-    async fn happens(&mut self, node: usize, event: Event) {
-        self.history
-            .promises()
-            .note(|| format!("node {node}: {event:?}"));
+    fn happens(&mut self, node: usize, event: Event) {
+        if !matches!(event, Event::Exits | Event::Serves) {
+            let mut promises = self.history.promises();
+            promises.note(|| format!("node {node}: {event:?}"));
+        }
         match event {
             Event::Recovers => self.nodes[node].life.set(State::Runs),
             Event::Ends => self.lose(node),
-            Event::IsGivenUp => {
-                if let (Some(cluster), Some(among)) = (&self.cluster, &self.nodes[node].among) {
-                    cluster.give_up(node, &among.joined);
-                }
-            }
+            Event::IsGivenUp => self.give_up(node),
             Event::Starts => self.start(node),
-            Event::Stops => self.nodes[node].close_all().await,
+            Event::Stops => self.stop(node),
+            Event::Exits => self.exit(node),
+            Event::Serves => self.serve(node),
         }
     }
 
     /// The process is killed, and with it the power is lost where it is alone. It starts again.
-    fn crash(&mut self, node: usize) {
+    pub(crate) fn crash(&mut self, node: usize) {
         self.lose(node);
         self.start(node);
     }
 
     fn lose(&mut self, node: usize) {
-        self.history
-            .promises()
-            .note(|| format!("node {node} is killed"));
+        self.history.met(Hazard::Crash);
+        self.end_process(node, true);
+    }
+
+    fn end_process(&mut self, node: usize, is_crash: bool) {
         self.nodes[node].kill();
         self.forget_all_at(node);
-        let is_alone = self.cluster.is_none();
-        if is_alone {
-            self.stores.disk.lose_power();
+        self.move_component_from(node);
+        let (is_alone, disk) = (self.cluster.is_none(), &self.stores.disk);
+        if is_alone && is_crash {
+            disk.lose_power();
         }
-        self.history.met(Hazard::Crash);
-        let disk = &self.stores.disk;
-        let hazards = self.history.promises().crashed((node, is_alone), disk);
+        let mut promises = self.history.promises();
+        promises.note(|| format!("node {node} ends, crash: {is_crash}"));
+        let hazards = if is_crash {
+            promises.crashed((node, is_alone), disk)
+        } else {
+            promises.exited((node, is_alone), disk)
+        };
         self.history.met_all(hazards);
     }
 
-    fn start(&mut self, node: usize) {
+    pub(super) fn start(&mut self, index: usize) {
         let shards = 1 + self.random.below(2);
         let cluster = self.cluster.as_deref();
-        self.nodes[node] = Node::start(&self.history, &self.stores, (node, shards), cluster);
-        if let Some(cluster) = cluster {
-            cluster.serve(node, true);
+        let node = Node::start(&self.history, &self.stores, (index, shards), cluster);
+        match self.nodes.get_mut(index) {
+            Some(former) => *former = Rc::clone(&node),
+            None => self.nodes.push(Rc::clone(&node)),
         }
+        let stopped = self.stops.remove(&index).and_then(|it| it.take());
+        let saved = stopped.map(|it| it.saved).unwrap_or_default();
+        if saved.is_empty() {
+            node.restore(saved).now_or_never().unwrap();
+        } else {
+            self.history.met(Hazard::SessionRestored);
+            #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
+            actix_rt::spawn(async move { node.restore(saved).await });
+        }
+        self.serve(index);
+    }
+
+    fn serve(&mut self, node: usize) {
+        if !self.nodes[node].is_open.get() {
+            return self.plan(POLL_INTERVAL, node, Event::Serves);
+        }
+        self.cluster.as_ref().inspect(|it| it.serve(node, true));
+        self.move_component_from(node);
     }
 }

@@ -10,8 +10,9 @@ use rookery_xml::Element;
 use super::{ACCOUNTS, World, account};
 use crate::client::{Acks, Client};
 use crate::connection::{Up, management};
-use crate::node::{HOST, hall};
-use crate::promises::{Asked, Sent};
+use crate::node::{COMPONENT, HOST, PUBSUB, REMOTE_USER, rooms};
+use crate::promises::{Asked, Sent, StreamId};
+use crate::stanzas;
 
 impl World {
     /// Each account has a few clients.
@@ -26,7 +27,7 @@ impl World {
         }
     }
 
-    fn client(&mut self, name: &str, resource: &str) -> Client {
+    pub(super) fn client(&mut self, name: &str, resource: &str) -> Client {
         let account = account(name);
         Client {
             history: self.history.clone(),
@@ -41,7 +42,7 @@ impl World {
                 Acks::WhenAsked,
                 Acks::WhenAsked,
             ]),
-            is_guest: self.has_room,
+            is_guest: true,
             is_stalled: false,
             is_resuming: false,
             stream: None,
@@ -67,14 +68,23 @@ impl World {
             }
             return;
         }
-        if self.has_room && self.random.happens(200) {
-            return self.speak(at);
+        let setup = self.history.setup;
+        if setup.has_rooms && self.random.happens(200) {
+            let room = self.random.below(rooms().len());
+            return self.speak(at, room);
+        }
+        if setup.has_services && self.random.happens(200) {
+            let service = self.random.pick(&[REMOTE_USER, COMPONENT, PUBSUB]);
+            return (0..=self.random.below(3)).for_each(|_| self.send_to_service(at, service));
         }
         match self.random.below(100) {
             0..=4 => self.cut(at),
             5 => self.say_goodbye(at),
             6..=8 => self.clients[at].is_stalled = !self.clients[at].is_stalled,
-            9..=12 => self.change_presence(at),
+            9..=12 => {
+                let priority = self.random.pick(&[-1, 0, 0, 1, 5]);
+                self.set_priority(at, priority);
+            }
             13..=24 if self.clients[at].acks == Acks::Sometimes => {
                 self.acknowledge(at);
             }
@@ -106,8 +116,7 @@ impl World {
         self.links[at] = None;
     }
 
-    fn change_presence(&mut self, at: usize) {
-        let priority = self.random.pick(&[-1, 0, 0, 1, 5]);
+    pub(crate) fn set_priority(&mut self, at: usize, priority: i8) {
         if let Some((client, mut up)) = self.writer(at) {
             client.priority = priority;
             let presence = client.presence();
@@ -136,20 +145,28 @@ impl World {
         } else {
             self.any_client()
         };
+        self.ask_of(at, to);
+    }
+
+    pub(crate) fn ask_of(&mut self, at: usize, to: Jid) {
+        let question = |number| {
+            let question = Stanza::iq(IqType::Get, format!("m{number}")).with_to(to);
+            question.with_payload(Element::new("ask", "test"))
+        };
+        if let Some((stream, number)) = self.say(at, question) {
+            let mut promises = self.history.promises();
+            promises.requests.insert(number, Asked::new(stream));
+        }
+    }
+
+    /// Has a client send a stanza with the next number, if it can write.
+    fn say(&mut self, at: usize, stanza: impl FnOnce(u64) -> Stanza) -> Option<(StreamId, u64)> {
         self.numbers += 1;
         let number = self.numbers;
-        let Some((client, mut up)) = self.writer(at) else {
-            return;
-        };
-        let Some(stream) = client.stream.as_ref().map(|stream| stream.id) else {
-            return;
-        };
-        let question = Stanza::iq(IqType::Get, format!("m{number}"));
-        let question = question.with_payload(Element::new("ask", "test"));
-        client.say(question.with_to(to), &mut up);
-        drop(up);
-        let mut promises = self.history.promises();
-        promises.requests.insert(number, Asked::new(stream));
+        let (client, mut up) = self.writer(at)?;
+        let stream = client.stream.as_ref()?.id;
+        client.say(stanza(number), &mut up);
+        Some((stream, number))
     }
 
     /// Sends a message to another account, to a client of one, or to its own account.
@@ -160,45 +177,49 @@ impl World {
         } else {
             other
         };
-        let is_passing = self.random.happens(80);
-        self.numbers += 1;
-        let number = self.numbers;
-        let Some((client, mut up)) = self.writer(at) else {
-            return;
-        };
-        let Some(stream) = client.stream.as_ref().map(|stream| stream.id) else {
-            return;
-        };
-        let message = Stanza::message(MessageType::Chat).with_id(format!("m{number}"));
-        let text = "but soft".repeat(if is_passing { 500 } else { 1 });
+        let is_unstored = self.random.happens(80);
+        self.send_to(at, &to, is_unstored);
+    }
+
+    pub(crate) fn send_to(&mut self, at: usize, to: &Jid, is_unstored: bool) {
+        let text = "but soft".repeat(if is_unstored { 500 } else { 1 });
         let body = Element::new("body", ns::CLIENT).with_text(text);
-        let mut message = message.with_to(to.clone()).with_payload(body);
-        if is_passing {
+        let message = Stanza::message(MessageType::Chat).with_to(to.clone());
+        let mut message = message.with_payload(body);
+        if is_unstored {
             message.append(Element::new("no-store", "urn:xmpp:hints"));
         }
         let treatment = Treatment::of(&message, Side::Recipient);
         let kept = (treatment.copies == Copies::Yes, treatment.owed);
-        let sent = Sent::new(stream, (client.jid.clone(), to.bare()), kept);
-        client.say(message, &mut up);
-        drop(up);
-        self.history.promises().messages.insert(number, sent);
+        if let Some((stream, number)) = self.say(at, |it| message.with_id(format!("m{it}"))) {
+            let sent = Sent::new(stream, (self.clients[at].jid.clone(), to.bare()), kept);
+            self.history.promises().messages.insert(number, sent);
+        }
     }
 
-    /// Says something in the room.
-    fn speak(&mut self, at: usize) {
-        self.numbers += 1;
-        let number = self.numbers;
-        let Some((client, mut up)) = self.writer(at) else {
+    /// Sends a message to one of the rooms.
+    pub(crate) fn speak(&mut self, at: usize, room: usize) {
+        let room = rooms()[room].clone();
+        let kind = MessageType::Groupchat;
+        let message = |number| stanzas::message(kind, format!("said{number}"), room.to_jid());
+        if let Some((stream, number)) = self.say(at, message) {
+            self.history.promises().speaks(room, stream, number);
+        }
+    }
+
+    /// Publishes an item, or sends a message to the remote user or the component.
+    pub(crate) fn send_to_service(&mut self, at: usize, service: &str) {
+        if service == PUBSUB {
+            if let Some((stream, number)) = self.say(at, stanzas::publish) {
+                self.history.promises().publishes(stream, number);
+            }
             return;
-        };
-        let Some(stream) = client.stream.as_ref().map(|stream| stream.id) else {
-            return;
-        };
-        let message = Stanza::message(MessageType::Groupchat).with_id(format!("said{number}"));
-        let body = Element::new("body", ns::CLIENT).with_text("what light");
-        client.say(message.with_to(hall().to_jid()).with_payload(body), &mut up);
-        drop(up);
-        self.history.promises().speaks(stream, number);
+        }
+        let to = Jid::parse(service).unwrap();
+        let message = |it| stanzas::message(MessageType::Chat, format!("out{it}"), to.clone());
+        if let Some((stream, number)) = self.say(at, message) {
+            self.history.promises().sends_outside(stream, number, &to);
+        }
     }
 
     fn any_client(&mut self) -> Jid {

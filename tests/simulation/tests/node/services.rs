@@ -1,0 +1,97 @@
+//! The services of a node: the server's own rooms and pubsub, and the modelled sockets.
+
+use std::sync::Arc;
+
+use actix_rt::ArbiterHandle;
+use rookery_accounts::Router;
+use rookery_delivery::{Nodes, Service, ServiceInlet, Services};
+use rookery_lifecycle::{Clock, TaskScope};
+use rookery_muc::Rooms;
+use rookery_pubsub::Pubsub;
+use rookery_storage::Store;
+use rookery_storage::message_log::MessageLog;
+use rookery_telemetry::Registry;
+
+use super::outside::Socket;
+use super::{HOST, Life, PUBSUB, ROOMS};
+use crate::history::History;
+
+#[derive(Clone, Debug)]
+pub(crate) struct NodeServices {
+    pub(crate) rooms: Rooms,
+    pubsub: Pubsub,
+    pub(super) remote: Arc<Socket>,
+    pub(super) component: Arc<Socket>,
+    pub(super) all: Services,
+}
+
+/// What the services need to run.
+pub(super) struct Running {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) log: Arc<dyn MessageLog>,
+    pub(super) arbiters: Vec<ArbiterHandle>,
+    pub(super) nodes: Option<Arc<dyn Nodes>>,
+    pub(super) scope: TaskScope,
+}
+
+impl NodeServices {
+    pub(super) fn new(
+        history: &Arc<History>,
+        life: &Arc<Life>,
+        clock: &Clock,
+        registry: &Registry,
+    ) -> Self {
+        let rooms = Rooms::new(rookery_muc::Parts {
+            config: rookery_muc::Config::default(),
+            domains: vec![ROOMS.to_owned()],
+            hosts: vec![HOST.to_owned()],
+            clock: clock.clone(),
+            registry: registry.clone(),
+        });
+        let pubsub = Pubsub::new(rookery_pubsub::Parts {
+            config: rookery_pubsub::Config::default(),
+            domains: vec![PUBSUB.to_owned()],
+            hosts: vec![HOST.to_owned()],
+            clock: clock.clone(),
+            registry: registry.clone(),
+        });
+        let [remote, component] = [false, true].map(|it| Socket::new(history, life, it));
+        let own: [Arc<dyn Service>; 3] = [
+            Arc::new(rooms.clone()),
+            Arc::new(pubsub.clone()),
+            component.clone(),
+        ];
+        let all = Services::new(own).with_others(remote.clone(), [HOST.to_owned()].into());
+        Self {
+            rooms,
+            pubsub,
+            remote,
+            component,
+            all,
+        }
+    }
+
+    pub(super) fn open(&self, router: &Router, running: Running) {
+        let inlet: Arc<dyn ServiceInlet> = Arc::new(router.clone());
+        for socket in [&self.remote, &self.component] {
+            let write = Arc::clone(socket).write(Arc::clone(&inlet));
+            running.scope.spawn("socket", write).unwrap();
+        }
+        self.pubsub.open(rookery_pubsub::Running {
+            store: Arc::clone(&running.store),
+            log: Arc::clone(&running.log),
+            inlet: Arc::clone(&inlet),
+            nodes: running.nodes.clone(),
+            scope: running.scope.clone(),
+        });
+        self.rooms.open(rookery_muc::Running {
+            store: running.store,
+            log: running.log,
+            arbiters: running.arbiters,
+            inlet,
+            nodes: running.nodes,
+            scope: running.scope,
+            secret: b"simulated".to_vec(),
+        });
+    }
+}

@@ -1,0 +1,91 @@
+//! The orderly stop of a node, in the steps of the server's `run/node/shutdown.rs`.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_accounts::SessionsToSave;
+use rookery_cluster::PeerSessions;
+use rookery_delivery::Close;
+use tokio::time::{sleep, timeout};
+
+use super::Node;
+use crate::cluster::Joined;
+
+/// The bound of each step: a fifth of the default `shutdown.timeout_seconds`.
+const STEP_TIMEOUT: Duration = Duration::from_secs(6);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How a node has stopped.
+#[derive(Debug)]
+pub(crate) struct Stopped {
+    /// The sessions that it has saved.
+    pub(crate) saved: Bytes,
+    /// The first step that ran out of time. The node then drops unfinished work, as in a crash.
+    pub(crate) late_step: Option<&'static str>,
+}
+
+impl Node {
+    /// Hands the sessions to other nodes or saves them, and finishes what is in flight. The log must say that this node drains.
+    pub(crate) async fn stop(&self) -> Stopped {
+        let mut late_step = None;
+        let mut step = |name, is_done: bool| late_step = late_step.or((!is_done).then_some(name));
+        let are_elsewhere = self.give_sessions().await;
+        let local_sessions = self.local_sessions.clone();
+        let mut saving = (!are_elsewhere).then(|| self.saved.begin(local_sessions));
+        step("sessions", self.close_sessions(saving.as_mut()).await);
+        let (remote, component) = (&self.services.remote, &self.services.component);
+        let is_writing = async || !remote.is_empty() || !component.is_empty();
+        step("sockets", until_quiet(is_writing).await);
+        component.is_connected.store(false, Ordering::Relaxed);
+        let closed = timeout(STEP_TIMEOUT, self.services.all.close());
+        step("services", closed.await.is_ok());
+        let peers = self.joined.as_ref().map(Joined::peer_sessions);
+        let is_busy = async || {
+            self.router.waits_for_nodes().await
+                || peers.as_ref().is_some_and(|it| !it.is_quiet())
+                || self.account_tasks.running() > 0
+                || is_writing().await
+        };
+        step("stanzas in flight", until_quiet(is_busy).await);
+        peers.iter().for_each(PeerSessions::stop_acknowledging);
+        let saved = match saving {
+            Some(saving) => saving.finish(STEP_TIMEOUT).await.0.into(),
+            None => Bytes::new(),
+        };
+        Stopped { saved, late_step }
+    }
+
+    /// Moves the resumable sessions to other nodes. False if no other node serves.
+    async fn give_sessions(&self) -> bool {
+        let Some(peers) = self.joined.as_ref().map(Joined::peer_sessions) else {
+            return false;
+        };
+        peers.until_draining(true).await;
+        let within = Duration::from_secs(1);
+        peers.give_all(&*self.local_sessions, within, || {}).await;
+        !peers.are_none()
+    }
+
+    async fn close_sessions(&self, saving: Option<&mut SessionsToSave>) -> bool {
+        self.router.close_all(Close::SystemShutdown).await;
+        let Some(saving) = saving else {
+            return until_quiet(async || self.router.sessions().await > 0).await;
+        };
+        let gathered = saving.gather(&self.router, 2 * STEP_TIMEOUT);
+        timeout(STEP_TIMEOUT, gathered).await.is_ok()
+    }
+}
+
+/// Waits until the node is not busy twice in a row. False if that takes too long.
+async fn until_quiet(is_busy: impl AsyncFn() -> bool) -> bool {
+    let quiet = async {
+        let mut times = 0;
+        while times < 2 {
+            sleep(POLL_INTERVAL).await;
+            times = if is_busy().await { 0 } else { times + 1 };
+        }
+    };
+    timeout(STEP_TIMEOUT, quiet).await.is_ok()
+}

@@ -1,0 +1,247 @@
+//! Scripted runs, one for each fault that a seed of the generator once found. They do not depend on the generator.
+//!
+//! A script fixes who does what; the seed varies the timing. `SIMULATION_SEED=N` plays one timing and prints what happened.
+
+use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
+use crate::setup::Setup;
+use crate::world::World;
+use crate::{run, setting};
+
+/// How many timings of each scenario are played.
+const TIMINGS: u64 = 30;
+
+const CHAT: Setup = Setup {
+    nodes: 3,
+    is_narrow: false,
+    has_rooms: false,
+    has_services: false,
+    is_orderly: false,
+    has_slow_dns: false,
+};
+const ROOMS: Setup = Setup {
+    has_rooms: true,
+    ..CHAT
+};
+const ALL: Setup = Setup {
+    has_services: true,
+    ..ROOMS
+};
+
+fn play(setup: Setup, script: impl AsyncFn(&mut World)) {
+    let one = setting("SIMULATION_SEED");
+    let seeds = one.map_or(0..setting("SIMULATION_SEEDS").unwrap_or(TIMINGS), |it| {
+        it..it + 1
+    });
+    let broken = seeds.filter_map(|seed| run(seed, setup, None, one.is_some(), &script).broken);
+    assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
+}
+
+/// Seeds 5988 and 7118: stanzas from before `<enable/>` that the connection had not written came behind later ones.
+#[test]
+fn a_connection_is_lost_while_stream_management_begins() {
+    play(Setup { nodes: 1, ..CHAT }, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        let juliet = world.begin_login("juliet/one", 0);
+        for _ in 0..6 {
+            world.send_to(romeo, &world.jid(juliet), true);
+            world.work(3).await;
+        }
+        world.stall(juliet);
+        world.send_to(romeo, &world.jid(juliet), false);
+        world.work(20).await;
+        world.resume_on(juliet, 0);
+    });
+}
+
+/// Seed 11462: a message had waited 15 seconds for a frozen node, and bounced as overdue at the next home.
+#[test]
+fn a_message_waits_for_a_frozen_home() {
+    play(CHAT, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        world.log_in("juliet/one", 1).await;
+        let juliet = world.log_in("juliet/two", 2).await;
+        world.work(1000).await;
+        world.freeze(1);
+        (0..20).for_each(|_| world.send_to(romeo, &world.jid(juliet), false));
+        world.work(50).await;
+    });
+}
+
+/// Seeds 12190 and 20494: the sender's next home resent a delivered message, which was routed anew and copied to a client that had it.
+#[test]
+fn a_delivered_message_is_resent_after_priorities_changed() {
+    play(CHAT, async |world| {
+        world.log_in("romeo/one", 0).await;
+        let romeo = world.log_in("romeo/two", 1).await;
+        let juliet = world.log_in("juliet/one", 2).await;
+        let other = world.log_in("juliet/two", 2).await;
+        world.log_in("romeo/three", 2).await;
+        world.set_priority(juliet, 1);
+        for _ in 0..6 {
+            world.send_to(romeo, &world.jid(juliet).bare().to_jid(), false);
+            world.work(12).await;
+        }
+        world.set_priority(other, 5);
+        world.crash(0);
+        world.work(100).await;
+    });
+}
+
+/// Seeds 11974, 16444, 18927 and 24996: a node crashed while a session moved. The checker lost track of the session and of the
+/// request that it had, and the home believed what the session's former node said of it.
+#[test]
+fn a_node_crashes_while_a_session_moves() {
+    play(CHAT, async |world| {
+        let romeo = world.log_in("romeo/one", 2).await;
+        let juliet = world.log_in("juliet/one", 0).await;
+        world.stall(juliet);
+        world.ask_of(romeo, world.jid(juliet));
+        world.send_to(romeo, &world.jid(juliet), false);
+        world.work(40).await;
+        world.resume_on(juliet, 1);
+        world.work(60).await;
+        let node = world.any(2);
+        world.crash(node);
+    });
+}
+
+/// Seed 12429: the queue to the home's node was full, and the answer to a request was dropped.
+#[test]
+fn an_answer_meets_a_full_queue_between_nodes() {
+    let setup = Setup {
+        is_narrow: true,
+        ..CHAT
+    };
+    play(setup, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        world.log_in("juliet/one", 0).await;
+        let juliet = world.log_in("juliet/two", 1).await;
+        let nurse = world.log_in("nurse/one", 1).await;
+        for _ in 0..20 {
+            world.ask_of(romeo, world.jid(juliet));
+            (0..8).for_each(|_| world.send_to(nurse, &world.jid(romeo), false));
+            world.work(3).await;
+        }
+    });
+}
+
+/// Seed 21717: the home's answer to an abandoned move was taken for that to the next one, so the session left too early.
+#[test]
+fn a_session_begins_to_move_twice() {
+    play(CHAT, async |world| {
+        let romeo = world.log_in("romeo/one", 2).await;
+        world.log_in("juliet/one", 2).await;
+        let juliet = world.log_in("juliet/two", 0).await;
+        for node in [1, 0, 1, 0, 1] {
+            (0..3).for_each(|_| world.send_to(romeo, &world.jid(juliet), false));
+            world.resume_on(juliet, node);
+            world.work(15).await;
+        }
+    });
+}
+
+/// Seed 22572: the store refused one message and kept the next, and the errors were lost in a crash. An exception covers the order of
+/// these two; everything else must hold.
+#[test]
+fn the_store_fails_and_then_the_home_crashes() {
+    play(CHAT, async |world| {
+        let romeo = world.log_in("romeo/one", 1).await;
+        let juliet = world.log_in("juliet/one", 0).await;
+        world.set_store_failing(true);
+        for _ in 0..8 {
+            world.send_to(romeo, &world.jid(juliet), false);
+            world.work(6).await;
+        }
+        world.crash(0);
+    });
+}
+
+/// Seeds 16062 and 24516: a join was stored although the client was refused, and the room forgot the refusal.
+#[test]
+fn the_store_fails_during_a_join_and_the_room_moves() {
+    play(ROOMS, async |world| {
+        world.log_in("romeo/one", 0).await;
+        world.set_store_failing(true);
+        for name in ["romeo/two", "juliet/one", "nurse/one"] {
+            world.begin_login(name, 0);
+            world.speak(0, 0);
+            world.work(60).await;
+        }
+        world.set_store_failing(false);
+        let node = 1 + world.any(2);
+        world.crash(node);
+    });
+}
+
+/// Seed 18477: after a failed write the room repeated old messages, also to a client that had newer ones.
+#[test]
+fn a_room_reloads_after_a_failed_write() {
+    play(ROOMS, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        world.log_in("juliet/one", 1).await;
+        for round in 0..150 {
+            world.set_store_failing(round > 130);
+            world.speak(romeo, usize::from(round > 2 && round < 140));
+            world.work(6).await;
+        }
+    });
+}
+
+/// Seed 22638: what a home had kept for a moving session was resent behind newer room messages.
+#[test]
+fn a_session_and_its_home_move_while_rooms_talk() {
+    play(ROOMS, async |world| {
+        let romeo = world.log_in("romeo/one", 2).await;
+        let juliet = world.log_in("juliet/one", 0).await;
+        let nurse = world.log_in("nurse/one", 0).await;
+        for round in 0..30 {
+            if round == 5 {
+                world.resume_on(juliet, 1);
+                world.resume_on(nurse, 2);
+            }
+            world.speak(romeo, round % 3);
+            world.send_to(romeo, &world.jid(juliet), round % 8 == 0);
+            world.work(6).await;
+        }
+    });
+}
+
+/// Lets three clients use everything while `stop` stops nodes in order.
+async fn traffic_during(world: &mut World, nodes: usize, stop: impl FnOnce(&mut World)) {
+    for (node, name) in ["romeo/one", "juliet/one", "nurse/one"].iter().enumerate() {
+        world.log_in(name, node % nodes).await;
+    }
+    let mut stop = Some(stop);
+    for round in 0..36 {
+        if let Some(stop) = stop.take_if(|_| round == 9) {
+            stop(world);
+        }
+        let client = round % 3;
+        world.speak(client, round / 3 % 3);
+        world.send_to_service(client, [PUBSUB, REMOTE_USER, COMPONENT][round / 3 % 3]);
+        world.reconnect();
+        world.work(15).await;
+    }
+}
+
+#[test]
+fn a_drain_loses_repeats_and_reorders_nothing() {
+    play(ALL, async |world| {
+        let node = world.any(3);
+        traffic_during(world, 3, |world| world.drain(node)).await;
+    });
+}
+
+#[test]
+fn nobody_rejoins_after_a_restart_of_the_only_node() {
+    play(Setup { nodes: 1, ..ALL }, async |world| {
+        traffic_during(world, 1, World::restart_all).await;
+    });
+}
+
+#[test]
+fn nobody_rejoins_after_a_restart_of_all_nodes() {
+    play(ALL, async |world| {
+        traffic_during(world, 3, World::restart_all).await;
+    });
+}
