@@ -254,6 +254,10 @@ fn service_router(parts: &Parts, metrics: &Metrics) -> Option<Arc<ServiceRouter>
 }
 
 impl Homes for Router {
+    fn has_rooms(&self, domain: &str) -> bool {
+        self.shards.services.has_rooms(domain)
+    }
+
     fn arbiter(&self, account: &BareJid) -> usize {
         self.shards.index_of(account.as_jid())
     }

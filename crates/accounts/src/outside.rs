@@ -58,7 +58,11 @@ impl Router {
         if let Some(nodes) = &self.shards.nodes {
             let mut sessions = nodes.sessions(&client.bare()).into_iter();
             let session = sessions.find(|(session, _)| session.jid == client);
-            return session.map_or(Bound::Nobody, |(session, _)| Bound::Session(session.id));
+            return match session {
+                Some((session, _)) => Bound::Session(session.id),
+                None if nodes.is_any_serving() => Bound::Nobody,
+                None => Bound::Unknown,
+            };
         }
         let Some(shard) = self.shards.of(&client) else {
             return Bound::Unknown;

@@ -5,7 +5,7 @@
 //! connections, and not their streams; their contacts notice nothing. What was written down is used once. After a crash
 //! there is nothing: clients log in anew, and get what they have not confirmed from the log.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    LocalSessions, MoveReason, NodeId, NotMoved, Peers, SessionKey, SessionTransfer,
+    Close, LocalSessions, MoveReason, NodeId, NotMoved, Peers, SessionKey, SessionTransfer,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
 use rookery_stanza::BareJid;
@@ -31,6 +31,9 @@ const NOWHERE: NodeId = NodeId(0);
 
 /// How often is looked whether all is settled.
 const LOOK: Duration = Duration::from_millis(20);
+
+/// When all nodes stop at once, each keeps its homes for this time, for what the clients of the others have sent last.
+const LINGER: Duration = Duration::from_secs(1);
 
 /// So many accounts come back at once: the nodes agree on many in one go.
 const AT_ONCE: usize = 1024;
@@ -66,8 +69,7 @@ pub struct SessionsToSave {
     saved: SavedSessions,
     local_sessions: Arc<dyn LocalSessions>,
     /// The streams of those that were asked.
-    asked: HashSet<Box<str>>,
-    sessions: Vec<BoxFuture<'static, Result<(), NotMoved>>>,
+    asked: BTreeMap<Box<str>, BoxFuture<'static, Result<(), NotMoved>>>,
 }
 
 /// The accounts in what was written down: each record behind its length.
@@ -92,8 +94,7 @@ impl SavedSessions {
         let mut asleep = SessionsToSave {
             saved: self.clone(),
             local_sessions,
-            asked: HashSet::new(),
-            sessions: Vec::new(),
+            asked: BTreeMap::new(),
         };
         asleep.ask();
         asleep
@@ -211,6 +212,14 @@ impl SessionsToSave {
                 "not all sessions can be kept: something that their clients sent is not settled"
             );
         }
+        if self
+            .saved
+            .others
+            .as_ref()
+            .is_some_and(|it| it.is_any_alive())
+        {
+            sleep(LINGER).await;
+        }
     }
 
     async fn until_settled(&mut self, router: &Router) {
@@ -221,19 +230,22 @@ impl SessionsToSave {
                 return;
             }
             sleep(LOOK).await;
-            // Some may still come from other nodes that stop as well.
+            // Some may still be binding, or come from other nodes that stop as well.
             self.ask();
+            router.close_all(Close::SystemShutdown).await;
         }
     }
 
-    /// Asks those that were not asked yet.
+    /// Asks those that were not asked yet, or have refused.
     fn ask(&mut self) {
+        // An answer before `finish` is a refusal: the session was about to move to another node.
+        self.asked
+            .retain(|_, answer| answer.now_or_never().is_none());
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
-            if !self.asked.contains(&stream) && self.saved.saves(&account) {
+            if !self.asked.contains_key(&stream) && self.saved.saves(&account) {
                 let why = MoveReason::GivenAway;
                 let asked = self.local_sessions.give(&account, &stream, NOWHERE, why);
-                self.sessions.push(asked);
-                self.asked.insert(stream);
+                self.asked.insert(stream, asked);
             }
         }
     }
@@ -243,7 +255,10 @@ impl SessionsToSave {
         if self.saved.state.is_quiet.set(()).is_err() {
             tracing::error!("the sessions of this node are written down twice");
         }
-        if timeout(within, join_all(self.sessions)).await.is_err() {
+        if timeout(within, join_all(self.asked.into_values()))
+            .await
+            .is_err()
+        {
             tracing::info!("some sessions are not written down in time");
         }
         let written = mem::take(&mut *self.saved.state.written.lock());

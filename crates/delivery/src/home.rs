@@ -68,6 +68,12 @@ pub trait Homes: Send + Sync + fmt::Debug {
     /// and connections run there too.
     fn arbiter(&self, account: &BareJid) -> usize;
 
+    /// Whether this domain has rooms of this server, whose messages come in the order of their row ids.
+    fn has_rooms(&self, domain: &str) -> bool {
+        let _ = domain;
+        false
+    }
+
     /// Binds a resource. Answered once no other session has it.
     fn bind(&self, request: BindRequest) -> BoxFuture<'static, Result<BoundResource, BindRefused>>;
 

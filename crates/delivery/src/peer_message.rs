@@ -184,6 +184,9 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
+    /// Whether any node serves. If none does, all stop or start, and sessions may be saved.
+    fn is_any_serving(&self) -> bool;
+
     /// Whether the run of a node has not ended.
     fn is_alive(&self, node: NodeId) -> bool;
 

@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::{BoxFuture, join_all};
-use rookery_stanza::{
-    BareJid, Condition, ErrorType, IngressId, IqType, Jid, Kind, Stanza, StanzaError,
-};
+use rookery_stanza::{BareJid, Condition, ErrorType, IngressId, Jid, Kind, Stanza, StanzaError};
 
 use crate::credit::Permit;
 use crate::peer_message::Source;
@@ -105,6 +103,11 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn placement(&self, to: &Jid) -> Placement {
         let _ = to;
         Placement::AnyNode
+    }
+
+    /// Whether its domains have rooms that send their messages in the order of their row ids.
+    fn has_rooms(&self) -> bool {
+        false
     }
 
     /// The component of this domain has connected to another node: its stream here ends, if there is one.
@@ -213,10 +216,10 @@ impl ForService {
             let permit = outward.permit.as_ref();
             permit.is_some_and(|permit| permit.since() < before)
         };
-        let is_answer = |kind: Kind| kind.is_error() || kind == Kind::Iq(IqType::Result);
         let mut overdue = Vec::new();
         if waiting.iter().any(is_overdue) {
-            let goes_back = |outward: &Self| is_overdue(outward) && !is_answer(outward.stanza.kind);
+            let goes_back =
+                |outward: &Self| is_overdue(outward) && !outward.stanza.kind.is_answer();
             let left: Vec<_>;
             (overdue, left) = waiting.drain(..).partition(goes_back);
             *waiting = left.into();
@@ -330,6 +333,11 @@ impl Services {
                 why: Unreachable::Absent,
             })),
         }
+    }
+
+    /// Whether this domain has rooms of this server.
+    pub fn has_rooms(&self, domain: &str) -> bool {
+        self.of(domain).is_some_and(|it| it.has_rooms())
     }
 
     /// Whether a service has this domain.

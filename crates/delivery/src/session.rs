@@ -42,7 +42,10 @@ pub enum Custody {
     Log(RowId),
     /// Nobody, and nobody misses it: a carbon copy (XEP-0280), or a result of a query that can be asked
     /// again.
-    Copy,
+    /// A carbon of an archived message has the id of that row.
+    Copy(Option<RowId>),
+    /// A carbon of a message that was resent after a crash. A session drops it if it has had this row, or a newer one.
+    RepeatedCopy(RowId),
 }
 
 /// Why a session is asked to end.
@@ -105,11 +108,16 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
 // === impl Custody ===
 
 impl Custody {
+    /// Whether nobody misses the stanza.
+    pub fn is_copy(self) -> bool {
+        matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
+    }
+
     /// The row in the account's log, if it has one that is owed.
     pub fn row(self) -> Option<RowId> {
         match self {
             Self::Log(row) => Some(row),
-            Self::Session | Self::Copy => None,
+            Self::Session | Self::Copy(_) | Self::RepeatedCopy(_) => None,
         }
     }
 }

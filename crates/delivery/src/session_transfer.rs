@@ -75,6 +75,9 @@ pub trait Peers: SessionTransfer {
     /// Whether another member is starting, or has stopped in order. It may be about to restore sessions that it has saved.
     fn is_any_returning(&self) -> bool;
 
+    /// Whether another node is alive.
+    fn is_any_alive(&self) -> bool;
+
     /// Waits until each other member has served since this call, at most for 10 seconds.
     fn until_returned(&self) -> BoxFuture<'_, ()>;
 

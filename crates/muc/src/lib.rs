@@ -11,6 +11,7 @@ mod config;
 mod home;
 mod metrics;
 mod ns;
+mod progress;
 pub mod room;
 mod service;
 

@@ -126,6 +126,16 @@ impl Members {
             .map(|(id, _)| id)
     }
 
+    /// The nodes among which homes are placed: those that serve. While all nodes stop or start at once, all that are alive.
+    pub fn hosting(&self) -> impl Iterator<Item = MemberId> {
+        let fallback = self.serving().next().is_none().then(|| self.iter());
+        let alive = fallback
+            .into_iter()
+            .flatten()
+            .filter(|(_, member)| member.run.is_some());
+        self.serving().chain(alive.map(|(id, _)| id))
+    }
+
     /// The version that log, wire and snapshots have now; 0 before the first node registered.
     pub fn version(&self) -> u32 {
         self.version

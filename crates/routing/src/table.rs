@@ -79,7 +79,7 @@ impl Table {
     }
 
     /// The home of an account: the node of its oldest session that has its resource, else the serving node that
-    /// its address belongs to. `None` when no node serves.
+    /// its address belongs to. `None` when no node is alive.
     pub fn home(&self, account: &BareJid) -> Option<MemberId> {
         match self.first(account, |_| true) {
             Some((_, acting)) => self.members.read().owner(acting),
@@ -89,7 +89,7 @@ impl Table {
 
     /// The serving node that the address of an account belongs to: its home as long as it has no session.
     pub fn seat(&self, account: &BareJid) -> Option<MemberId> {
-        rendezvous::place(account.as_str(), self.members.read().serving())
+        rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
     /// Whether the home of an account is this member, and since when at the latest: an index of the log at which it was.
@@ -174,7 +174,7 @@ impl Table {
         };
         let home = |run: Option<RunId>| match run {
             Some(run) => members.owner(run),
-            None => rendezvous::place(account.as_str(), members.serving()),
+            None => rendezvous::place(account.as_str(), members.hosting()),
         };
         let (from, to) = (home(before), home(after));
         let is_here = |route: &Route| members.owner(route.acting()) == Some(*own);

@@ -23,6 +23,7 @@ use crate::link::{
 use crate::managed::Managed;
 use crate::metrics::Limiter;
 use crate::port::Port;
+use crate::positions::Positions;
 use crate::repeats::Repeats;
 use crate::state::Session;
 use crate::stream_management::DetachedEnd;
@@ -55,6 +56,7 @@ pub struct SessionActor {
     pub(crate) gate: Gate,
     /// Deliveries that came after the end.
     pub(crate) late: Vec<Delivery>,
+    pub(crate) positions: Positions,
     /// What came of rooms, once anything did.
     pub(crate) repeats: Option<Box<Repeats>>,
 }
@@ -112,6 +114,7 @@ impl SessionActor {
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
+                positions: Positions::default(),
                 repeats: None,
             };
             actor.bind(wanted, ctx);
@@ -286,17 +289,20 @@ impl SessionActor {
         }
     }
 
-    /// What a room says a second time, the client does not get twice.
+    /// Drops the room messages and carbons that the client has been sent before.
     fn leave_out_repeats(&mut self, batch: &mut Vec<Delivery>) {
-        let is_of_room = |it: &Delivery| it.stanza.kind == Kind::Message(MessageType::Groupchat);
-        if !batch.iter().any(is_of_room) {
-            return;
-        }
-        let repeats = self.repeats.get_or_insert_default();
-        let repeated = batch.extract_if(.., |it| repeats.include(&it.stanza));
-        let repeated: Vec<Delivery> = repeated.collect();
-        self.budget.give_back(sizes(&repeated));
-        self.shared.metrics.repeated.add(repeated.len() as u64);
+        let shared = &self.shared;
+        batch.retain(|it| {
+            let has_rooms = |domain: &str| shared.homes.has_rooms(domain);
+            let is_of_room = it.stanza.kind == Kind::Message(MessageType::Groupchat);
+            let is_duplicate = self.positions.is_duplicate(it, has_rooms)
+                || is_of_room && self.repeats.get_or_insert_default().include(&it.stanza);
+            if is_duplicate {
+                self.budget.give_back(it.stanza.size());
+                shared.metrics.repeated.increment();
+            }
+            !is_duplicate
+        });
     }
 
     /// Takes what the home delivers. For a client that is away it waits, if there is a place for it.

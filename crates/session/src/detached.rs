@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Addr, AsyncContext, Context, Handler, SpawnHandle};
-use rookery_delivery::{Close, Custody, Delivery};
+use rookery_delivery::{Close, Delivery};
 use rookery_stanza::{Condition, Kind};
 
 use crate::actor::{Attachment, RETRY, SessionActor};
@@ -144,10 +144,12 @@ impl SessionActor {
     }
 
     fn report_messages(&self, messages: Vec<Delivery>, ctx: &mut Ctx) {
-        let returns = self
-            .managed
-            .as_ref()
-            .is_some_and(|managed| managed.takeover.is_some());
+        // To the home, a report would mean that a session which is leaving stays.
+        let returns = self.is_leaving()
+            || self
+                .managed
+                .as_ref()
+                .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, Attachment::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
             return;
@@ -296,7 +298,7 @@ impl SessionActor {
 
 /// Whether its client is called for it: a message, and no copy of one.
 fn is_message(delivery: &Delivery) -> bool {
-    matches!(delivery.stanza.kind, Kind::Message(_)) && delivery.custody != Custody::Copy
+    matches!(delivery.stanza.kind, Kind::Message(_)) && !delivery.custody.is_copy()
 }
 
 impl Handler<Takeover> for SessionActor {

@@ -3,7 +3,7 @@
 use std::mem;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use rookery_delivery::{Close, Custody, Delivery};
+use rookery_delivery::{Close, Delivery};
 use rookery_stanza::Kind;
 
 use crate::actor::{Attachment, RETRY, SessionActor, sizes};
@@ -106,7 +106,7 @@ fn is_missed(delivery: &Delivery) -> bool {
         Kind::Iq(kind) => kind.is_request(),
         Kind::Presence(_) => false,
     };
-    is_wanted && delivery.custody != Custody::Copy
+    is_wanted && !delivery.custody.is_copy()
 }
 
 // === impl DetachedEnd ===

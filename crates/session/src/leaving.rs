@@ -189,6 +189,7 @@ impl SessionActor {
             is_away: (managed.detached.as_ref()).is_some_and(|detached| detached.is_told),
             is_over: !matches!(leaving.end, None | Some(DetachedEnd::Stopped)),
             state,
+            positions: self.positions.clone(),
             repeats: self.repeats.clone(),
         };
         let gone = session_transfer.go(&saved.key, leaving.to, saved.to_record().into());

@@ -22,6 +22,7 @@ mod local_sessions;
 mod managed;
 mod metrics;
 mod port;
+mod positions;
 mod repeats;
 mod resumable_streams;
 mod room_push;

@@ -115,6 +115,7 @@ impl SessionActor {
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
+                positions: std::mem::take(&mut saved.positions),
                 repeats: saved.repeats.take(),
             };
             actor.settle_in(saved, ctx);
@@ -132,6 +133,7 @@ impl SessionActor {
             is_away,
             is_over,
             state: _,
+            positions: _,
             repeats: _,
         } = saved;
         let core = management.with_limits(shared.config.get().limits());

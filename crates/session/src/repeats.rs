@@ -1,7 +1,7 @@
-//! Messages of rooms that come a second time.
+//! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! When the node of a room falls, its next home says once more what may not have come to everybody. The id that the room has given to
-//! a message (XEP-0359) tells which these are.
+//! [`Positions`](crate::positions::Positions) does this for the rooms of this server. The hashes remain for rooms of other servers,
+//! and for sessions that move to or from a node whose version has no positions.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -8,6 +8,7 @@ use rookery_delivery::{Delivery, SessionId, SessionKey};
 use rookery_stanza::{Jid, RowId};
 use rookery_storage::record::{Record, RecordError};
 
+use crate::positions::Positions;
 use crate::repeats::Repeats;
 use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedMessage};
 
@@ -27,6 +28,8 @@ pub struct SavedSession {
     /// What its home knows of it ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty if it was written down
     /// by a version that had this elsewhere.
     pub state: Bytes,
+    /// The newest rows that it was handed.
+    pub positions: Positions,
     /// The last messages that its client has got from rooms, which may come once more.
     pub repeats: Option<Box<Repeats>>,
 }
@@ -50,6 +53,44 @@ struct SavedSessionMessage {
     state: Bytes,
     #[prost(fixed64, repeated, tag = "8")]
     repeats: Vec<u64>,
+    #[prost(message, repeated, tag = "9")]
+    positions: Vec<PositionMessage>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct PositionMessage {
+    /// Empty for the log of the account.
+    #[prost(string, tag = "1")]
+    room: String,
+    #[prost(fixed64, tag = "2")]
+    order: u64,
+    #[prost(fixed64, tag = "3")]
+    salt: u64,
+}
+
+fn write_positions(positions: &Positions) -> Vec<PositionMessage> {
+    let account = positions.account.map(|row| ("", row));
+    let rooms = positions.rooms.iter().map(|(room, row)| (&**room, *row));
+    let write = |(room, row): (&str, RowId)| PositionMessage {
+        room: room.to_owned(),
+        order: row.order(),
+        salt: row.salt(),
+    };
+    account.into_iter().chain(rooms).map(write).collect()
+}
+
+fn read_positions(messages: Vec<PositionMessage>) -> Positions {
+    let mut positions = Positions::default();
+    for PositionMessage { room, order, salt } in messages {
+        let row = RowId::from_halves(order, salt);
+        if room.is_empty() {
+            positions.account = Some(row);
+        } else {
+            positions.rooms.push((room.into(), row));
+        }
+    }
+    positions.rooms.sort_unstable();
+    positions
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -78,6 +119,7 @@ impl Record for SavedSession {
             is_away: self.is_away,
             is_over: self.is_over,
             state: self.state.clone(),
+            positions: write_positions(&self.positions),
             repeats: self.repeats.iter().flat_map(|it| it.hashes()).collect(),
         }
         .encode_to_vec()
@@ -109,6 +151,7 @@ impl Record for SavedSession {
             is_away: message.is_away,
             is_over: message.is_over,
             state: message.state,
+            positions: read_positions(message.positions),
             repeats: Repeats::read(message.repeats),
         })
     }
@@ -181,6 +224,7 @@ mod tests {
             is_away: messages > 0,
             is_over: false,
             state: Bytes::new(),
+            positions: Positions::default(),
             repeats: None,
         }
     }
@@ -200,11 +244,16 @@ mod tests {
     fn what_its_home_knows_and_its_client_has_not_confirmed_comes_along() {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
+            positions: Positions {
+                account: Some(RowId::from_halves(1, 2)),
+                rooms: vec![("a@rooms.example".into(), RowId::from_halves(3, 4))],
+            },
             repeats: Repeats::read(vec![7]),
             ..saved(2, None)
         };
         let read = SavedSession::from_record(&session.to_record()).unwrap();
         assert_eq!((&*read.state, read.rows().len()), (&b"known"[..], 2));
+        assert_eq!(read.positions, session.positions);
         assert!(read.repeats.unwrap().hashes().eq([7]));
     }
 

@@ -1,6 +1,9 @@
 //! What is read of a stanza: which message it is, which row, and whether it is a copy.
 
+use rookery_delivery::{PeerMessage, Stanzas};
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza, ns};
+
+use crate::promises::StreamId;
 
 /// The number of a message or request, as its id says.
 pub(crate) fn number(stanza: &Stanza) -> Option<u64> {
@@ -108,4 +111,33 @@ pub(crate) fn brief(stanza: &Stanza) -> String {
     let error = error.and_then(|it| Some(format!(": {}", it.children().next()?.name())));
     let error = error.unwrap_or_default();
     format!("{kind}{number} from {from} for {to}{late}{error}")
+}
+
+/// A peer message in a few words.
+pub(crate) fn peer_message(message: &PeerMessage) -> String {
+    // The name of a variant, without its fields.
+    let name = |debug: String| {
+        debug
+            .split(['(', ' '])
+            .next()
+            .unwrap_or_default()
+            .to_owned()
+    };
+    match message {
+        PeerMessage::Stanzas(Stanzas::One(stanza, _) | Stanzas::Many(stanza, _))
+        | PeerMessage::ForService(stanza, _) => brief(stanza),
+        PeerMessage::FromSession(key, said) => {
+            format!("{} of {:?}", name(format!("{said:?}")), StreamId(key.id.0))
+        }
+        PeerMessage::ToSession(key, told) => {
+            format!("{} for {:?}", name(format!("{told:?}")), StreamId(key.id.0))
+        }
+        PeerMessage::Register(account, sessions) => {
+            let sessions = sessions
+                .iter()
+                .map(|it| (StreamId(it.key.id.0), it.is_suspended));
+            format!("Register {account} {:?}", sessions.collect::<Vec<_>>())
+        }
+        other => format!("{other:?}"),
+    }
 }

@@ -11,7 +11,7 @@
 
 use bytes::Bytes;
 use rookery_archive::{Push, Side, Treatment};
-use rookery_delivery::{Limit, SessionId, SessionKey};
+use rookery_delivery::{Custody, Limit, SessionId, SessionKey};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError};
 use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpose};
@@ -223,7 +223,13 @@ impl Account {
                 });
             }
             _ => {
-                self.copy(&stanza, treatment, Side::Sender, &[], step.now());
+                self.copy(
+                    (&stanza, Custody::Copy(None)),
+                    treatment,
+                    Side::Sender,
+                    &[],
+                    step.now(),
+                );
                 step.now().pass_on(stanza, ingress);
             }
         }
@@ -317,11 +323,11 @@ impl Account {
         step.append_row(append);
     }
 
-    /// The row of a message is durable, and has this id.
+    /// The row of a message is durable, and has this id. `is_repeat`: it was so before, and the message was resent after a crash.
     pub(super) fn appended(
         &mut self,
         append: Append,
-        row: RowId,
+        (row, is_repeat): (RowId, bool),
         cx: &Context<'_>,
         step: &mut Step,
     ) {
@@ -331,16 +337,18 @@ impl Account {
             purpose,
             treatment,
             plan,
-            received,
             ..
         } = append;
         self.owed.last = self.owed.last.max(Some(row));
-        // It was there before: a home had it that has fallen since, and who gets it now gets it late (XEP-0203).
-        let since = Some(row.time()).filter(|since| *since < received);
+        let copy = if is_repeat {
+            Custody::RepeatedCopy(row)
+        } else {
+            Custody::Copy(Some(row))
+        };
         let own = |account: &Self| {
             let mut own = account.with_id(stanza.clone(), row, &purpose, cx);
-            if let Some(since) = since {
-                account.note_delay(&mut own, since);
+            if is_repeat {
+                account.note_delay(&mut own, row.time()); // XEP-0203
             }
             own
         };
@@ -348,38 +356,41 @@ impl Account {
             Plan::PassOn(_) | Plan::Tell => {
                 if self.wants_copies() {
                     let own = own(self);
-                    self.copy(&own, treatment, Side::Sender, &[], step.now());
+                    self.copy((&own, copy), treatment, Side::Sender, &[], step.now());
                 }
                 if let Plan::PassOn(_) = plan {
                     step.now().pass_on(stanza, ingress);
                 }
             }
-            Plan::HandTo(to) => {
+            Plan::HandTo(mut gets_it) => {
                 let own = own(self);
                 self.owed.handed = self.owed.handed.max(Some(row));
-                let outcome = if purpose.is_owed() {
-                    self.hand_row(&to, &own, row, cx, step)
+                let outcome = if !purpose.is_owed() {
+                    self.hand_archived(&gets_it, &own, step)
+                } else if is_repeat {
+                    gets_it = self.hand_from_log(row, step);
+                    Outcome::Offline
                 } else {
-                    self.hand_archived(&to, &own, step)
+                    self.hand_row(&gets_it, &own, row, cx, step)
                 };
                 step.now().settled(stanza.kind, outcome);
-                let mut gets_it = to;
                 if purpose.is_owed() && !self.sessions.have(row) {
                     // Whoever it was for has left meanwhile.
                     gets_it.extend(self.next_heir());
                 }
-                self.copy_received(&own, treatment, &gets_it, cx, step.now());
-                let is_unseen = || {
-                    let mut sessions = self.sessions.iter();
-                    is_call(&stanza) || sessions.any(|session| !session.is_attended(cx))
-                };
+                self.copy_received((&own, copy), treatment, &gets_it, cx, step.now());
                 // Also for what is only in the archive, since no more may be owed, somebody is called.
                 let may_call = purpose.is_owed() || treatment.push != Push::No;
-                if may_call && (outcome == Outcome::Offline || is_unseen()) {
+                if may_call && (outcome == Outcome::Offline || self.may_go_unseen(&stanza, cx)) {
                     self.wait(&[(stanza, Some(row))], cx, step);
                 }
             }
         }
+    }
+
+    /// Whether a delivered message may still need a push notification.
+    fn may_go_unseen(&self, message: &Stanza, cx: &Context<'_>) -> bool {
+        is_call(message) || self.sessions.iter().any(|it| !it.is_attended(cx))
     }
 }
 

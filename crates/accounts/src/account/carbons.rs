@@ -33,7 +33,7 @@ impl Account {
     /// itself was for, and to those that it is hidden from.
     pub(super) fn copy_received(
         &mut self,
-        message: &Stanza,
+        (message, custody): (&Stanza, Custody),
         treatment: Treatment,
         to: &[SessionId],
         cx: &Context<'_>,
@@ -44,16 +44,22 @@ impl Account {
         }
         let mut without = self.hidden_from(message, cx);
         if without.is_empty() {
-            return self.copy(message, treatment, Side::Recipient, to, out);
+            return self.copy((message, custody), treatment, Side::Recipient, to, out);
         }
         without.extend_from_slice(to);
-        self.copy(message, treatment, Side::Recipient, &without, out);
+        self.copy(
+            (message, custody),
+            treatment,
+            Side::Recipient,
+            &without,
+            out,
+        );
     }
 
     /// Sends a copy of a message to each client that enabled carbons, but to its sender and to these sessions.
     pub(super) fn copy(
         &mut self,
-        message: &Stanza,
+        (message, custody): (&Stanza, Custody),
         treatment: Treatment,
         side: Side,
         but: &[SessionId],
@@ -83,7 +89,13 @@ impl Account {
         let copy = Carbon::new(direction, message).into_message(&self.jid, kind);
         for session in self.sessions.iter_mut().filter(|session| wants(session)) {
             let stanza = copy.clone().with_to(session.key.jid.clone());
-            session.give(as_copy(stanza), out);
+            session.give(
+                Delivery {
+                    custody,
+                    ..as_copy(stanza)
+                },
+                out,
+            );
         }
     }
 }
@@ -92,7 +104,7 @@ impl Account {
 pub(super) fn as_copy(stanza: Stanza) -> Delivery {
     Delivery {
         stanza,
-        custody: Custody::Copy,
+        custody: Custody::Copy(None),
         since: None,
     }
 }

@@ -63,8 +63,11 @@ impl Account {
                 step.now()
                     .settled(append.parts().0.kind, crate::metrics::Outcome::Dropped);
             }
-            (Change::Append(append), Stored::At(row) | Stored::Again(row)) => {
-                self.appended(*append, row, cx, step);
+            (Change::Append(append), Stored::At(row)) => {
+                self.appended(*append, (row, false), cx, step);
+            }
+            (Change::Append(append), Stored::Again(row)) => {
+                self.appended(*append, (row, true), cx, step);
             }
             (Change::Append(append), Stored::Fenced) => append.fenced(step),
             (Change::Append(append), _) => append.failed(step.now()),

@@ -1,7 +1,7 @@
 //! How sessions get a message: at once, or when its row is durable.
 
 use rookery_archive::{Content, Push, Treatment};
-use rookery_delivery::{Refusal, SessionId};
+use rookery_delivery::{Custody, Refusal, SessionId};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Kind, MessageType, RowId, Stanza, ns};
 use rookery_storage::message_log::Purpose;
@@ -25,7 +25,13 @@ impl Account {
             // What others have left is on its way to one of them from now on.
             self.choose_heir();
         }
-        self.copy_received(&stanza, treatment, to, cx, step.now());
+        self.copy_received(
+            (&stanza, Custody::Copy(None)),
+            treatment,
+            to,
+            cx,
+            step.now(),
+        );
         let Some((last, others)) = to.split_last() else {
             return self.reach_nobody(stanza, step.now());
         };
@@ -113,6 +119,18 @@ impl Account {
             self.read_on(step);
         }
         outcome
+    }
+
+    /// Delivers a row that was appended before, if the log still owes it: a client may have confirmed it since. Returns the sessions
+    /// that have it or may get it.
+    pub(super) fn hand_from_log(&mut self, row: RowId, step: &mut Step) -> Vec<SessionId> {
+        self.not_confirmed(row);
+        self.read_on(step);
+        let sessions = self
+            .sessions
+            .iter()
+            .filter(|it| it.has(row) || it.is_behind());
+        sessions.map(|session| session.key.id).collect()
     }
 
     /// Hands a row that is only in the archive to those of these sessions that are still there.

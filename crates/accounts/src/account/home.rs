@@ -172,6 +172,9 @@ impl Home {
         if turn.is_closed || self.stale || turn.steps.len() >= BATCH {
             return None;
         }
+        if self.account.has_suspended() {
+            return self.next_while_paused(turn, first);
+        }
         let (input, _) = first.as_ref().or_else(|| self.waiting.front())?;
         // The log may refuse what was begun, if another node is the home by now; and what a session is still to be handed goes
         // another way along with the rest when it ends, in order (RFC 6120 §10.1).
@@ -194,6 +197,29 @@ impl Home {
             undelivered.extend(self.waiting.take_refused(session.id));
         }
         next
+    }
+
+    /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted inputs can go back
+    /// to their senders in order. What sessions report about themselves is still handled.
+    fn next_while_paused(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
+        if let Some(first) = first.take() {
+            self.waiting.push_front(first);
+        }
+        let (at, input) = self.waiting.find(|input| match input {
+            Input::Unbound { session, .. } => self.account.is_suspended(session.id),
+            Input::Expired(session) => self.account.is_suspended(*session),
+            Input::Confirmed { .. }
+            | Input::Connected(..)
+            | Input::Detached { .. }
+            | Input::Suspend(_)
+            | Input::Registered(_)
+            | Input::Recall => true,
+            _ => false,
+        })?;
+        if turn.before.waits && matches!(input, Input::Recall | Input::Unbound { .. }) {
+            return None;
+        }
+        self.waiting.remove(at)
     }
 
     /// The account handles an input. What is to be done at once is in `step` then.

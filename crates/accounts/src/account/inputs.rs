@@ -112,6 +112,19 @@ impl Inputs {
         Some(waiting)
     }
 
+    /// The first such input, and its index.
+    pub(crate) fn find(&self, is_such: impl Fn(&Input) -> bool) -> Option<(usize, &Input)> {
+        let mut inputs = self.list.iter().map(|(input, _)| input).enumerate();
+        inputs.find(|(_, input)| is_such(input))
+    }
+
+    pub(crate) fn remove(&mut self, at: usize) -> Option<Waiting> {
+        let waiting = self.list.remove(at)?;
+        self.again -= usize::from(at < self.again);
+        self.bytes = self.bytes.saturating_sub(waiting.0.size());
+        Some(waiting)
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.list.len()
     }

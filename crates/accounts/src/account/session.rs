@@ -179,7 +179,7 @@ impl Session {
     /// Keeps back what the session refused.
     pub(crate) fn hold_back(&mut self, batch: Vec<Delivery>) {
         let held = self.held.get_or_insert_default();
-        let is_missed = |delivery: &Delivery| delivery.custody != Custody::Copy;
+        let is_missed = |delivery: &Delivery| !delivery.custody.is_copy();
         for delivery in batch.into_iter().filter(is_missed) {
             held.push(delivery);
         }

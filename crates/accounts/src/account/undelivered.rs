@@ -51,7 +51,7 @@ impl Account {
                 self.not_confirmed(row);
                 return self.returned_before(row);
             }
-            Custody::Copy => return,
+            Custody::Copy(_) | Custody::RepeatedCopy(_) => return,
         }
         match stanza.kind {
             Kind::Message(kind) => {

@@ -183,6 +183,7 @@ impl Handler<Detached> for HomeShard {
             let Detached { session, waiting } = detached;
             let account = session.jid.bare();
             let session = session.id;
+            shard.wants_suspension(session, false);
             shard.input(&account, Input::Detached { session, waiting }, None);
         });
     }
@@ -194,6 +195,7 @@ impl Handler<Connected> for HomeShard {
     fn handle(&mut self, connected: Connected, context: &mut Self::Context) {
         self.take(context, |shard| {
             let Connected(session, state) = connected;
+            shard.wants_suspension(session.id, false);
             let input = Input::Connected(session.id, state);
             shard.input(&session.jid.bare(), input, None);
         });
@@ -324,6 +326,7 @@ impl Handler<Suspend> for HomeShard {
         self.take(context, |shard| {
             let Suspend(session) = suspend;
             let account = session.jid.bare();
+            shard.wants_suspension(session.id, true);
             shard.input(&account, Input::Suspend(session.id), None);
         });
     }

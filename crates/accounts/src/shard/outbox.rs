@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rookery_delivery::{Delivery, Limit, Permit, Refusal, Routed, SessionId, SessionPort, Stanzas};
 use rookery_stanza::{Condition, Jid, Kind};
 use tokio::sync::Semaphore;
@@ -33,10 +34,20 @@ pub(super) struct Port {
     pub(super) permits: Vec<Permit>,
     /// It goes to another node, and is handed nothing until it goes on.
     pub(super) is_suspended: bool,
+    /// What it has asked its home for, if it lives here.
+    pub(super) suspension: Suspension,
     /// What is known of it here, if it lives here and its home is elsewhere.
     pub(super) known: Option<Box<Known>>,
     /// Whose turn it is to send it results, when it ever asked for some.
     pub(super) results: Option<Arc<Semaphore>>,
+}
+
+/// A session's requests to be suspended. It may give up a move and begin another before the home has answered the first.
+#[derive(Debug, Default)]
+pub(super) struct Suspension {
+    pub(super) unanswered: usize,
+    /// It has not said since that it stays.
+    pub(super) is_wanted: bool,
 }
 
 /// What leaves at the end of the message.
@@ -65,6 +76,7 @@ impl Port {
             outgoing: Vec::new(),
             permits: Vec::new(),
             is_suspended: false,
+            suspension: Suspension::default(),
             known: None,
             results: None,
         }
@@ -75,6 +87,17 @@ impl Port {
         Self {
             far: Some(far.clone()),
             ..Self::here(far, jid, SessionState::Active)
+        }
+    }
+
+    /// The home of a session that lives here has suspended it. Only the answer to the latest request lets it leave: after an earlier
+    /// one the home hands over more.
+    pub(super) fn suspended(&mut self, state: Bytes) {
+        let suspension = &mut self.suspension;
+        suspension.unanswered = suspension.unanswered.saturating_sub(1);
+        if suspension.is_wanted && suspension.unanswered == 0 {
+            self.is_suspended = true;
+            self.port.suspended(state);
         }
     }
 
@@ -146,6 +169,14 @@ impl HomeShard {
             batch: refused.batch,
         };
         self.todo.push_back(Todo::Input(account, input));
+    }
+
+    /// A session that lives here asks to be suspended, or says that it stays.
+    pub(super) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
+        if let Some(Port { suspension, .. }) = self.ports.get_mut(&session) {
+            suspension.unanswered += usize::from(is_wanted);
+            suspension.is_wanted = is_wanted;
+        }
     }
 
     /// A session is handed what it gets from now on.

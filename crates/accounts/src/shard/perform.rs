@@ -56,7 +56,7 @@ impl HomeShard {
                     self.resume_port(session);
                 }
             }
-            Effect::Suspended(session) => self.suspend(account, session),
+            Effect::Suspended(session) => self.suspend(account, session, permit),
             Effect::Forget(session) => self.forget(account, session, permit),
             Effect::Confirm(rows) => self.confirm(account, rows),
             Effect::Results(request, results) => self.results(account, *request, results, permit),
@@ -373,16 +373,22 @@ impl HomeShard {
     }
 
     /// A session goes to another node: it is handed nothing more, and what its home knows of it.
-    fn suspend(&mut self, account: &BareJid, session: SessionId) {
+    fn suspend(&mut self, account: &BareJid, session: SessionId, permit: Option<&Permit>) {
         self.hand_over_to(session);
         let state = self
             .slots
             .of(account)
             .and_then(|slot| slot.home.account.state(session));
-        if let Some(port) = self.ports.get_mut(&session) {
-            port.is_suspended = true;
-            port.port.suspended(state.unwrap_or_default().0);
-        }
+        let (Some(port), (state, _)) = (self.ports.get_mut(&session), state.unwrap_or_default())
+        else {
+            return;
+        };
+        let Some(far) = &port.far else {
+            return port.suspended(state);
+        };
+        port.is_suspended = true;
+        // If this node crashes before the answer has arrived, the request is resent.
+        far.suspend(state, permit.cloned());
     }
 
     /// A session is no longer bound.

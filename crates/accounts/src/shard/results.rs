@@ -169,7 +169,7 @@ impl Asker for Reader {
 fn copy(stanza: Stanza) -> Delivery {
     Delivery {
         stanza,
-        custody: Custody::Copy,
+        custody: Custody::Copy(None),
         since: None,
     }
 }

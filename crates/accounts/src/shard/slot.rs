@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_delivery::{InFlight, NodeId, Permit};
+use rookery_delivery::{InFlight, NodeId, Permit, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::RwLock;
 
@@ -16,14 +16,25 @@ pub(super) struct Shared {
     pub(super) is_leaving: bool,
     /// The epoch of a later home that has opened the log; 0 if none was seen.
     pub(super) fenced_by: u64,
-    /// The nodes that have yet to register the sessions that live there.
-    pub(super) gathering: BTreeSet<NodeId>,
+    /// Until all sessions of the account have registered.
+    pub(super) gathering: Option<Gathering>,
     /// What the sessions that live here have sent.
     pub(super) sent: InFlight,
     /// What is known of sessions has changed, and their nodes are to know.
     pub(super) is_changed: bool,
     /// Of whoever has changed it.
     pub(super) changed: Vec<Permit>,
+}
+
+/// What a home that begins still waits for.
+#[derive(Debug)]
+pub(super) struct Gathering {
+    /// The nodes that have yet to register the sessions that live there.
+    pub(super) nodes: BTreeSet<NodeId>,
+    /// The sessions that have registered, or have ended.
+    pub(super) known: BTreeSet<SessionId>,
+    /// When it began, in unix milliseconds.
+    pub(super) since: u64,
 }
 
 /// The home of an account on this node.
@@ -75,13 +86,18 @@ impl Slot {
     /// Whether something may be handled, as far as other nodes are concerned.
     pub(super) fn may_begin(&self) -> bool {
         let shared = self.shared.as_ref();
-        shared.is_none_or(|shared| !shared.is_leaving && shared.gathering.is_empty())
+        shared.is_none_or(|shared| !shared.is_leaving && shared.gathering.is_none())
     }
 
     /// Whether it waits until the nodes of its sessions have registered these.
     pub(super) fn is_gathering(&self) -> bool {
         let shared = self.shared.as_ref();
-        shared.is_some_and(|shared| !shared.gathering.is_empty())
+        shared.is_some_and(|shared| shared.gathering.is_some())
+    }
+
+    /// Whether its inputs wait for sessions to register or to move.
+    pub(super) fn waits_for_nodes(&self) -> bool {
+        self.is_gathering() || self.home.account.has_suspended()
     }
 
     /// Whether all sessions of the account are known.

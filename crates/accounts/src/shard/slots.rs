@@ -69,11 +69,12 @@ impl Slots {
     }
 
     /// Takes out the stanzas that were read before this moment, and still wait.
-    pub(super) fn take_overdue(&mut self, before: Instant) -> Vec<Waiting> {
+    pub(super) fn take_overdue(&mut self, before: impl Fn(&Slot) -> Instant) -> Vec<Waiting> {
         let mut overdue = Vec::new();
         for place in &self.watched {
             let slot = self.list.get_mut(place.0 as usize);
             if let Some(slot) = slot.and_then(Option::as_deref_mut) {
+                let before = before(slot);
                 overdue.extend(slot.home.waiting.take_overdue(before));
             }
         }

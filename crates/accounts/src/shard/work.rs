@@ -26,6 +26,9 @@ pub(super) const STORE_TIME: Duration = Duration::from_secs(15);
 /// to it within half a minute.
 const WAIT_TIME: Duration = Duration::from_secs(15);
 
+/// The same for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
+const FAILOVER_TIME: Duration = Duration::from_secs(25);
+
 impl HomeShard {
     /// Something happens to an account: it is handled now, or waits while the store works for the account.
     pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
@@ -41,6 +44,9 @@ impl HomeShard {
             && self.revoked.includes(account, bind.terms.connected)
         {
             return self.refuse(input, Condition::NotAuthorized, cause.permit.as_ref());
+        }
+        if self.remote.is_some() && !self.admits(account, &input, cause.source) {
+            return;
         }
         if let Input::Bind(_) = input {
             for former in self.let_go_of_former(account) {
@@ -128,11 +134,8 @@ impl HomeShard {
         {
             match &mut input {
                 Input::Recall => {
-                    if let Some(remote) = &mut self.remote {
-                        remote
-                            .returns
-                            .answer_recall(slot.home.account.jid(), cause.source);
-                    }
+                    let account = slot.home.account.jid().clone();
+                    self.answer_recall(&account, cause.source);
                     continue;
                 }
                 Input::Unbound {
@@ -313,12 +316,25 @@ impl HomeShard {
     /// Refuses the stanzas that have waited too long.
     pub(super) fn refuse_overdue(&mut self) {
         let now = self.clock.now().into_std();
-        let Some(before) = now.checked_sub(WAIT_TIME) else {
+        let (Some(before), Some(long_before)) =
+            (now.checked_sub(WAIT_TIME), now.checked_sub(FAILOVER_TIME))
+        else {
             return;
         };
+        // What was read before a node was declared dead may have waited for that node.
+        let failover = self.remote.as_ref().and_then(|it| it.last_failover);
+        let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIME > now + WAIT_TIME);
+        let before = if has_failed_over { long_before } else { before };
         self.take_back(before);
-        let remote = self.take_overdue_remote(before);
-        for (input, cause) in self.slots.take_overdue(before).into_iter().chain(remote) {
+        let remote = self.take_overdue_remote(long_before);
+        let limit = |slot: &Slot| {
+            if slot.waits_for_nodes() {
+                long_before
+            } else {
+                before
+            }
+        };
+        for (input, cause) in self.slots.take_overdue(limit).into_iter().chain(remote) {
             self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }
     }

@@ -14,7 +14,11 @@ pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
         {
             Some(1)
         }
-        PeerMessage::FromSession(_, FromSession::Submit(_)) => Some(1),
+        // Answers and presence would be lost. The credit of their session bounds them.
+        PeerMessage::FromSession(_, FromSession::Submit(batch)) => {
+            let is_answerable = batch.iter().all(|sent| sent.stanza.kind.is_answerable());
+            is_answerable.then_some(1)
+        }
         PeerMessage::Stanzas(_) | PeerMessage::ForService(..) => Some(4),
         _ => None,
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
 
-use rookery_delivery::{Envelope, Unprocessed};
+use rookery_delivery::{Envelope, PeerMessage, Unprocessed};
 use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 
@@ -22,6 +22,8 @@ pub(super) struct Entry {
     pub(super) envelope: Envelope,
     /// About how much memory it takes.
     pub(super) bytes: usize,
+    /// The items that were taken back, by their indexes in the peer message as it was sent.
+    pub(super) taken: Vec<u32>,
 }
 
 /// A batch that is to be sent.
@@ -47,6 +49,21 @@ pub(super) struct Outstanding {
     stream: u64,
     is_open: bool,
     writer: Writer,
+}
+
+// === impl Entry ===
+
+impl Entry {
+    /// Takes out these items, and says whether nothing is left. Each account of a fan-out returns its item separately.
+    fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
+        let left = |item: &u32| {
+            let before = self.taken.iter().filter(|taken| *taken < item).count();
+            item.saturating_sub(u32::try_from(before).unwrap_or(u32::MAX))
+        };
+        let indexes: Vec<u32> = items.iter().map(left).collect();
+        self.taken.extend(items);
+        self.envelope.message.take(&indexes)
+    }
 }
 
 // === impl Outstanding ===
@@ -158,7 +175,7 @@ impl Outstanding {
                 continue;
             };
             let Some(entry) = place else { continue };
-            let (message, is_empty) = entry.envelope.message.take(items);
+            let (message, is_empty) = entry.take(items);
             back.push(Envelope {
                 permit: entry.envelope.permit.clone(),
                 number: *number,
@@ -193,5 +210,31 @@ impl Outstanding {
     fn index(&self, number: u64) -> usize {
         let index = number.saturating_sub(self.first);
         usize::try_from(index).map_or(self.messages.len(), |index| index.min(self.messages.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use rookery_delivery::Stanzas;
+    use rookery_stanza::{Jid, MessageType, Stanza};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn recipients_of_a_fan_out_come_back_one_by_one_in_any_order(
+            order in Just((0..6_u32).collect::<Vec<_>>()).prop_shuffle(),
+        ) {
+            let jid = |item: u32| Jid::parse(&format!("user{item}@example.com")).unwrap();
+            let stanza = Stanza::message(MessageType::Groupchat);
+            let message = PeerMessage::Stanzas(Stanzas::Many(stanza, (0..6).map(jid).collect()));
+            let mut entry = Entry { envelope: message.into(), bytes: 0, taken: Vec::new() };
+            for (count, item) in (1..).zip(order) {
+                let (taken, is_empty) = entry.take(&[item]);
+                let is_right = matches!(taken, PeerMessage::Stanzas(Stanzas::Many(_, to)) if to == [jid(item)]);
+                prop_assert!(is_right && is_empty == (count == 6));
+            }
+        }
     }
 }

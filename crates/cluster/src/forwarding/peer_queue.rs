@@ -107,7 +107,11 @@ impl PeerQueue {
         posted.messages += 1;
         posted.bytes += bytes;
         envelope.number = posted.last;
-        posted.queue.push_back(Entry { envelope, bytes });
+        posted.queue.push_back(Entry {
+            envelope,
+            bytes,
+            taken: Vec::new(),
+        });
         let (number, waker) = (posted.last, posted.waker.take());
         drop(posted);
         if let Some(waker) = waker {

@@ -162,6 +162,10 @@ fn random(account: &BareJid) -> Result<Jid, StanzaError> {
 }
 
 impl Homes for ClusterHomes {
+    fn has_rooms(&self, domain: &str) -> bool {
+        self.shards.has_rooms(domain)
+    }
+
     fn arbiter(&self, account: &BareJid) -> usize {
         self.shards.arbiter(account)
     }

@@ -156,7 +156,6 @@ impl Nodes for ClusterView {
     }
 
     fn home(&self, account: &BareJid) -> Option<NodeId> {
-        // While no node serves, nobody is elsewhere.
         let home = self.table.home(account)?;
         let run = self.table.members().run(home)?;
         (run != self.run).then(|| node_id(run))
@@ -188,6 +187,10 @@ impl Nodes for ClusterView {
         let routes = self.table.routes(account).into_iter();
         let moved = routes.filter(|route| route.custodian.is_some());
         moved.map(|route| route.place.session).collect()
+    }
+
+    fn is_any_serving(&self) -> bool {
+        self.table.members().serving().next().is_some()
     }
 
     fn is_alive(&self, node: NodeId) -> bool {

@@ -165,8 +165,8 @@ impl PeerSessions {
             let change = Change::Entrust(named.clone(), run);
             match proposals.change(change).await {
                 Ok(Outcome::Done) => return Ok(()),
-                // An earlier try has got into the log, and it has gone on from there.
-                Ok(_) if self.lives_elsewhere(&session) => return Ok(()),
+                // An earlier try has got into the log, and it has gone on from there or died with that node.
+                Ok(_) if !self.lives_here(&session) => return Ok(()),
                 Ok(_) | Err(NotChanged::Refused(_) | NotChanged::Stopped) => {
                     return Err(NotMoved::Stays);
                 }
@@ -176,13 +176,19 @@ impl PeerSessions {
         }
     }
 
-    fn lives_elsewhere(&self, session: &SessionKey) -> bool {
+    fn lives_here(&self, session: &SessionKey) -> bool {
         let route = self.view.route(session);
-        route.is_some_and(|route| route.acting() != self.view.run)
+        route.is_some_and(|route| route.acting() == self.view.run)
     }
 }
 
 impl Peers for PeerSessions {
+    fn is_any_alive(&self) -> bool {
+        let members = self.view.table.members();
+        let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
+        others.any(|(_, member)| member.run.is_some())
+    }
+
     fn is_any_returning(&self) -> bool {
         let members = self.view.table.members();
         let mut others = members.iter().filter(|(id, _)| *id != self.view.own);

@@ -17,7 +17,7 @@ use rookery_delivery::{
     Placement, Services, Source, Unreachable,
 };
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_stanza::{BareJid, IqType, Jid, Kind};
+use rookery_stanza::{BareJid, Jid, Kind};
 use rookery_telemetry::{Counter, Gauge};
 use tokio::time::{Instant, sleep};
 
@@ -31,6 +31,9 @@ const MAX_HELD_BYTES: usize = 64 << 20;
 
 /// How long a stanza is held before it bounces. Longer than it takes to declare a frozen node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long after it was read a stanza is still resent. This ends a search for an owner that returns everything.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often moving outboxes are looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -267,7 +270,7 @@ impl ServiceRouter {
             let (outward, why) = (stanza, Unreachable::Unread);
             return Err(Box::new(NotTaken { outward, why }));
         };
-        if is_answer(stanza.stanza.kind) {
+        if stanza.stanza.kind.is_answer() {
             // An answer has the permit of its cause, which may be a stanza that this outbox waits for.
             stanza.permit = None;
         }
@@ -342,9 +345,17 @@ impl ServiceRouter {
     /// Sends everything that an outbox has to the present owner.
     fn resend(&self, state: &mut State, key: &BareJid) {
         let route = state.routes.remove(key);
+        let now = self.parts.clock.now().into_std();
         for Held { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
             self.count_held(state, -1);
-            if let Err(refused) = self.send_to(state, key, stanza) {
+            if stanza
+                .permit
+                .as_ref()
+                .is_some_and(|it| it.since() + RESEND_TIMEOUT < now)
+            {
+                let (outward, why) = (stanza, Unreachable::Unread);
+                state.refused.push(NotTaken { outward, why });
+            } else if let Err(refused) = self.send_to(state, key, stanza) {
                 state.refused.push(*refused);
             }
         }
@@ -385,8 +396,4 @@ fn stanza_of(envelope: Envelope) -> Option<ForService> {
         }
         _ => None,
     }
-}
-
-fn is_answer(kind: Kind) -> bool {
-    kind.is_error() || kind == Kind::Iq(IqType::Result)
 }

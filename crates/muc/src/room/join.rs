@@ -13,10 +13,8 @@ use super::{Refused, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// Of how many clients it is said once more that they entered, and how long ago that was at most, in milliseconds: longer than it takes
-/// to notice that a node has fallen.
-const REPEATED: usize = 20;
-const RECENT: u64 = 15_000;
+/// How many joins the next home announces again at most.
+const MAX_REPEATED_JOINS: usize = 100;
 
 /// How many more than may enter administrators can be (§7.2.9).
 const MORE_ADMINS: usize = 100;
@@ -103,13 +101,11 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            let term = vec![OccupiedRecord::term()];
-            step.put_with(
-                OccupiedRecord::KIND,
-                "",
-                &OccupiedRecord { occupants: 1 },
-                term,
-            );
+            // The home writes the first checkpoint.
+            self.checkpoint = OccupiedRecord {
+                settled_until: now.saturating_sub(1),
+                ..OccupiedRecord::default()
+            };
         }
         self.occupants.put(occupant, client);
         if let Some(occupant) = self.occupants.of(from)
@@ -173,13 +169,13 @@ impl Room {
         step.send(self.subject_message().with_to(to.clone()));
     }
 
-    /// The former home has fallen, and may have told nobody who entered last: everybody hears it now, he too.
-    pub(crate) fn repeat_entering(&self, now: u64) -> Step {
+    /// Announces the joins after this room time again: the former home may have told nobody of them.
+    pub(crate) fn repeat_entering(&self, after: u64) -> Step {
         let mut step = Step::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
-        recent.retain(|(_, client)| client.since + RECENT >= now);
+        recent.retain(|(_, client)| client.since > after);
         recent.sort_by_key(|(_, client)| client.since);
-        let first = recent.len().saturating_sub(REPEATED);
+        let first = recent.len().saturating_sub(MAX_REPEATED_JOINS);
         for (occupant, client) in recent.into_iter().skip(first) {
             self.announce_to_others(occupant, client, &Note::default(), &mut step);
             self.introduce(&client.jid, &[], &mut step);

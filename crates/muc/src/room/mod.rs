@@ -97,6 +97,8 @@ pub struct Room {
     removed: Vec<BareJid>,
     /// How much each occupant may say soon.
     pace: message::Pace,
+    /// What the store has, or is about to have, on how far the room's home has come.
+    pub(crate) checkpoint: record::OccupiedRecord,
 }
 
 // === impl Room ===
@@ -118,6 +120,7 @@ impl Room {
             is_new: true,
             removed: Vec::new(),
             pace: message::Pace::default(),
+            checkpoint: record::OccupiedRecord::default(),
         }
     }
 

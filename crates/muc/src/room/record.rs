@@ -87,6 +87,12 @@ pub(crate) struct OccupiedRecord {
     /// How many were there when it was written.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
+    /// The room time up to which every occupant has been handed everything. 0 from a version that did not record it.
+    #[prost(uint64, tag = "2")]
+    pub(crate) settled_until: u64,
+    /// The run of the node that may be sending for the room; 0 if the last home has closed.
+    #[prost(uint64, tag = "3")]
+    pub(crate) holder: u64,
 }
 
 /// The subject.
@@ -161,6 +167,9 @@ impl Room {
                 HatRecord::KIND => {
                     let record = HatRecord::from_record(&datum.value)?;
                     room.hats.put(&datum.name, record.into_hat());
+                }
+                OccupiedRecord::KIND => {
+                    room.checkpoint = OccupiedRecord::from_record(&datum.value)?;
                 }
                 removal::REMOVED => room.removed.push(BareJid::from_prepared(&datum.name)),
                 _ => {}

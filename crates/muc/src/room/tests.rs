@@ -61,7 +61,7 @@ impl Stage {
         };
         let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
         Self {
-            home: RoomHome::new(room, true),
+            home: RoomHome::new(room, true, 1),
             seen: BTreeMap::new(),
             rows: 0,
         }

@@ -1,6 +1,5 @@
 //! The actor of a room: it reads the room from the store, hands it what comes, and carries out what the room decides.
 
-use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +9,14 @@ use actix::fut::wrap_future;
 use actix::{Actor, ActorFutureExt, Addr, ArbiterHandle, AsyncContext, Context, Handler, Message};
 use futures_util::FutureExt;
 use rookery_delivery::{ForService, Routed, Stanzas};
-use rookery_stanza::{BareJid, Condition, IngressId, Jid, Kind, MessageType, RowId, Stanza};
+use rookery_stanza::{BareJid, Condition, IngressId, Kind, MessageType, RowId, Stanza};
 use rookery_storage::StoreError;
+use tokio::time::Instant;
 
 use super::Shared;
+use super::opening::{Failure, Opened};
 use super::returning::is_entering;
-use crate::home::{Cause, Out, RoomHome, Stored};
+use crate::home::{Cause, Out, RoomHome};
 use crate::metrics::Share;
 use crate::room::Room;
 
@@ -24,6 +25,9 @@ const LOOK: Duration = Duration::from_secs(30);
 
 /// How long it waits before it reads again what could not be read.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// How long after its fan-out a room stores a checkpoint. After a crash, the messages of about this time are resent.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How many messages wait for a room at most. Their senders' credit bounds them, too.
 const MAILBOX: usize = 65_536;
@@ -44,9 +48,13 @@ pub(super) struct RoomActor {
     pub(super) looked: u64,
     /// What came after the room was destroyed, and before that was stored.
     late: Vec<ForService>,
-    /// Clients that are not in the room, as they know: they left, or were refused, when the store failed. It may have done what it was
-    /// asked for, or not.
-    pub(super) gone: BTreeSet<Jid>,
+    /// Departures and errors that came while the store failed. They cannot be refused, and are handled when the room is read again.
+    pub(super) deferred: Vec<ForService>,
+    /// Since when the room waits for its fan-out to settle before it closes.
+    pub(super) closing_since: Option<Instant>,
+    /// Whether a timer is set for the next checkpoint, and for the next attempt to close.
+    has_checkpoint_timer: bool,
+    pub(super) has_closing_timer: bool,
     /// What messages are recognised by that nobody else has named.
     ingress: IngressId,
     epoch: u64,
@@ -59,13 +67,6 @@ pub(super) enum State {
     /// There is no such room.
     Missing,
     Open(Box<RoomHome>),
-}
-
-/// A room that was read.
-struct Loaded {
-    stored: Stored,
-    /// The clients that are gone.
-    lost: Vec<Jid>,
 }
 
 // === impl RoomActor ===
@@ -84,7 +85,10 @@ impl RoomActor {
             handled: 0,
             looked: 0,
             late: Vec::new(),
-            gone: BTreeSet::new(),
+            deferred: Vec::new(),
+            closing_since: None,
+            has_checkpoint_timer: false,
+            has_closing_timer: false,
             ingress: IngressId {
                 session: RandomState::new().hash_one(()),
                 count: 0,
@@ -114,61 +118,26 @@ impl RoomActor {
     }
 
     fn load(&mut self, context: &mut Context<Self>) {
-        self.state = State::Loading(Vec::new());
+        self.state = State::Loading(std::mem::take(&mut self.deferred));
         self.measure();
-        let begun = self.shared.clock.now();
         let (shared, jid) = (Arc::clone(&self.shared), self.jid.clone());
-        let nodes = shared.running.get().and_then(|it| it.nodes.as_ref());
-        let epoch = nodes.map(|it| it.epoch(&jid));
-        // Nobody may write for a room but its home, and only a home has an epoch.
-        let is_home = epoch.is_none_or(|it| it.is_some());
-        self.epoch = epoch.flatten().unwrap_or_default();
-        let (epoch, now) = (self.epoch, self.shared.clock.unix_millis());
-        let load = async move {
-            let none = || StoreError::Unavailable("the node ends".to_owned());
-            let world = shared.running.get().ok_or_else(none)?;
-            let rules = Arc::clone(&world.rules);
-            if !is_home {
-                return Err(StoreError::Unavailable("its home is not here".to_owned()));
-            }
-            let stored = world.store.load(jid, (epoch, now), rules).await?;
-            let Some(stored) = stored else {
-                return Ok(None);
-            };
-            let clients = stored.room.clients();
-            let bound = world.inlet.bound(clients.clone()).await;
-            let clients = clients.into_iter().zip(bound);
-            let lost = clients.filter(|(client, now)| stored.room.is_former(client, *now));
-            let lost = lost.map(|(client, _)| client).collect();
-            let took = shared.clock.now().duration_since(begun);
-            shared.metrics.loading.observe(took);
-            Ok(Some(Loaded { stored, lost }))
-        };
-        let loaded = wrap_future(load).map(|loaded, actor: &mut Self, context| {
-            actor.loaded(loaded, context);
-        });
-        context.spawn(loaded);
+        let open = wrap_future(async move { shared.open_room(jid).await });
+        context.spawn(open.map(|opened, actor: &mut Self, context| actor.loaded(opened, context)));
     }
 
-    fn loaded(&mut self, loaded: Result<Option<Loaded>, StoreError>, context: &mut Context<Self>) {
+    fn loaded(&mut self, opened: Result<Opened, Failure>, context: &mut Context<Self>) {
         let State::Loading(waiting) = std::mem::replace(&mut self.state, State::Missing) else {
             return;
         };
-        match loaded {
-            Ok(Some(Loaded { stored, lost })) => {
-                let gone: Vec<Jid> = lost.into_iter().chain(self.gone.clone()).collect();
-                let home = Box::new(RoomHome::reopened(
-                    stored,
-                    &gone,
-                    self.shared.clock.unix_millis(),
-                ));
-                self.state = State::Open(home);
+        match opened {
+            Ok(Opened { epoch, home }) => {
+                self.epoch = epoch;
+                // Whoever enters a missing room creates it.
+                self.state = home.map_or(State::Missing, State::Open);
             }
-            Ok(None) => {} // Whoever enters creates it.
-            Err(error) => {
-                tracing::warn!(room = %self.jid, %error, "a room cannot be read");
-                self.return_all(waiting);
-                if self.is_elsewhere() {
+            Err(failure) => {
+                self.failed(&failure, waiting);
+                if self.is_closing() {
                     return self.end(context);
                 }
                 // Its occupants may still have to hear something.
@@ -201,9 +170,13 @@ impl RoomActor {
                 return;
             };
             let room = Room::new(self.jid.clone(), Arc::clone(&world.rules));
-            self.state = State::Open(Box::new(RoomHome::new(room, true)));
+            self.state = State::Open(Box::new(RoomHome::new(room, true, world.holder())));
         }
         match &mut self.state {
+            // An answer has the permit of its cause, for which the room's former home may be waiting.
+            State::Loading(waiting) if arrived.stanza.kind.is_answer() => {
+                waiting.push(ForService::new(arrived.stanza, arrived.ingress, None));
+            }
             State::Loading(waiting) => waiting.push(arrived),
             State::Open(home) if home.is_destroyed() => self.late.push(arrived),
             State::Open(home) => {
@@ -224,7 +197,7 @@ impl RoomActor {
         self.measure();
         let now = self.shared.clock.unix_millis();
         let State::Open(home) = &mut self.state else {
-            return;
+            return self.close_if_due(context);
         };
         if let Some(write) = home.write() {
             let (shared, jid, epoch) = (Arc::clone(&self.shared), self.jid.clone(), self.epoch);
@@ -232,15 +205,20 @@ impl RoomActor {
             let ingress = self.ingress;
             self.ingress.count += write.messages.len() as u64;
             let write = async move {
-                let none = || StoreError::Unavailable("the node ends".to_owned());
-                let world = shared.running.get().ok_or_else(none)?;
+                let Some(world) = shared.running.get() else {
+                    let error = StoreError::Unavailable("the node stops".to_owned());
+                    return Err(shared.failure(&jid, epoch, error).await);
+                };
                 let ingress = |at: usize| IngressId {
                     count: ingress.count + at as u64,
                     ..ingress
                 };
                 let written = world.store.write(&jid, epoch, write, ingress).await;
                 drop(span);
-                written
+                match written {
+                    Ok(rows) => Ok(rows),
+                    Err(error) => Err(shared.failure(&jid, epoch, error).await),
+                }
             };
             let written = wrap_future(write).map(|written, actor: &mut Self, context| {
                 actor.written(written, context);
@@ -249,6 +227,9 @@ impl RoomActor {
         }
         let out = home.ready(now);
         let is_over = home.is_destroyed() && home.is_idle();
+        if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
+            context.run_later(CHECKPOINT_INTERVAL, Self::checkpoint);
+        }
         self.send(out, context);
         if is_over {
             self.state = State::Missing;
@@ -256,24 +237,30 @@ impl RoomActor {
                 self.take(stanza);
             }
             self.go_on(context);
-        } else if self.is_elsewhere() {
-            self.leave(context);
+        } else {
+            self.close_if_due(context);
         }
     }
 
-    fn written(&mut self, written: Result<Vec<RowId>, StoreError>, context: &mut Context<Self>) {
+    fn checkpoint(&mut self, context: &mut Context<Self>) {
+        self.has_checkpoint_timer = false;
+        if let State::Open(home) = &mut self.state {
+            home.checkpoint(false);
+            self.go_on(context);
+        }
+    }
+
+    fn written(&mut self, written: Result<Vec<RowId>, Failure>, context: &mut Context<Self>) {
         let State::Open(home) = &mut self.state else {
             return;
         };
         match written {
             Ok(rows) => {
-                self.gone.clear();
                 home.written(&rows);
                 self.go_on(context);
             }
             // What the room has in memory may be more than what is stored: it is read again.
-            Err(error) => {
-                tracing::warn!(room = %self.jid, %error, "what happened in a room could not be stored");
+            Err(failure) => {
                 self.shared.metrics.failed.increment();
                 if let State::Open(home) = std::mem::replace(&mut self.state, State::Missing) {
                     let undone = home.undone().filter_map(|cause| {
@@ -285,7 +272,7 @@ impl RoomActor {
                         })
                     });
                     let late = std::mem::take(&mut self.late);
-                    self.return_all(undone.chain(late).collect());
+                    self.failed(&failure, undone.chain(late).collect());
                 }
                 self.load(context);
             }
@@ -320,11 +307,12 @@ impl RoomActor {
                     self.erase(*erasure, context);
                     continue;
                 }
-                Out::Done(kind, permit) => {
+                Out::Done(kind, permit, in_flight) => {
                     let recipients = || batch.iter().skip(from).map(Routed::recipients).sum();
                     let traced = permit.as_ref();
                     let traced = traced.and_then(|it| it.fan_out("muc.fan_out", recipients));
-                    let permit = traced.or(permit);
+                    let permit = traced.or(permit).unwrap_or_else(|| self.shared.permit());
+                    let permit = Some(permit.by(&in_flight));
                     for routed in batch.iter_mut().skip(from) {
                         routed.permit.clone_from(&permit);
                     }

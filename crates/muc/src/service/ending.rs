@@ -1,10 +1,19 @@
 //! Rooms that end here: since nobody needs them, or since their homes are on other nodes now.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use actix::fut::wrap_future;
 use actix::{ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message};
 use rookery_stanza::Jid;
 
 use super::actor::{RoomActor, State};
+
+/// How long a closing room waits for its fan-out. Less than its next home waits for it.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often it looks meanwhile.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The nodes are others now: the room may belong elsewhere, and occupants may be gone with their nodes.
 #[derive(Message)]
@@ -20,17 +29,38 @@ impl RoomActor {
         nodes.is_some_and(|nodes| nodes.home(&self.jid).is_some())
     }
 
-    /// The room goes on elsewhere when everything is done that has begun here.
-    pub(super) fn leave(&mut self, context: &mut Context<Self>) {
-        let State::Open(home) = &self.state else {
-            return; // It is not here, or looks when it is read.
+    /// Whether the room is to close here: its home has moved, or the node stops.
+    pub(super) fn is_closing(&self) -> bool {
+        self.shared.is_stopping.load(Ordering::Acquire) || self.is_elsewhere()
+    }
+
+    /// Closes the room if it is to: finishes what has begun, waits for the fan-out, and stores that. The next home resends nothing.
+    pub(super) fn close_if_due(&mut self, context: &mut Context<Self>) {
+        if !self.is_closing() {
+            self.closing_since = None;
+            return;
+        }
+        let home = match &mut self.state {
+            State::Missing => return self.end(context),
+            State::Open(home) if home.is_idle() => home,
+            State::Loading(_) | State::Open(_) => return,
         };
-        if !home.is_idle() {
+        if home.is_held() {
+            let now = self.shared.clock.now();
+            if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
+                home.checkpoint(true);
+                self.go_on(context);
+            } else if !std::mem::replace(&mut self.has_closing_timer, true) {
+                context.run_later(POLL_INTERVAL, |actor, context| {
+                    actor.has_closing_timer = false;
+                    actor.close_if_due(context);
+                });
+            }
             return;
         }
         let is_occupied = home.room.occupants() > 0;
         self.end(context);
-        if is_occupied && matches!(self.state, State::Missing) {
+        if is_occupied && matches!(self.state, State::Missing) && self.is_elsewhere() {
             self.shared.wake(&self.jid);
         }
     }
@@ -58,7 +88,7 @@ impl RoomActor {
     pub(super) fn look(&mut self, context: &mut Context<Self>) {
         let is_needed = match &self.state {
             State::Loading(_) => true,
-            State::Missing => false,
+            State::Missing => !self.deferred.is_empty(),
             State::Open(home) => home.room.occupants() > 0 || !home.is_idle(),
         };
         let is_idle = std::mem::replace(&mut self.looked, self.handled) == self.handled;
@@ -70,6 +100,8 @@ impl RoomActor {
     /// The actor ends, unless something is on its way to it.
     pub(super) fn end(&mut self, context: &mut Context<Self>) {
         if self.shared.end(&self.jid, self.handled) {
+            let deferred = std::mem::take(&mut self.deferred);
+            self.return_all(deferred, false);
             self.state = State::Missing;
             self.measure();
             context.stop();
@@ -82,8 +114,8 @@ impl Handler<NodesChanged> for RoomActor {
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.handled += 1;
-        if self.is_elsewhere() {
-            self.leave(context);
+        if self.is_closing() {
+            self.close_if_due(context);
         } else {
             self.look_for_lost(context);
         }

@@ -6,25 +6,30 @@ mod archive;
 mod domain;
 mod ending;
 mod erasure;
+mod opening;
 mod returning;
 mod store;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use actix::{Addr, ArbiterHandle};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ForService, Nodes, NotTaken, Placement, Routed, Service, ServiceInlet, Unreachable,
+    Credit, ForService, Load, Nodes, NotTaken, Permit, Placement, Routed, Service, ServiceInlet,
+    Unreachable,
 };
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::Store;
 use rookery_storage::message_log::MessageLog;
 use rookery_telemetry::Registry;
+use tokio::time::sleep;
 
 use crate::config::{Config, Create};
 use crate::metrics::Metrics;
@@ -33,6 +38,14 @@ use actor::{Arrives, RoomActor};
 pub use administration::NotDone;
 use ending::NodesChanged;
 use store::RoomStore;
+
+/// How often a node that stops looks whether its rooms have closed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+const NO_LOAD: Load = Load {
+    stanzas: 0,
+    bytes: 0,
+};
 
 /// What rooms are made with that is there from the start.
 #[derive(Debug)]
@@ -83,7 +96,10 @@ struct Shared {
     metrics: Metrics,
     running: OnceLock<World>,
     /// The rooms that are in use.
-    rooms: Mutex<HashMap<BareJid, Entry>>,
+    rooms: Mutex<BTreeMap<BareJid, Entry>>,
+    is_stopping: AtomicBool,
+    /// For what rooms send of their own accord.
+    credit: Arc<Credit>,
 }
 
 /// What there is when the node runs.
@@ -127,6 +143,8 @@ impl Rooms {
                 metrics: Metrics::register(&registry),
                 running: OnceLock::new(),
                 rooms: Mutex::default(),
+                is_stopping: AtomicBool::new(false),
+                credit: Credit::new(NO_LOAD),
             }),
         }
     }
@@ -217,6 +235,20 @@ impl Shared {
         is_over
     }
 
+    /// A permit that belongs to no sender.
+    fn permit(&self) -> Permit {
+        self.credit.take(NO_LOAD, self.clock.now().into_std())
+    }
+
+    /// Has every room look whether it is to close, and who is gone.
+    fn tell_rooms(&self) {
+        for entry in self.rooms.lock().values_mut() {
+            if entry.address.try_send(NodesChanged).is_ok() {
+                entry.sent += 1;
+            }
+        }
+    }
+
     /// Passes on what rooms say.
     fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>> {
         self.running.get()?.inlet.pass(batch)
@@ -265,14 +297,25 @@ impl Service for Rooms {
     }
 
     fn nodes_changed(&self) {
-        let mut rooms = self.shared.rooms.lock();
-        for entry in rooms.values_mut() {
-            if entry.address.try_send(NodesChanged).is_ok() {
-                entry.sent += 1;
-            }
+        self.shared.tell_rooms();
+        if !self.shared.is_stopping.load(Ordering::Acquire) {
+            self.shared.wake_rooms();
         }
-        drop(rooms);
-        self.shared.wake_rooms();
+    }
+
+    fn has_rooms(&self) -> bool {
+        true
+    }
+
+    fn close(&self) -> BoxFuture<'static, ()> {
+        let shared = Arc::clone(&self.shared);
+        shared.is_stopping.store(true, Ordering::Release);
+        shared.tell_rooms();
+        Box::pin(async move {
+            while !shared.rooms.lock().is_empty() {
+                sleep(POLL_INTERVAL).await;
+            }
+        })
     }
 }
 

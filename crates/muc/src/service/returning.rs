@@ -1,28 +1,67 @@
 //! Stanzas of which nothing came in a room: another home has them, or their senders are told.
 
-use rookery_delivery::{ForService, Routed, Stanzas};
+use std::time::Duration;
+
+use rookery_delivery::{ForService, Routed, Source, Stanzas};
 use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
 
 use super::actor::RoomActor;
+use super::opening::Failure;
 use crate::ns;
 
+/// How many departures and errors wait for the store. An occupant whose departure is dropped is removed with its next error.
+const MAX_DEFERRED: usize = 10_000;
+
+/// How long such a stanza counts as unsettled.
+const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
+
 impl RoomActor {
-    /// Nothing has come of these stanzas here. The room's home has them if that is elsewhere now; otherwise their senders are told to
-    /// try again.
-    pub(super) fn return_all(&mut self, stanzas: Vec<ForService>) {
-        if self.is_elsewhere() {
+    /// The store has failed, and nothing has come of these stanzas.
+    pub(super) fn failed(&mut self, failure: &Failure, stanzas: Vec<ForService>) {
+        if !failure.is_fenced && !self.is_elsewhere() {
+            tracing::warn!(room = %self.jid, error = %failure.error, "the store failed; the room is read again");
+        }
+        self.return_all(stanzas, failure.is_fenced);
+    }
+
+    /// Returns stanzas to their outboxes if the home has moved. Otherwise their senders are told to try again.
+    pub(super) fn return_all(&mut self, stanzas: Vec<ForService>, is_fenced: bool) {
+        if is_fenced || self.is_elsewhere() {
             if let Some(world) = self.shared.running.get() {
                 world.inlet.not_owner(stanzas);
             }
             return;
         }
-        for arrived in stanzas {
-            let stanza = &arrived.stanza;
-            let is_gone = stanza.kind == Kind::Presence(PresenceType::Unavailable);
-            if is_gone || is_entering(stanza) {
-                self.gone.extend(stanza.from.clone());
+        for mut arrived in stanzas {
+            let kind = arrived.stanza.kind;
+            if !kind.is_error() && kind != Kind::Presence(PresenceType::Unavailable) {
+                self.refuse(&arrived, Condition::ResourceConstraint.into());
+                if !is_entering(&arrived.stanza) {
+                    continue;
+                }
+                // The join may have been stored all the same.
+                let (from, to) = (arrived.stanza.from.take(), arrived.stanza.to.take());
+                arrived.stanza = Stanza::presence(PresenceType::Unavailable);
+                (arrived.stanza.from, arrived.stanza.to) = (from, to);
             }
-            self.refuse(&arrived, Condition::ResourceConstraint.into());
+            self.defer(arrived);
+        }
+    }
+
+    /// Keeps a stanza until the store works again. Its sender's credit is returned if that takes long.
+    fn defer(&mut self, mut stanza: ForService) {
+        let now = self.shared.clock.now().into_std();
+        if stanza
+            .permit
+            .as_ref()
+            .is_some_and(|it| it.since() + CREDIT_TIMEOUT < now)
+        {
+            (stanza.permit, stanza.source) = (None, Source::Here);
+        }
+        if self.deferred.len() < MAX_DEFERRED {
+            self.deferred.push(stanza);
+        } else if let Some(world) = self.shared.running.get() {
+            world.inlet.written(stanza.stanza.kind);
         }
     }
 

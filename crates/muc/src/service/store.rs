@@ -5,21 +5,26 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
 use rookery_storage::message_log::{
-    Appended, End, MessageLog, NewMessage, NewRow, Opened, PageQuery, Paged, Purpose,
+    Appended, End, MessageLog, NewMessage, NewRow, Opened, PageQuery, Paged, Purpose, Row,
 };
+use rookery_storage::record::Record as _;
 use rookery_storage::{Credentials, DataUpdate, DataWrite, DataWritten, Store, StoreError};
 
 use crate::home::{Said, Stored, Write};
 use crate::ns;
+use crate::room::record::OccupiedRecord;
 use crate::room::{Past, Room, Rules, record};
 
 /// The most bytes of the records of a room.
 const MOST_BYTES: u64 = 64 << 20;
 
-/// How many messages are said once more when a room has another home, and how old they are at most, in milliseconds: longer than it takes
-/// to notice that the former one has fallen.
-const REPEATED: usize = 50;
-const RECENT: u64 = 60_000;
+/// How many messages the next home resends at most.
+const MAX_REPLAY: usize = 1000;
+
+/// Versions without checkpoints may have had the room since its last one. For them, the next home resends so many messages of the last
+/// so many milliseconds.
+const UNCHECKED_REPLAY: usize = 50;
+const UNCHECKED_TIME: u64 = 60_000;
 
 /// Where rooms are stored.
 pub(super) struct RoomStore {
@@ -30,7 +35,32 @@ pub(super) struct RoomStore {
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Reads a room, and what was said there in the last moments before `now`; this node is its home from now on.
+    /// The run that may still be sending for a room; 0 if there is none.
+    pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
+        let found = self
+            .store
+            .read_data(room, OccupiedRecord::KIND, Some(""))
+            .await?;
+        let record = found
+            .first()
+            .map(|it| OccupiedRecord::from_record(&it.value));
+        Ok(record.transpose()?.map_or(0, |it| it.holder))
+    }
+
+    /// The newest rows of a room, oldest first.
+    async fn newest(&self, room: &BareJid, limit: usize) -> Result<Vec<Row>, StoreError> {
+        let query = PageQuery {
+            end: End::Newest,
+            limit,
+            ..PageQuery::default()
+        };
+        Ok(match self.log.page(room, query).await? {
+            Paged::Page(page) => page.rows,
+            Paged::NoSuchRow(_) => Vec::new(),
+        })
+    }
+
+    /// Reads a room, and the messages since its checkpoint. This node is its home from now on.
     pub(super) async fn load(
         &self,
         room: BareJid,
@@ -48,32 +78,47 @@ impl RoomStore {
             return Ok(None);
         };
         let mut loaded = Room::load(room.clone(), rules, &state.data)?;
-        let last = PageQuery {
-            end: End::Newest,
-            limit: loaded.remembers().max(REPEATED),
-            ..PageQuery::default()
+        let checkpoint = &loaded.checkpoint;
+        let (unsettled_after, max_replay) = if checkpoint.holder == 0 {
+            (
+                checkpoint
+                    .settled_until
+                    .max(now.saturating_sub(UNCHECKED_TIME)),
+                UNCHECKED_REPLAY,
+            )
+        } else {
+            (checkpoint.settled_until, MAX_REPLAY)
         };
-        let (mut repeated, mut newest) = (Vec::new(), None);
-        if let Paged::Page(page) = self.log.page(&room, last).await? {
-            let first = page.rows.len().saturating_sub(REPEATED);
-            newest = page.rows.last().map(|row| row.id);
-            for (at, row) in page.rows.into_iter().enumerate() {
-                let Ok(mut stanza) = Stanza::parse_again(row.payload) else {
-                    continue;
-                };
-                stanza.retain(|child| !child.is("x", ns::USER));
-                StanzaId::add(&mut stanza, row.id, &room);
-                let received = row.received;
-                if !is_subject(&stanza) {
-                    loaded.remember(stanza.clone(), received);
-                }
-                if at >= first && received + RECENT >= now {
-                    repeated.push(Past { stanza, received });
-                }
+        let limit = loaded.remembers().max(UNCHECKED_REPLAY);
+        let mut rows = self.newest(&room, limit).await?;
+        if rows.len() == limit
+            && limit < max_replay
+            && rows.first().is_some_and(|it| it.received > unsettled_after)
+        {
+            rows = self.newest(&room, max_replay).await?;
+        }
+        let (first, newest) = (
+            rows.len().saturating_sub(max_replay),
+            rows.last().map(|row| row.id),
+        );
+        let mut repeated = Vec::new();
+        for (at, row) in rows.into_iter().enumerate() {
+            let Ok(mut stanza) = Stanza::parse_again(row.payload) else {
+                continue;
+            };
+            stanza.retain(|child| !child.is("x", ns::USER));
+            StanzaId::add(&mut stanza, row.id, &room);
+            let received = row.received;
+            if !is_subject(&stanza) {
+                loaded.remember(stanza.clone(), received);
+            }
+            if at >= first && received > unsettled_after {
+                repeated.push(Past { stanza, received });
             }
         }
         Ok(Some(Stored {
             room: loaded,
+            unsettled_after,
             repeated,
             newest,
         }))

@@ -75,6 +75,15 @@ impl Home {
         nodes.is_some_and(|nodes| nodes.home(&self.domain).is_some())
     }
 
+    /// The same, also if a later home has fenced this one before the routing table of this node says so.
+    async fn has_moved(&self, world: &World) -> bool {
+        let is_fenced = async {
+            let opened = world.log.open(&self.domain, self.epoch).await;
+            matches!(opened, Ok(Opened::Fenced { .. }))
+        };
+        self.is_elsewhere(world) || self.epoch > 0 && is_fenced.await
+    }
+
     /// Handles a stanza, and sends what comes of it. Gives it back if the home has moved.
     async fn handle(&mut self, arrived: ForService, world: &World) -> Option<ForService> {
         if self.is_elsewhere(world) {
@@ -91,7 +100,7 @@ impl Home {
             }
         };
         // The store has refused the home, which forgets its nodes then.
-        if handled.is_err() && self.nodes.is_none() && self.is_elsewhere(world) {
+        if handled.is_err() && self.nodes.is_none() && self.has_moved(world).await {
             return Some(arrived);
         }
         self.reply(arrived, handled, world).await;

@@ -246,13 +246,10 @@ impl Outbound {
         let asked = |one: &&mut Unacknowledged| {
             let (stanza, custody) = (&one.delivery.stanza, one.delivery.custody);
             let is_request = matches!(stanza.kind, Kind::Iq(kind) if kind.is_request());
-            is_request
-                && custody != Custody::Copy
-                && stanza.id == answer.id
-                && stanza.from == answer.to
+            is_request && !custody.is_copy() && stanza.id == answer.id && stanza.from == answer.to
         };
         if let Some(request) = self.queue.iter_mut().find(asked) {
-            request.delivery.custody = Custody::Copy;
+            request.delivery.custody = Custody::Copy(None);
         }
     }
 

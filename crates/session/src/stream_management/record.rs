@@ -149,7 +149,7 @@ impl UnacknowledgedMessage {
             xml,
             order: row.map(RowId::order),
             salt: row.map_or(0, RowId::salt),
-            copy: delivery.custody == Custody::Copy,
+            copy: delivery.custody.is_copy(),
             sent,
         }
     }
@@ -164,7 +164,7 @@ impl TryFrom<UnacknowledgedMessage> for Unacknowledged {
         let mut delivery = Delivery::from(stanza);
         delivery.custody = match message.order {
             Some(order) => Custody::Log(RowId::from_halves(order, message.salt)),
-            None if message.copy => Custody::Copy,
+            None if message.copy => Custody::Copy(None),
             None => Custody::Session,
         };
         Ok(Self {

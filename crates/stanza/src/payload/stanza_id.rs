@@ -71,6 +71,14 @@ impl StanzaId {
         stanza.payload().get(id)
     }
 
+    /// The row in that element, if it is written as by [`add`](Self::add).
+    pub fn row_of_room(stanza: &Stanza) -> Option<RowId> {
+        let rest =
+            Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
+        let id = rest.split(|byte| *byte == b'\'').next()?;
+        std::str::from_utf8(id).ok()?.parse().ok()
+    }
+
     /// Reads a `<stanza-id/>` element.
     ///
     /// # Errors

@@ -239,6 +239,11 @@ impl Kind {
         matches!(self, Self::Iq(iq_type) if iq_type.is_request())
     }
 
+    /// Whether it is an error or the result of a request.
+    pub fn is_answer(self) -> bool {
+        self.is_error() || self == Self::Iq(IqType::Result)
+    }
+
     /// Whether its sender is told, by an error, when it cannot be passed on.
     pub fn is_answerable(self) -> bool {
         match self {

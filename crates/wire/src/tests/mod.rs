@@ -257,6 +257,8 @@ fn deliveries() -> Deliveries {
 
 fn delivery() -> Delivery {
     Delivery {
+        copied: None,
+        repeated: false,
         stanza: Some(stanza()),
         row: Some(row()),
         copy: true,

@@ -130,6 +130,10 @@ fn nobodys() -> Permit {
 }
 
 impl rookery_delivery::Homes for Homes {
+    fn has_rooms(&self, domain: &str) -> bool {
+        self.inner.has_rooms(domain)
+    }
+
     fn arbiter(&self, account: &BareJid) -> usize {
         self.inner.arbiter(account)
     }

@@ -119,7 +119,7 @@ impl Unanswered<'_> {
         let mut promises = self.history.promises();
         for (row, appended) in std::mem::take(&mut self.rows).into_iter().zip(appended) {
             if let Appended::At(id) | Appended::Repeat(id) = appended {
-                let hazards = promises.appended(row, *id);
+                let hazards = promises.appended(row, *id, matches!(appended, Appended::Repeat(_)));
                 self.history.met_all(hazards);
             }
         }

@@ -100,6 +100,7 @@ pub(crate) struct Node {
     /// Its part among others, if there are any.
     pub(crate) joined: Option<Joined>,
     pub(crate) services: NodeServices,
+    component_stream: Cell<Option<u64>>,
     /// Whether clients can connect.
     pub(crate) is_open: Cell<bool>,
 }
@@ -189,6 +190,7 @@ impl Node {
             account_tasks,
             joined,
             services,
+            component_stream: Cell::default(),
             is_open: Cell::new(false),
         };
         node.admit(homes);
@@ -224,8 +226,18 @@ impl Node {
     pub(crate) fn connect_component(&self, stream: u64) {
         let component = &self.services.component;
         component.is_connected.store(true, Ordering::Relaxed);
+        self.component_stream.set(Some(stream));
         if let Some(joined) = &self.joined {
             joined.view.attached(COMPONENT, stream);
+        }
+    }
+
+    /// The stream of the component ends, if it is connected here.
+    pub(crate) fn disconnect_component(&self) {
+        let component = &self.services.component;
+        component.is_connected.store(false, Ordering::Relaxed);
+        if let (Some(joined), Some(stream)) = (&self.joined, self.component_stream.take()) {
+            joined.view.detached(COMPONENT, stream);
         }
     }
 

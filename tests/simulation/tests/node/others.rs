@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterHandler, Custody, Envelope, LocalSessions, MoveReason, NodeId, Nodes, NotMoved,
-    PeerMessage, ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas,
-    ToSession, Unprocessed,
+    ClusterHandler, Envelope, LocalSessions, MoveReason, NodeId, Nodes, NotMoved, PeerMessage,
+    ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas, ToSession,
+    Unprocessed,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -55,8 +55,16 @@ pub(super) struct Sessions {
 
 impl Others {
     /// Tells the checker of errors, which may be lost on their way.
-    fn observe(&self, message: &PeerMessage) {
+    fn observe(&self, to: NodeId, message: &PeerMessage) {
         let mut promises = self.history.promises();
+        promises.note(|| {
+            format!(
+                "   post from node {} to run {}: {}",
+                self.node,
+                to.0,
+                reading::peer_message(message)
+            )
+        });
         match message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) => promises.may_be_refusal(stanza),
             PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
@@ -99,6 +107,10 @@ impl Nodes for Others {
         self.nodes.moved_sessions(account)
     }
 
+    fn is_any_serving(&self) -> bool {
+        self.nodes.is_any_serving()
+    }
+
     fn is_alive(&self, node: NodeId) -> bool {
         self.nodes.is_alive(node)
     }
@@ -114,7 +126,7 @@ impl Nodes for Others {
             let again = PeerMessage::Stanzas(Stanzas::One(stanza.clone(), None));
             drop(self.nodes.post(to, again.into()));
         }
-        self.observe(&envelope.message);
+        self.observe(to, &envelope.message);
         let posted = self.nodes.post(to, envelope);
         if posted.is_err() {
             self.history.met(Hazard::QueueOfNodeFull);
@@ -173,7 +185,7 @@ impl Receiving {
                 PeerMessage::ToSession(_, ToSession::Deliver(batch))
                     if history.has(Mistake::LoseCopyBetweenNodes) =>
                 {
-                    batch.retain(|it| it.custody != Custody::Copy || !happens());
+                    batch.retain(|it| !it.custody.is_copy() || !happens());
                 }
                 PeerMessage::Stanzas(Stanzas::One(stanza, _))
                     if history.has(Mistake::LoseBetweenNodes)
@@ -281,6 +293,9 @@ impl LocalSessions for Sessions {
 
     fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
         let arrived = self.local_sessions.take(session, written)?;
+        if self.homes.life.is_over() {
+            return None;
+        }
         let (history, node) = (&self.homes.history, self.homes.node);
         history.met(Hazard::SessionMoved);
         let carbons = history.promises().moves(StreamId(session.id.0), node);

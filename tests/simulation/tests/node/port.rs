@@ -84,7 +84,7 @@ impl Port {
         let copy = copy.into_message(&self.session.jid.bare(), kind);
         Delivery {
             stanza: copy.with_to(self.session.jid.clone()),
-            custody: Custody::Copy,
+            custody: Custody::Copy(None),
             since: None,
         }
     }

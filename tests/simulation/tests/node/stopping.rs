@@ -1,6 +1,5 @@
 //! The orderly stop of a node, in the steps of the server's `run/node/shutdown.rs`.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +13,9 @@ use crate::cluster::Joined;
 
 /// The bound of each step: a fifth of the default `shutdown.timeout_seconds`.
 const STEP_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The process closes its store and its threads. What it has written to other nodes arrives meanwhile.
+const EXIT_TIME: Duration = Duration::from_millis(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -31,14 +33,16 @@ impl Node {
     pub(crate) async fn stop(&self) -> Stopped {
         let mut late_step = None;
         let mut step = |name, is_done: bool| late_step = late_step.or((!is_done).then_some(name));
-        let are_elsewhere = self.give_sessions().await;
+        let given = timeout(5 * STEP_TIMEOUT, self.give_sessions()).await;
+        step("moving sessions", given.is_ok());
+        let are_elsewhere = given.unwrap_or(true);
         let local_sessions = self.local_sessions.clone();
         let mut saving = (!are_elsewhere).then(|| self.saved.begin(local_sessions));
         step("sessions", self.close_sessions(saving.as_mut()).await);
         let (remote, component) = (&self.services.remote, &self.services.component);
         let is_writing = async || !remote.is_empty() || !component.is_empty();
         step("sockets", until_quiet(is_writing).await);
-        component.is_connected.store(false, Ordering::Relaxed);
+        self.disconnect_component();
         let closed = timeout(STEP_TIMEOUT, self.services.all.close());
         step("services", closed.await.is_ok());
         let peers = self.joined.as_ref().map(Joined::peer_sessions);
@@ -54,6 +58,7 @@ impl Node {
             Some(saving) => saving.finish(STEP_TIMEOUT).await.0.into(),
             None => Bytes::new(),
         };
+        sleep(EXIT_TIME).await;
         Stopped { saved, late_step }
     }
 
@@ -71,7 +76,11 @@ impl Node {
     async fn close_sessions(&self, saving: Option<&mut SessionsToSave>) -> bool {
         self.router.close_all(Close::SystemShutdown).await;
         let Some(saving) = saving else {
-            return until_quiet(async || self.router.sessions().await > 0).await;
+            let has_sessions = async || {
+                self.router.close_all(Close::SystemShutdown).await;
+                self.router.sessions().await > 0
+            };
+            return until_quiet(has_sessions).await;
         };
         let gathered = saving.gather(&self.router, 2 * STEP_TIMEOUT);
         timeout(STEP_TIMEOUT, gathered).await.is_ok()

@@ -61,16 +61,21 @@ impl Promises {
                 ));
             }
         }
-        for (number, asked) in &self.requests {
-            let may_stay = asked.is_left_to_client || !asked.is_read;
-            if !may_stay && living.contains(&asked.stream) && asked.answers.is_none() {
-                let stream = asked.stream;
-                broken.push(format!("request {number} of {stream:?} was not answered"));
-            }
-        }
+        broken.extend(self.unanswered(living));
         if let Some(first) = broken.into_iter().next() {
             self.break_with(|| first);
         }
         hazards
+    }
+
+    fn unanswered(&self, living: &BTreeSet<StreamId>) -> Option<String> {
+        let (number, asked) = self.requests.iter().find(|(_, asked)| {
+            let may_stay = asked.is_left_to_client || !asked.is_read;
+            !may_stay && living.contains(&asked.stream) && asked.answers.is_none()
+        })?;
+        Some(format!(
+            "request {number} of {:?} was not answered",
+            asked.stream
+        ))
     }
 }

@@ -58,7 +58,12 @@ impl Promises {
     }
 
     /// A message is in the log of an account.
-    pub(crate) fn appended(&mut self, appended: Appending, row: RowId) -> Vec<Hazard> {
+    pub(crate) fn appended(
+        &mut self,
+        appended: Appending,
+        row: RowId,
+        is_repeat: bool,
+    ) -> Vec<Hazard> {
         let mut hazards = Vec::new();
         let Some(number) = appended.number else {
             return hazards;
@@ -93,7 +98,8 @@ impl Promises {
         }
         // Sessions that have yet to register with a new home get none from a former one.
         let moved = self.moved.get(&account).map(Instant::elapsed);
-        if moved.is_none_or(|moved| moved > Duration::from_secs(1)) {
+        // Exception: a crash may lose a copy, and the message that is resent then need not bring it.
+        if !is_repeat && moved.is_none_or(|moved| moved > Duration::from_secs(1)) {
             self.expect_copies((&account, number), known);
         }
         if let Some(to) = to {
@@ -119,7 +125,8 @@ impl Promises {
     pub(crate) fn not_confirmed(&mut self, account: &BareJid, rows: &[RowId]) {
         self.note(|| format!("   the log has not noted that {account} has {rows:?}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
-        self.unnoted.extend(rows);
+        self.unnoted.extend(rows.clone());
+        self.were_unnoted.extend(rows);
     }
 
     /// What is left of an account may come late, since it could not be read.
@@ -133,6 +140,7 @@ impl Promises {
     /// The home of an account waits in vain for what it has asked for: of that it knows nothing, and late of what has happened
     /// meanwhile.
     pub(crate) fn waits_in_vain(&mut self, account: &BareJid) {
+        self.has_hung = true;
         self.is_late(account);
         let messages = &self.messages;
         let is_settled = |number: &u64| messages.get(number).is_some_and(Sent::is_settled);

@@ -117,6 +117,8 @@ pub(crate) struct Promises {
     /// Rows of which the log has noted that clients have them, and those that it could not note.
     confirmed: BTreeSet<(BareJid, RowId)>,
     unnoted: BTreeSet<(BareJid, RowId)>,
+    /// Rows that the log has failed to note at any time.
+    were_unnoted: BTreeSet<(BareJid, RowId)>,
     /// What the client of each address has said that it has.
     had: BTreeSet<(Jid, RowId)>,
     /// For which messages clients were called, and for which nobody knows any more whether they were.
@@ -134,6 +136,10 @@ pub(crate) struct Promises {
     pub(crate) has_failed: bool,
     /// One of several nodes has fallen, and what it knew of what clients have.
     pub(crate) has_fallen: bool,
+    /// The process of any node has ended.
+    has_exited: bool,
+    /// The store has left a home waiting for 15 seconds.
+    has_hung: bool,
     /// Any node has crashed.
     has_crashed: bool,
     /// There are several nodes.
@@ -394,8 +400,8 @@ impl Promises {
         });
         let jid = self.sessions.get(&to).map(|session| session.jid.clone());
         let had = jid.is_some_and(|jid| self.had.contains(&(jid, row)));
-        // The log has yet to note it, and the next home has not heard of that.
-        let is_unnoted = has_moved && !is_confirmed;
+        // Exception: the store has failed to note a confirmation, and the home that knew of it has moved or restarted.
+        let is_unnoted = self.were_unnoted.contains(&key) && (has_moved || self.has_exited);
         self.hold(!had || self.has_fallen || is_unnoted, || {
             format!(
                 "{to:?} is handed message {number} ({row}), which its client has said that it has"
@@ -448,6 +454,7 @@ impl Promises {
 
     /// The process of a node has ended, in order or not.
     pub(crate) fn exited(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
+        self.has_exited = true;
         self.forget_calls(|_| true);
         self.fall_with(node);
         self.forget_lost_sessions();

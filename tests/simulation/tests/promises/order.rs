@@ -124,7 +124,11 @@ impl Promises {
         let seen = self.seen.entry(stream).or_default();
         if !seen.read.insert(number) {
             // Exception: an unstored message may come again after a crash, or when another session has ended without reading it.
-            let may_repeat = row.is_none() && (self.has_fallen || is_delayed);
+            let may_repeat = match row {
+                None => self.has_fallen || is_delayed,
+                // Exception: see `row_handed`.
+                Some(row) => self.were_unnoted.contains(&(at.clone(), row)),
+            };
             return self.hold(may_repeat, || {
                 format!("{stream:?} gets message {number} twice")
             });

@@ -16,6 +16,7 @@ pub(super) struct Guest {
     jid: Jid,
     /// While the room has told it that it is in: the number of the last message that anybody had sent by then.
     inside_since: Option<u64>,
+    was_removed: bool,
     heard: BTreeSet<RowId>,
 }
 
@@ -34,6 +35,7 @@ impl Promises {
         let guest = Guest {
             jid: jid.clone(),
             inside_since: None,
+            was_removed: false,
             heard: BTreeSet::new(),
         };
         self.guests.insert((room.clone(), stream), guest);
@@ -65,6 +67,7 @@ impl Promises {
             let guest = self.guests.get_mut(&(room, stream))?;
             if codes.any(|code| code == "110") {
                 // With full queues the room may have removed it in between, and its home refused the news.
+                guest.was_removed |= kind == PresenceType::Unavailable;
                 let since = guest.inside_since.filter(|_| !self.has_failed);
                 guest.inside_since =
                     (kind == PresenceType::Available).then(|| since.unwrap_or(last));
@@ -119,6 +122,10 @@ impl Promises {
                 // Exception: a room removes an occupant whose home refuses a stanza. Its client finds out by XEP-0410.
                 if !self.has_failed {
                     broken.push(format!("{stream:?} has to rejoin {room}"));
+                }
+                // Exception: a room that moves waits only 5 seconds for its fan-out, so the removal of an earlier stream may come late.
+                if self.has_hung && guest.was_removed {
+                    known.insert(&guest.jid);
                 }
                 continue;
             };

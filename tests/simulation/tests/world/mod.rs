@@ -260,15 +260,9 @@ impl World {
             sessions.any(|it| it.0 == stream.0)
         });
         let (sessions, detached) = promises.sessions();
-        // What another node had taken up and comes back counts once more.
-        let is_uneven = promises.has_fallen;
         let expected = Measured {
             accepted: measured.accepted,
-            settled: if is_uneven {
-                measured.settled
-            } else {
-                measured.accepted
-            },
+            settled: measured.accepted,
             in_flight: 0,
             lost: 0,
             sessions,

@@ -176,6 +176,7 @@ impl World {
             self.component = (!nodes.is_empty()).then(|| self.random.pick(&nodes));
             self.connected += 1;
             if let Some(node) = self.component {
+                self.nodes.iter().for_each(|it| it.disconnect_component());
                 self.nodes[node].connect_component(self.connected);
             }
         }

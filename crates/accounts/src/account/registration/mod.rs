@@ -54,6 +54,11 @@ impl Account {
         self.sessions.get(id).is_some_and(|it| it.suspended)
     }
 
+    /// Whether any session is.
+    pub(crate) fn has_suspended(&self) -> bool {
+        self.sessions.iter().any(|it| it.suspended)
+    }
+
     /// What waits for sessions to unbind, which take nothing more.
     pub(crate) fn take_held(&mut self) -> Vec<(SessionId, Vec<Delivery>)> {
         let held = self.sessions.iter_mut().filter(|session| session.is_held());

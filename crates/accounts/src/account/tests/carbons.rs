@@ -1,6 +1,6 @@
 //! Copies for the account's other clients (XEP-0280).
 
-use rookery_delivery::{Custody, Delivery, Refusal, SessionId};
+use rookery_delivery::{Delivery, Refusal, SessionId};
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::{Carbon, Direction};
 
@@ -36,7 +36,7 @@ fn copies(world: &mut World, client: &str) -> Vec<(Direction, String)> {
     let copy = |delivery: &Delivery| {
         let child = delivery.stanza.children().unwrap().into_iter().next()?;
         let copy = Carbon::parse(&child).ok()?;
-        assert_eq!(delivery.custody, Custody::Copy, "nobody misses it");
+        assert!(delivery.custody.is_copy(), "nobody misses it");
         assert_eq!(delivery.stanza.to.as_ref().unwrap().as_str(), client);
         let from = delivery.stanza.from.as_ref().unwrap();
         assert!(

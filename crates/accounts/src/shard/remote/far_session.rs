@@ -102,6 +102,12 @@ impl FarSession {
         self.nodes.post(self.node, envelope)
     }
 
+    /// Tells it that nothing more is handed to it.
+    pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<Permit>) {
+        self.tell_state(state, None);
+        self.tell(ToSession::Suspended, permit);
+    }
+
     /// Tells its node what is known of it, if that has changed.
     pub(super) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
         let mut told = self.state.lock();
@@ -122,8 +128,7 @@ impl SessionPort for FarSession {
     }
 
     fn suspended(&self, state: Bytes) {
-        self.tell_state(state, None);
-        self.tell(ToSession::Suspended, None);
+        self.suspend(state, None);
     }
 
     fn queued(&self) -> usize {

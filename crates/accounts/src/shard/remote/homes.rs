@@ -139,6 +139,7 @@ impl HomeShard {
     ) {
         let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
+            (0..input.messages()).for_each(|_| self.metrics.accept());
             let remote = self.remote.as_mut();
             let home = remote.and_then(|remote| remote.homes.get_mut(&account));
             match home.filter(|home| home.outbox.owner() == from) {
@@ -173,6 +174,13 @@ impl HomeShard {
         if !sent.is_over() {
             let behind = remote.behind.entry(account.clone()).or_default();
             behind.former.push(sent);
+        }
+        for id in &sessions {
+            let is_its = |(input, _): &&Waiting| matches!(input, Input::Suspend(it) if it == id);
+            if let Some(port) = self.ports.get_mut(id) {
+                // The former home answers nothing more.
+                port.suspension.unanswered = waiting.iter().filter(is_its).count();
+            }
         }
         self.register_own(account, sessions, &waiting);
         for (input, cause) in waiting {
@@ -221,6 +229,7 @@ impl HomeShard {
             return;
         };
         remote.fallen.insert(node);
+        remote.last_failover = Some(self.clock.now().into_std());
         remote.returns.forget(node);
         for envelope in unsettled {
             if let Some(envelope) = self.answer_request(envelope) {
@@ -263,9 +272,6 @@ impl HomeShard {
 impl Input {
     /// Whether it keeps its place among what a session says.
     pub(super) fn is_of_session(&self) -> bool {
-        matches!(
-            self,
-            Self::Sent { .. } | Self::Unbound { .. } | Self::Suspend(_)
-        )
+        matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 }

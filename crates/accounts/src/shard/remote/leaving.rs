@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use rookery_delivery::{Delivery, Permit, SessionId, Source};
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::{BareJid, Kind};
 
 use super::super::HomeShard;
 use crate::account::{Cause, Input, Waiting};
@@ -25,35 +25,34 @@ impl HomeShard {
 
     /// A node wants back what has not begun of its peer messages about an account.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
-        let Source::Node { node, .. } = cause.source else {
-            return;
-        };
         self.see_whether_it_leaves(account);
-        match self.slots.of(account) {
-            // It may wait for that node to register its sessions, which that node does when it has everything back.
-            Some(slot) if slot.is_gathering() => {
-                for (input, cause) in slot.home.waiting.take_from(node) {
-                    self.give_back_unbegun(account, &input, &cause);
-                }
+        // A home that gathers may wait for that node to register its sessions, which that node does after the answer.
+        if self.slots.of(account).is_some_and(|it| !it.is_gathering()) {
+            return self.enter(account, Input::Recall, cause);
+        }
+        self.answer_recall(account, cause.source);
+    }
+
+    /// Gives back what the sender of a recall has waiting here, and answers it.
+    pub(in crate::shard) fn answer_recall(&mut self, account: &BareJid, recall: Source) {
+        if let (Source::Node { node, .. }, Some(slot)) = (recall, self.slots.of(account)) {
+            for (input, cause) in slot.home.waiting.take_from(node) {
+                self.give_back_unbegun(account, &input, &cause);
             }
-            Some(_) => return self.enter(account, Input::Recall, cause),
-            None => {}
         }
         if let Some(remote) = &mut self.remote {
-            remote.returns.answer_recall(account, cause.source);
+            remote.returns.answer_recall(account, recall);
         }
     }
 
     /// What waited for a home here goes back.
-    fn give_back_unbegun(&mut self, account: &BareJid, input: &Input, cause: &Cause) {
+    pub(super) fn give_back_unbegun(&mut self, account: &BareJid, input: &Input, cause: &Cause) {
         if let Input::Bind(bind) = input {
             self.binding.remove(&bind.session);
         }
-        let is_own = |from: &Jid| from.bare_str() == account.as_str();
-        if let Input::Received(stanza, Some(_)) = input
-            && stanza.from.as_ref().is_some_and(is_own)
+        if let Input::Received(stanza, _) = input
+            && let Kind::Message(_) = stanza.kind
         {
-            // One of its clients sent it to the account itself: it was taken up here, and is taken up anew.
             self.metrics.settle(stanza.kind, Outcome::Node);
         }
         self.give_back(account, cause);

@@ -13,7 +13,7 @@ use super::super::outbox::Port;
 use super::super::{HomeShard, Todo};
 use super::Location;
 use super::homes::RemoteHome;
-use crate::account::{Cause, Input, Unconfirmed, Waiting};
+use crate::account::{Cause, Home, Input, Unconfirmed, Waiting};
 use crate::metrics::{SessionState, Stale};
 
 /// Rows that a session has confirmed of late: of so many is remembered that they need not come again.
@@ -60,10 +60,9 @@ impl HomeShard {
             ToSession::Suspended => {
                 self.hand_over_to(key.id);
                 if let Some(port) = self.ports.get_mut(&key.id) {
-                    port.is_suspended = true;
                     let known = port.known.as_deref();
                     let state = known.map(|known| known.state.clone());
-                    port.port.suspended(state.unwrap_or_default());
+                    port.suspended(state.unwrap_or_default());
                 }
             }
             ToSession::Released => {
@@ -171,7 +170,7 @@ impl HomeShard {
     pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<Waiting> {
         let is_sent = |delivery: &Delivery| match delivery.custody {
             Custody::Session => true,
-            Custody::Copy => {
+            Custody::Copy(_) | Custody::RepeatedCopy(_) => {
                 self.metrics.stale.of(Stale::Archived).increment();
                 false
             }
@@ -278,7 +277,15 @@ impl HomeShard {
     pub(in crate::shard) fn has_left(&mut self, session: &SessionKey) {
         let account = session.jid.bare();
         // If its home is here, that keeps what comes for it until the other node registers it.
-        if self.slots.find(&account).is_none() {
+        let slot = self.slots.of(&account);
+        let is_known = slot.is_some_and(|slot| {
+            let Home {
+                account, waiting, ..
+            } = &slot.home;
+            let known = account.session_at(&session.jid);
+            known.or_else(|| waiting.registration(&session.jid)) == Some(session.id)
+        });
+        if !is_known {
             let rest = self.part_with_session(&account, session.id);
             self.send_again(&account, rest);
         }

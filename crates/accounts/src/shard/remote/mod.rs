@@ -26,6 +26,7 @@ mod sessions;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use rookery_delivery::{
     Close, InFlight, NodeId, Nodes, PeerMessage, Permit, SessionId, SessionKey, Source,
@@ -59,6 +60,8 @@ pub(super) struct Remote {
     asked: BTreeSet<BareJid>,
     /// Nodes that are gone: what still comes from them is nothing to anybody.
     fallen: BTreeSet<NodeId>,
+    /// When the last of them was declared dead.
+    pub(super) last_failover: Option<Instant>,
     /// Sessions that homes here have let go, and where those live that do so elsewhere.
     released: Vec<Released>,
     /// Accounts whose sessions shall end when it is known where their homes are.
@@ -111,6 +114,7 @@ impl Remote {
             returns: Returns::default(),
             asked: BTreeSet::new(),
             fallen: BTreeSet::new(),
+            last_failover: None,
             released: Vec::new(),
             closing: Vec::new(),
             crowded: Vec::new(),
@@ -161,7 +165,7 @@ impl HomeShard {
             Location::Here => self.enter(account, input, cause),
             Location::There(node) => self.send_away(node, account, input, cause.permit),
             Location::Waits => self.wait(account, input, cause),
-            Location::Back => self.give_back(account, &cause),
+            Location::Back => self.give_back_unbegun(account, &input, &cause),
         }
     }
 

@@ -7,10 +7,14 @@ use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, SessionKey,
 use rookery_stanza::{BareJid, RowId};
 
 use super::super::HomeShard;
+use super::super::slot::Gathering;
 use super::Location;
 use super::local_sessions::Known;
 use crate::account::{Input, PendingSteps, Waiting};
 use crate::metrics::HomeMove;
+
+/// How long a home waits for a session that has moved to register, in milliseconds.
+const ARRIVAL_TIMEOUT: u64 = 20_000;
 
 // === impl HomeShard: the nodes of the sessions ===
 
@@ -39,7 +43,7 @@ impl HomeShard {
                 },
                 state: known.state.clone(),
                 unconfirmed: known.unconfirmed.iter().collect(),
-                is_suspended: port.is_suspended,
+                is_suspended: port.suspension.is_wanted,
                 confirmed: known
                     .confirmed
                     .iter()
@@ -130,7 +134,7 @@ impl HomeShard {
         if remote.homes.get(account).is_some_and(are_here) {
             nodes.insert(own);
         }
-        if nodes.is_empty() {
+        if nodes.is_empty() && remote.nodes.moved_sessions(account).is_empty() {
             return;
         }
         remote.gathering.insert(account.clone());
@@ -140,7 +144,11 @@ impl HomeShard {
             drop(remote.nodes.post(node, ask.into()));
         }
         if let Some(slot) = self.slots.of(account) {
-            slot.shared().gathering = nodes;
+            slot.shared().gathering = Some(Gathering {
+                nodes,
+                known: BTreeSet::new(),
+                since: self.now,
+            });
         }
         self.follow_home(account);
     }
@@ -181,8 +189,11 @@ impl HomeShard {
             |it: &super::Remote| from == it.nodes.own() && it.homes.contains_key(account);
         let is_first = self.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.slots.of(account) {
-            if !is_first {
-                slot.shared().gathering.remove(&from);
+            if let Some(gathering) = &mut slot.shared().gathering {
+                gathering.known.extend(sessions.iter().map(|it| it.key.id));
+                if !is_first {
+                    gathering.nodes.remove(&from);
+                }
             }
             if !sessions.is_empty() {
                 slot.home.waiting.register(sessions);
@@ -190,6 +201,37 @@ impl HomeShard {
         }
         self.look_after_gathering();
         self.go_on_with(account);
+    }
+
+    /// Looks at an input for a home here. False if it is a report from a node that the session has left since.
+    pub(in crate::shard) fn admits(
+        &mut self,
+        account: &BareJid,
+        input: &Input,
+        source: Source,
+    ) -> bool {
+        let (session, remote) = match (input, &self.remote) {
+            (Input::Unbound { session, .. }, _) => {
+                let slot = self.slots.of(account).filter(|it| it.is_gathering());
+                if let Some(gathering) = slot.and_then(|it| it.shared().gathering.as_mut()) {
+                    gathering.known.insert(session.id);
+                }
+                return true;
+            }
+            (
+                Input::Connected(session, _)
+                | Input::Detached { session, .. }
+                | Input::Suspend(session),
+                Some(remote),
+            ) => (*session, remote),
+            _ => return true,
+        };
+        let from = match source {
+            Source::Here => remote.nodes.own(),
+            Source::Node { node, .. } => node,
+        };
+        let mut sessions = remote.nodes.sessions(account).into_iter();
+        !sessions.any(|(key, node)| key.id == session && node != from)
     }
 
     /// Lets homes go on whose sessions have all registered, or have ended.
@@ -204,18 +246,26 @@ impl HomeShard {
                 return false;
             };
             let there = remote.nodes.sessions(account);
-            let gathering = &mut slot.shared().gathering;
-            gathering.retain(|node| {
+            let Some(gathering) = &mut slot.shared().gathering else {
+                return false;
+            };
+            gathering.nodes.retain(|node| {
                 if *node == own {
                     return remote.homes.contains_key(account);
                 }
                 let is_there = there.iter().any(|(_, it)| it == node);
                 is_there && !remote.fallen.contains(node)
             });
-            if gathering.is_empty() {
+            // A node that answers does not know of a session that is still on its way there.
+            let moved = remote.nodes.moved_sessions(account);
+            let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
+                || gathering.since + ARRIVAL_TIMEOUT < self.now;
+            let is_complete = gathering.nodes.is_empty() && have_arrived;
+            if is_complete {
+                slot.shared().gathering = None;
                 complete.push(account.clone());
             }
-            !gathering.is_empty()
+            !is_complete
         });
         for account in complete {
             self.metrics.moves.of(HomeMove::Arrived).increment();

@@ -102,7 +102,21 @@ impl HomeShard {
             Answer::Here(_) => None,
         });
         let fallen = bound.chain(binding).filter(|far| far.node == node);
-        let fallen: Vec<SessionKey> = fallen.map(|far| far.key.clone()).collect();
+        let mut fallen: Vec<SessionKey> = fallen.map(|far| far.key.clone()).collect();
+        // One that had moved there may not have registered yet.
+        let moving = self.ports.iter().filter(|(_, port)| port.is_suspended);
+        let moving = moving.map(|(id, port)| SessionKey {
+            jid: port.jid.clone(),
+            id: *id,
+        });
+        let is_listed = |session: &SessionKey| {
+            let mut listed = self
+                .remote
+                .iter()
+                .flat_map(|it| it.nodes.sessions(&session.jid.bare()));
+            listed.any(|(key, _)| key.id == session.id)
+        };
+        fallen.extend(moving.filter(|it| !is_listed(it)));
         for session in fallen {
             self.unbound(session);
         }

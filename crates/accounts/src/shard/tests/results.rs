@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{Close, Custody, Delivery, Refused, SessionPort};
+use rookery_delivery::{Close, Delivery, Refused, SessionPort};
 use rookery_extension::{
     Answer, Asker, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, Results,
     Scope, Spec,
@@ -118,7 +118,7 @@ impl Slow {
 impl SessionPort for Slow {
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
-        assert!(batch.iter().all(|it| it.custody == Custody::Copy));
+        assert!(batch.iter().all(|it| it.custody.is_copy()));
         self.queued.fetch_add(bytes, Ordering::Relaxed);
         self.taken.lock().extend(batch);
         Ok(())

@@ -178,7 +178,10 @@ fn deliveries(batch: wire::Deliveries, now: Instant) -> Result<Vec<Delivery>, Un
             stanza: stanza(delivery.stanza)?,
             custody: match (delivery.row, delivery.copy) {
                 (Some(owed), _) => Custody::Log(row(owed)),
-                (None, true) => Custody::Copy,
+                (None, true) => match delivery.copied.map(row) {
+                    Some(copied) if delivery.repeated => Custody::RepeatedCopy(copied),
+                    copied => Custody::Copy(copied),
+                },
                 (None, false) => Custody::Session,
             },
             since: delivery.age.map(|age| before(now, age)),

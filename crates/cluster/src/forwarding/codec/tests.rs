@@ -89,7 +89,9 @@ fn rows() -> BoxedStrategy<RowId> {
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<Delivery>> {
     let custodies = prop_oneof![
         Just(Custody::Session),
-        Just(Custody::Copy),
+        Just(Custody::Copy(None)),
+        Just(Custody::Copy(Some(RowId::from_halves(1, 2)))),
+        Just(Custody::RepeatedCopy(RowId::from_halves(3, 4))),
         rows().prop_map(Custody::Log),
     ];
     let delivery = (stanzas(), custodies, option::of(0..1_000_000_u64));

@@ -173,7 +173,13 @@ impl Writer {
         let delivery = |delivery: &Delivery| wire::Delivery {
             stanza: Some(self.stanza(&delivery.stanza)),
             row: delivery.custody.row().map(row),
-            copy: delivery.custody == Custody::Copy,
+            copy: delivery.custody.is_copy(),
+            copied: match delivery.custody {
+                Custody::Copy(copied) => copied.map(row),
+                Custody::RepeatedCopy(copied) => Some(row(copied)),
+                Custody::Session | Custody::Log(_) => None,
+            },
+            repeated: matches!(delivery.custody, Custody::RepeatedCopy(_)),
             age: delivery.since.map(|since| self.age(since)),
         };
         wire::Deliveries {

@@ -143,6 +143,8 @@ impl Node {
     async fn clients_gone(&self, are_asleep: bool) {
         while !are_asleep && self.router.sessions().await > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
+            // One may have been binding.
+            self.router.close_all(Close::SystemShutdown).await;
         }
         let close_timeout = self.close_timeout();
         let closed = async {

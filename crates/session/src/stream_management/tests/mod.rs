@@ -412,7 +412,7 @@ fn a_request_that_was_answered_is_answered_by_nobody_else_rfc6120_s8_2_3() {
     let left = management.into_unacknowledged();
     let missed = left
         .iter()
-        .map(|one| one.delivery.custody != Custody::Copy)
+        .map(|one| !one.delivery.custody.is_copy())
         .collect::<Vec<_>>();
     assert_eq!(missed, [false, true, true]);
 }

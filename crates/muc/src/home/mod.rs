@@ -3,16 +3,21 @@
 
 use std::collections::VecDeque;
 
-use rookery_delivery::{Permit, Source};
+use rookery_delivery::{InFlight, Permit, Source};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, Jid, Kind, RowId, Stanza};
 use rookery_storage::DataWrite;
 use rookery_telemetry::Span;
 
+use crate::progress::Progress;
+use crate::room::record::OccupiedRecord;
 use crate::room::{Append, Effect, Erasure, Past, Retraction, Room, Step};
 
 /// How far a room's time may be ahead of the clock, in milliseconds.
 const MOST_AHEAD: u64 = 10_000;
+
+/// A busy room writes a checkpoint after so many messages, which keeps the replay after a crash short.
+const CHECKPOINT_MESSAGES: usize = 100;
 
 /// A room with its store.
 #[derive(Debug)]
@@ -31,12 +36,19 @@ pub(crate) struct RoomHome {
     newest: Option<RowId>,
     /// The newest one of the last write.
     said: Option<RowId>,
+    /// What this home writes into checkpoints: the run of its node.
+    holder: u64,
+    progress: Progress,
+    /// Messages appended since the last checkpoint.
+    unchecked: usize,
 }
 
 /// What came, and what is to be done for it when its write is durable.
 #[derive(Debug)]
 struct Pending {
     cause: Cause,
+    /// The room time up to which everything is sent once its effects are.
+    time: Option<u64>,
     /// The write that it waits for.
     write: Option<u64>,
     /// Its message is the one of that write with this index.
@@ -49,7 +61,9 @@ struct Pending {
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub(crate) room: Room,
-    /// What was said there in the last moments.
+    /// The room time after which its occupants may have missed something.
+    pub(crate) unsettled_after: u64,
+    /// The messages since then.
     pub(crate) repeated: Vec<Past>,
     /// The newest message of its log.
     pub(crate) newest: Option<RowId>,
@@ -97,19 +111,23 @@ pub(crate) enum Out {
     Archive(Stanza, bool),
     Retract(Retraction),
     Erase(Box<Erasure>),
-    /// All that came of a stanza is on its way.
-    Done(Option<Kind>, Option<Permit>),
+    /// All that came of a stanza is on its way, and is to be counted as in flight until it is settled.
+    Done(Option<Kind>, Option<Permit>, InFlight),
 }
 
 // === impl RoomHome ===
 
 impl RoomHome {
-    pub(crate) fn new(room: Room, is_new: bool) -> Self {
+    /// `holder` names this run of the node, and is not 0.
+    pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         let next = Write {
             creates: is_new,
             ..Write::default()
         };
         Self {
+            progress: Progress::new(room.checkpoint.settled_until),
+            holder,
+            unchecked: 0,
             room,
             pending: VecDeque::new(),
             next,
@@ -122,27 +140,69 @@ impl RoomHome {
         }
     }
 
-    /// A room goes on without the clients that are gone. What was said last is said once more: not everybody may have heard it.
-    pub(crate) fn reopened(stored: Stored, gone: &[Jid], now: u64) -> Self {
+    /// A room goes on without the clients that are gone, and resends what its former home may not have delivered.
+    pub(crate) fn reopened(stored: Stored, gone: &[Jid], holder: u64) -> Self {
         let Stored {
             room,
+            unsettled_after,
             repeated,
             newest,
         } = stored;
         let said = repeated.last().map_or(0, |past| past.received);
         let mut home = Self {
-            last: room.last_entered().max(said),
+            last: room
+                .last_entered()
+                .max(said)
+                .max(room.checkpoint.settled_until),
             newest,
-            ..Self::new(room, false)
+            ..Self::new(room, false, holder)
         };
         let forgotten = home.room.forget_removed();
         home.take(Cause::default(), forgotten);
         home.lose(gone);
-        let entered = home.room.repeat_entering(now);
+        let entered = home.room.repeat_entering(unsettled_after);
         home.take(Cause::default(), entered);
         let again = home.room.repeat(repeated);
-        home.take(Cause::default(), again);
+        home.take_at(Some(home.last), Cause::default(), again);
         home
+    }
+
+    /// Whether the store has an older checkpoint than it could have, now or when the fan-out is settled.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
+        self.is_held() && self.room.checkpoint.settled_until != self.progress.sent_until()
+    }
+
+    /// Whether the store says that this home may be sending.
+    pub(crate) fn is_held(&self) -> bool {
+        self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
+    }
+
+    /// Whether every recipient has been handed everything.
+    pub(crate) fn is_settled(&mut self) -> bool {
+        self.progress.is_settled()
+    }
+
+    /// Stores how far the fan-out is settled. With `is_last`, the next home need not wait for this one.
+    pub(crate) fn checkpoint(&mut self, is_last: bool) {
+        self.unchecked = 0;
+        let settled_until = self.progress.settled_until();
+        if self.is_held() && (is_last || settled_until != self.room.checkpoint.settled_until) {
+            self.room.checkpoint.settled_until = settled_until;
+            self.write_checkpoint(if is_last { 0 } else { self.holder });
+        }
+    }
+
+    fn write_checkpoint(&mut self, holder: u64) {
+        let checkpoint = &mut self.room.checkpoint;
+        (checkpoint.occupants, checkpoint.holder) = (1, holder);
+        let mut step = Step::default();
+        step.put_with(
+            OccupiedRecord::KIND,
+            "",
+            checkpoint,
+            vec![OccupiedRecord::term()],
+        );
+        self.next.records.append(&mut step.records);
     }
 
     /// These clients are gone.
@@ -160,7 +220,7 @@ impl RoomHome {
             let now = self.tick(now);
             let session = cause.ingress.map_or(0, |ingress| ingress.session);
             let step = self.room.handle(stanza, session, now);
-            self.take(cause, step);
+            self.take_at(Some(now), cause, step);
         }
     }
 
@@ -176,9 +236,22 @@ impl RoomHome {
     }
 
     /// Takes what the room has decided on.
-    pub(crate) fn take(&mut self, cause: Cause, mut step: Step) {
-        let writes = !step.records.is_empty() || step.append.is_some() || step.destroys;
+    pub(crate) fn take(&mut self, cause: Cause, step: Step) {
+        self.take_at(None, cause, step);
+    }
+
+    fn take_at(&mut self, time: Option<u64>, cause: Cause, mut step: Step) {
+        let mut writes = !step.records.is_empty() || step.append.is_some() || step.destroys;
         self.next.records.append(&mut step.records);
+        // Before this home sends anything, the store says so: the next one waits for it then.
+        if (writes || !step.then.is_empty()) && self.room.occupants() > 0 && !self.is_held() {
+            self.write_checkpoint(self.holder);
+            writes = true;
+        }
+        self.unchecked += usize::from(step.append.is_some());
+        if self.unchecked >= CHECKPOINT_MESSAGES {
+            self.checkpoint(false);
+        }
         let message = step.append.map(|append| {
             self.next.messages.push(Said {
                 append,
@@ -191,6 +264,7 @@ impl RoomHome {
         self.is_destroyed |= step.destroys;
         self.pending.push_back(Pending {
             cause,
+            time,
             write: writes.then_some(self.number),
             message,
             row: None,
@@ -228,14 +302,22 @@ impl RoomHome {
         let mut out = Vec::new();
         while self.pending.front().is_some_and(|it| it.write.is_none())
             && let Some(Pending {
-                cause, row, then, ..
+                cause,
+                time,
+                row,
+                then,
+                ..
             }) = self.pending.pop_front()
         {
             for effect in then {
                 self.carry_out(effect, row, now, &mut out);
             }
             let kind = cause.stanza.map(|stanza| stanza.kind);
-            out.push(Out::Done(kind, cause.permit));
+            out.push(Out::Done(
+                kind,
+                cause.permit,
+                self.progress.send(time).clone(),
+            ));
         }
         out
     }
@@ -284,7 +366,7 @@ impl RoomHome {
 
     /// Whether nothing waits.
     pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty() && !self.is_writing
+        self.pending.is_empty() && !self.is_writing && self.next.records.is_empty()
     }
 
     /// Whether the room is over.
@@ -299,136 +381,4 @@ impl RoomHome {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use rookery_lifecycle::Settings;
-    use rookery_stanza::BareJid;
-    use rookery_xml::{Limits, StreamNamespaces};
-
-    use super::*;
-    use crate::config::Config;
-    use crate::room::Rules;
-
-    const ROOM: &str = "hall@rooms.example";
-
-    fn stanza(from: &str, xml: &str) -> Stanza {
-        let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
-        let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
-        stanza.with_from(Jid::parse(from).unwrap())
-    }
-
-    fn comes(home: &mut RoomHome, from: &str, xml: &str, now: u64) {
-        let cause = Cause {
-            stanza: Some(stanza(from, xml)),
-            ..Cause::default()
-        };
-        home.handle(cause, now);
-    }
-
-    fn enters(home: &mut RoomHome, name: &str, now: u64) {
-        let join = format!(
-            "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
-        );
-        comes(home, &format!("{name}@users.example/x"), &join, now);
-    }
-
-    fn says(home: &mut RoomHome, name: &str, now: u64) {
-        let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
-        comes(home, &format!("{name}@users.example/x"), &message, now);
-    }
-
-    fn new_home() -> RoomHome {
-        let rules = Rules {
-            config: Settings::new(Config {
-                most_occupants: 100,
-                most_affiliations: 100,
-                ..Config::default()
-            }),
-            secret: vec![7; 32],
-        };
-        let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
-        RoomHome::new(room, true)
-    }
-
-    /// Everything that waits is written, and leaves: who gets a message or a presence.
-    fn heard(home: &mut RoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
-        while home.write().is_some() {
-            home.written(rows);
-        }
-        let mut heard = Vec::new();
-        for out in home.ready(2_000) {
-            match out {
-                Out::One(stanza) => {
-                    let to = stanza.to.as_ref().map(ToString::to_string);
-                    heard.push((stanza.kind, to.unwrap_or_default()));
-                }
-                Out::Many(stanza, to) => {
-                    heard.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
-                }
-                _ => {}
-            }
-        }
-        heard
-    }
-
-    /// The room as the next home has it.
-    fn reopened(home: RoomHome, repeated: Vec<Past>, newest: u64, now: u64) -> RoomHome {
-        let stored = Stored {
-            room: home.room,
-            repeated,
-            newest: Some(RowId::from_halves(newest, 1)),
-        };
-        RoomHome::reopened(stored, &[], now)
-    }
-
-    #[test]
-    fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again() {
-        let mut home = new_home();
-        enters(&mut home, "romeo", 1_000);
-        says(&mut home, "romeo", 1_000);
-        let said = home.next.messages[0].received;
-        enters(&mut home, "juliet", 1_000);
-        heard(&mut home, &[RowId::from_halves(5, 1)]);
-        let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
-        let past = Past {
-            stanza: stanza(ROOM, &message),
-            received: said,
-        };
-        let mut next = reopened(home, vec![past], 5, 100_000);
-        let heard = heard(&mut next, &[]);
-        assert!(
-            matches!(&heard[..], [(Kind::Message(_), to)] if to == "romeo@users.example/x"),
-            "{heard:?}"
-        );
-    }
-
-    #[test]
-    fn a_message_that_comes_once_more_is_not_said_behind_newer_ones() {
-        let mut home = new_home();
-        enters(&mut home, "romeo", 1_000);
-        heard(&mut home, &[]);
-        let mut next = reopened(home, Vec::new(), 9, 100_000);
-        says(&mut next, "romeo", 100_000);
-        assert_eq!(heard(&mut next, &[RowId::from_halves(7, 1)]), []);
-        says(&mut next, "romeo", 100_001);
-        assert_eq!(heard(&mut next, &[RowId::from_halves(10, 1)]).len(), 1);
-    }
-
-    #[test]
-    fn who_entered_just_before_the_home_fell_is_welcomed_by_the_next_one() {
-        let mut home = new_home();
-        enters(&mut home, "romeo", 1_000);
-        heard(&mut home, &[]);
-        let of = |heard: Vec<(Kind, String)>| {
-            heard
-                .into_iter()
-                .filter(|(kind, _)| matches!(kind, Kind::Presence(_)))
-                .count()
-        };
-        let mut next = reopened(home, Vec::new(), 1, 3_000);
-        assert_eq!(of(heard(&mut next, &[])), 1, "his own presence");
-        let mut later = reopened(next, Vec::new(), 1, 60_000);
-        assert_eq!(of(heard(&mut later, &[])), 0);
-    }
-}
+mod tests;

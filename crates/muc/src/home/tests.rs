@@ -1,0 +1,151 @@
+//! A room's home across writes, crashes and moves.
+
+use std::sync::Arc;
+
+use rookery_lifecycle::Settings;
+use rookery_stanza::BareJid;
+use rookery_xml::{Limits, StreamNamespaces};
+
+use super::*;
+use crate::config::Config;
+use crate::room::Rules;
+
+const ROOM: &str = "hall@rooms.example";
+
+fn stanza(from: &str, xml: &str) -> Stanza {
+    let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
+    let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
+    stanza.with_from(Jid::parse(from).unwrap())
+}
+
+fn comes(home: &mut RoomHome, from: &str, xml: &str, now: u64) {
+    let cause = Cause {
+        stanza: Some(stanza(from, xml)),
+        ..Cause::default()
+    };
+    home.handle(cause, now);
+}
+
+fn enters(home: &mut RoomHome, name: &str, now: u64) {
+    let join = format!(
+        "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+    );
+    comes(home, &format!("{name}@users.example/x"), &join, now);
+}
+
+fn says(home: &mut RoomHome, name: &str, now: u64) {
+    let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
+    comes(home, &format!("{name}@users.example/x"), &message, now);
+}
+
+fn new_home() -> RoomHome {
+    let rules = Rules {
+        config: Settings::new(Config {
+            most_occupants: 100,
+            most_affiliations: 100,
+            ..Config::default()
+        }),
+        secret: vec![7; 32],
+    };
+    let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
+    RoomHome::new(room, true, 1)
+}
+
+/// Everything that waits is written, and leaves: who gets a message or a presence.
+fn heard(home: &mut RoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
+    while home.write().is_some() {
+        home.written(rows);
+    }
+    let mut heard = Vec::new();
+    for out in home.ready(2_000) {
+        match out {
+            Out::One(stanza) => {
+                let to = stanza.to.as_ref().map(ToString::to_string);
+                heard.push((stanza.kind, to.unwrap_or_default()));
+            }
+            Out::Many(stanza, to) => {
+                heard.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
+            }
+            _ => {}
+        }
+    }
+    heard
+}
+
+/// The room as the next home has it.
+fn reopened(home: RoomHome, repeated: Vec<Past>, newest: u64, after: u64) -> RoomHome {
+    let stored = Stored {
+        room: home.room,
+        unsettled_after: after,
+        repeated,
+        newest: Some(RowId::from_halves(newest, 1)),
+    };
+    RoomHome::reopened(stored, &[], 2)
+}
+
+#[test]
+fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again() {
+    let mut home = new_home();
+    enters(&mut home, "romeo", 1_000);
+    says(&mut home, "romeo", 1_000);
+    let said = home.next.messages[0].received;
+    enters(&mut home, "juliet", 1_000);
+    heard(&mut home, &[RowId::from_halves(5, 1)]);
+    let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
+    let past = Past {
+        stanza: stanza(ROOM, &message),
+        received: said,
+    };
+    let mut next = reopened(home, vec![past], 5, 100_000);
+    let heard = heard(&mut next, &[]);
+    assert!(
+        matches!(&heard[..], [(Kind::Message(_), to)] if to == "romeo@users.example/x"),
+        "{heard:?}"
+    );
+}
+
+#[test]
+fn a_message_that_comes_once_more_is_not_said_behind_newer_ones() {
+    let mut home = new_home();
+    enters(&mut home, "romeo", 1_000);
+    heard(&mut home, &[]);
+    let mut next = reopened(home, Vec::new(), 9, 100_000);
+    says(&mut next, "romeo", 100_000);
+    assert_eq!(heard(&mut next, &[RowId::from_halves(7, 1)]), []);
+    says(&mut next, "romeo", 100_001);
+    assert_eq!(heard(&mut next, &[RowId::from_halves(10, 1)]).len(), 1);
+}
+
+#[test]
+fn who_entered_just_before_the_home_fell_is_welcomed_by_the_next_one() {
+    let mut home = new_home();
+    enters(&mut home, "romeo", 1_000);
+    heard(&mut home, &[]);
+    let of = |heard: Vec<(Kind, String)>| {
+        heard
+            .into_iter()
+            .filter(|(kind, _)| matches!(kind, Kind::Presence(_)))
+            .count()
+    };
+    let mut next = reopened(home, Vec::new(), 1, 999);
+    assert_eq!(of(heard(&mut next, &[])), 1, "his own presence");
+    let mut later = reopened(next, Vec::new(), 1, 60_000);
+    assert_eq!(of(heard(&mut later, &[])), 0);
+}
+
+#[test]
+fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
+    let mut home = new_home();
+    enters(&mut home, "romeo", 1_000);
+    heard(&mut home, &[]);
+    says(&mut home, "romeo", 2_000);
+    home.write().unwrap();
+    home.written(&[RowId::from_halves(5, 1)]);
+    let in_flight = home.ready(2_000);
+    home.checkpoint(false);
+    assert!(home.room.checkpoint.settled_until < 2_000 && home.needs_checkpoint());
+    drop(in_flight);
+    home.checkpoint(true);
+    assert!(home.room.checkpoint.settled_until == 2_000 && !home.is_held());
+    assert!(!home.is_idle() && home.write().is_some());
+}
