@@ -42,6 +42,9 @@ const AT_ONCE: usize = 1024;
 /// full stop the nodes return seconds apart. Less than the default of `stream.negotiation_timeout_seconds`.
 const RESTORE_WINDOW: Duration = Duration::from_secs(20);
 
+/// How long a start waits for homes on other nodes to learn of the restored sessions.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// How often the other nodes are asked again during that time.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -108,12 +111,22 @@ impl SavedSessions {
             .buffer_unordered(AT_ONCE)
             .fold(0, async |sum, count| sum + count)
             .await;
-        if count > 0 {
-            tracing::info!(
-                count,
-                "sessions wait for their clients, as before the node stopped"
-            );
+        if count == 0 {
+            return;
         }
+        // Rooms resume when this node serves. A home on another node that lacks a session would bounce their messages.
+        let registered = async {
+            while router.waits_for_nodes().await {
+                sleep(LOOK).await;
+            }
+        };
+        if timeout(REGISTER_TIMEOUT, registered).await.is_err() {
+            tracing::warn!("some restored sessions are not yet registered with their homes");
+        }
+        tracing::info!(
+            count,
+            "sessions wait for their clients, as before the node stopped"
+        );
     }
 
     /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds apart.

@@ -75,6 +75,8 @@ pub enum PeerMessage {
     Returned(Returned),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, Close),
+    /// From a node that is about to exit. It is settled when nothing is in flight to that node, and reaches no home.
+    Flush,
 }
 
 /// The peer messages for one key that a node has received and not started.

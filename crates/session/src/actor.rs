@@ -25,6 +25,7 @@ use crate::metrics::Limiter;
 use crate::port::Port;
 use crate::positions::Positions;
 use crate::repeats::Repeats;
+use crate::requests::Requests;
 use crate::state::Session;
 use crate::stream_management::DetachedEnd;
 
@@ -57,6 +58,7 @@ pub struct SessionActor {
     /// Deliveries that came after the end.
     pub(crate) late: Vec<Delivery>,
     pub(crate) positions: Positions,
+    pub(crate) requests: Requests,
     /// What came of rooms, once anything did.
     pub(crate) repeats: Option<Box<Repeats>>,
 }
@@ -115,6 +117,7 @@ impl SessionActor {
                 gate: Gate::default(),
                 late: Vec::new(),
                 positions: Positions::default(),
+                requests: Requests::default(),
                 repeats: None,
             };
             actor.bind(wanted, ctx);
@@ -206,6 +209,7 @@ impl SessionActor {
         let permit = self.number(stanzas.len(), permit);
         let mut stamped = Vec::with_capacity(stanzas.len());
         for stanza in stanzas {
+            self.requests.sent(&stanza);
             if let Some(managed) = &mut self.managed {
                 if is_answer(&stanza) {
                     managed.core.answers(&stanza);
@@ -289,13 +293,14 @@ impl SessionActor {
         }
     }
 
-    /// Drops the room messages and carbons that the client has been sent before.
+    /// Drops the room messages, carbons and answers that the client has been sent before.
     fn leave_out_repeats(&mut self, batch: &mut Vec<Delivery>) {
         let shared = &self.shared;
         batch.retain(|it| {
             let has_rooms = |domain: &str| shared.homes.has_rooms(domain);
             let is_of_room = it.stanza.kind == Kind::Message(MessageType::Groupchat);
             let is_duplicate = self.positions.is_duplicate(it, has_rooms)
+                || self.requests.is_duplicate(&it.stanza)
                 || is_of_room && self.repeats.get_or_insert_default().include(&it.stanza);
             if is_duplicate {
                 self.budget.give_back(it.stanza.size());

@@ -190,6 +190,7 @@ impl SessionActor {
             is_over: !matches!(leaving.end, None | Some(DetachedEnd::Stopped)),
             state,
             positions: self.positions.clone(),
+            requests: self.requests.clone(),
             repeats: self.repeats.clone(),
         };
         let gone = session_transfer.go(&saved.key, leaving.to, saved.to_record().into());

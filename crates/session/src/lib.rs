@@ -24,6 +24,7 @@ mod metrics;
 mod port;
 mod positions;
 mod repeats;
+mod requests;
 mod resumable_streams;
 mod room_push;
 mod saved;

@@ -116,6 +116,7 @@ impl SessionActor {
                 gate: Gate::default(),
                 late: Vec::new(),
                 positions: std::mem::take(&mut saved.positions),
+                requests: std::mem::take(&mut saved.requests),
                 repeats: saved.repeats.take(),
             };
             actor.settle_in(saved, ctx);
@@ -134,6 +135,7 @@ impl SessionActor {
             is_over,
             state: _,
             positions: _,
+            requests: _,
             repeats: _,
         } = saved;
         let core = management.with_limits(shared.config.get().limits());

@@ -20,6 +20,8 @@ pub struct Port {
     budget: Arc<Budget>,
     metrics: Arc<Metrics>,
     closing: AtomicBool,
+    /// Once a batch was refused, all later ones are: they would overtake it.
+    is_overrun: AtomicBool,
 }
 
 // === impl Port ===
@@ -35,6 +37,15 @@ impl Port {
             budget,
             metrics,
             closing: AtomicBool::new(false),
+            is_overrun: AtomicBool::new(false),
+        }
+    }
+
+    /// Ends a session that has missed a batch, also one that was closed before in order to be saved.
+    fn overrun(&self) {
+        if !self.is_overrun.swap(true, Ordering::Relaxed) {
+            self.closing.store(false, Ordering::Relaxed);
+            self.close(Close::SlowConsumer);
         }
     }
 }
@@ -46,9 +57,9 @@ impl SessionPort for Port {
             return Err(Refused { why, batch });
         }
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
-        if !self.budget.take(bytes) {
+        if self.is_overrun.load(Ordering::Relaxed) || !self.budget.take(bytes) {
             self.metrics.limited.of(Limiter::OutgoingBytes).increment();
-            self.close(Close::SlowConsumer);
+            self.overrun();
             return Err(Refused {
                 why: Refusal::Busy,
                 batch,
@@ -65,6 +76,9 @@ impl SessionPort for Port {
                 batch,
             },
         };
+        if refused.why == Refusal::Busy {
+            self.overrun();
+        }
         self.budget.give_back(bytes);
         Err(refused)
     }

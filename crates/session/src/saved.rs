@@ -10,6 +10,7 @@ use rookery_storage::record::{Record, RecordError};
 
 use crate::positions::Positions;
 use crate::repeats::Repeats;
+use crate::requests::Requests;
 use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedMessage};
 
 /// A session that waits for its client, written down: nothing is under way for it.
@@ -30,6 +31,8 @@ pub struct SavedSession {
     pub state: Bytes,
     /// The newest rows that it was handed.
     pub positions: Positions,
+    /// The latest requests of its client.
+    pub requests: Requests,
     /// The last messages that its client has got from rooms, which may come once more.
     pub repeats: Option<Box<Repeats>>,
 }
@@ -55,6 +58,8 @@ struct SavedSessionMessage {
     repeats: Vec<u64>,
     #[prost(message, repeated, tag = "9")]
     positions: Vec<PositionMessage>,
+    #[prost(fixed32, repeated, tag = "10")]
+    requests: Vec<u32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -120,6 +125,7 @@ impl Record for SavedSession {
             is_over: self.is_over,
             state: self.state.clone(),
             positions: write_positions(&self.positions),
+            requests: self.requests.to_numbers(),
             repeats: self.repeats.iter().flat_map(|it| it.hashes()).collect(),
         }
         .encode_to_vec()
@@ -152,6 +158,7 @@ impl Record for SavedSession {
             is_over: message.is_over,
             state: message.state,
             positions: read_positions(message.positions),
+            requests: Requests::from_numbers(&message.requests),
             repeats: Repeats::read(message.repeats),
         })
     }
@@ -225,6 +232,7 @@ mod tests {
             is_over: false,
             state: Bytes::new(),
             positions: Positions::default(),
+            requests: Requests::default(),
             repeats: None,
         }
     }

@@ -293,7 +293,7 @@ impl Client {
                 drop(promises);
                 self.say(stanza.result_reply(None), up);
             }
-            (Kind::Iq(_), Some(number)) => promises.answered(number, stanza),
+            (Kind::Iq(_), Some(number)) => promises.answered(number),
             _ => {}
         }
     }

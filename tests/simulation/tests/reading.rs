@@ -22,12 +22,6 @@ pub(crate) fn items(stanza: &Stanza) -> impl Iterator<Item = u64> {
     items.filter_map(|rest| rest.split_once('\'')?.0.parse().ok())
 }
 
-/// Whether it is the error for a request that was on a node that crashed.
-pub(crate) fn is_timeout(stanza: &Stanza) -> bool {
-    let text = std::str::from_utf8(stanza.payload()).unwrap_or_default();
-    stanza.is_error() && text.contains("<remote-server-timeout")
-}
-
 /// The number of the message that is written here, or in here. Ids of rows have no `m`.
 pub(crate) fn number_in(payload: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(payload).ok()?;

@@ -72,6 +72,7 @@ impl Answers {
                 Some(outcome) => Stored::Outcome(outcome),
                 None => Stored::Failed,
             },
+            Change::AwaitConfirmations => Stored::Done,
             Change::Read(_) => match self.page.take() {
                 Some(Ok(page)) => Stored::Page(page),
                 Some(Err(_)) | None => Stored::Failed,

@@ -118,6 +118,8 @@ pub(crate) enum Change {
     Append(Box<Append>),
     /// Read rows that are owed, those after this one.
     Read(Option<RowId>),
+    /// Wait until the log has noted the confirmations so far.
+    AwaitConfirmations,
     /// Survey the log for a session that has its resource now.
     Survey(SessionKey),
     /// Survey the log for a request about offline messages.

@@ -119,6 +119,11 @@ impl Home {
         }
         self.account.load(stored);
         self.account.owes(debt);
+        if self.account.is_reloaded_with_debt() {
+            // Sessions catch up first. Otherwise the next message would reach them through the log, marked as delayed.
+            let nobody_new = Input::Registered(Vec::new());
+            self.waiting.push_front((nobody_new, Cause::default()));
+        }
         self.stale = false;
     }
 

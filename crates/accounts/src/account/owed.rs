@@ -294,6 +294,11 @@ impl Account {
         self.owed.quiet = debt.quiet;
     }
 
+    /// Whether sessions are there, and the log must be searched for rows that none of them has.
+    pub(crate) fn is_reloaded_with_debt(&self) -> bool {
+        self.owed.left && !self.sessions.is_empty()
+    }
+
     /// What the account is owed has so many bytes, as the log says.
     pub(super) fn weigh(&mut self, bytes: u64) {
         self.owed.bytes = bytes;

@@ -25,6 +25,7 @@ pub(crate) struct Job {
     retractions: Vec<Retraction>,
     read: Option<Reading>,
     survey: bool,
+    awaits_confirmations: bool,
     data: Vec<DataUpdate>,
     ask: Option<BoxFuture<'static, Outcome>>,
 }
@@ -48,6 +49,7 @@ impl Job {
             retractions: Vec::new(),
             read: None,
             survey: false,
+            awaits_confirmations: false,
             data: Vec::new(),
             ask: None,
         }
@@ -69,6 +71,7 @@ impl Job {
                 self.retractions.extend(Retraction::in_append(append));
             }
             Change::Read(after) => self.read = Some(Reading { after: *after }),
+            Change::AwaitConfirmations => self.awaits_confirmations = true,
             Change::Survey(_) | Change::Offline(_) => self.survey = true,
             Change::Data(update) => {
                 let mut update = update.clone();
@@ -91,9 +94,9 @@ impl Job {
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }
 
-    /// Whether it reads what is owed.
+    /// Whether it depends on what is owed.
     pub(crate) fn reads(&self) -> bool {
-        self.survey || self.read.is_some()
+        self.survey || self.awaits_confirmations || self.read.is_some()
     }
 
     /// Does it: first what is written, then what is read, when the confirmations that `confirming` knows are through.

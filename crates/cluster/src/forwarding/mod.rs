@@ -1,21 +1,13 @@
 //! How peer messages travel between the homes of two nodes: in order, once, and kept until all that came of them is settled.
 //!
-//! To each run of a node that somebody writes to there is a *queue*: a queue of peer messages that are numbered. `sending` has one
-//! gRPC stream to that node, connects again when it breaks, and goes on where the other one left off. `receiving` hands peer
-//! messages in, each with a permit of its own; `answers` tells the sender of those that were dropped.
-//!
-//! | file | what |
-//! |---|---|
-//! | `queue`, `outstanding` | what waits, before and after it was sent |
-//! | `sending`, `receiving`, `answers` | the two ends of a stream, at their `pace` |
-//! | `progress` | which numbers are done |
-//! | `probing` | messages that only show how long others take |
-//! | `messages`, `load` | peer messages as they travel, and what they weigh |
+//! Each run of a peer has a queue of numbered peer messages. `sending` keeps one gRPC stream to it, reconnects, and continues where
+//! the last stream ended. `receiving` hands peer messages in, each with a permit; `answers` reports them settled when that is dropped.
 //!
 //! When the routing table says that a run is over, its queue is closed: what it has not settled is for the homes to send elsewhere.
 
 mod answers;
 pub mod codec;
+mod flush;
 mod load;
 mod metrics;
 mod outstanding;
@@ -188,8 +180,7 @@ impl Forwarder {
     /// Whether all peer messages are settled.
     pub fn are_empty(&self) -> bool {
         let forwarder = self.shared.forwarder.read();
-        let waits = |queue: &Arc<PeerQueue>| queue.depth().is_some_and(|depth| depth.messages > 0);
-        !forwarder.iter().any(waits)
+        forwarder.iter().all(|queue| queue.is_empty())
     }
 
     /// The routing table says that a node is gone: all peer messages that it has not settled, in order. Nothing comes from it any

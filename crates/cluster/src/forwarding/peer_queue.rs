@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -29,6 +29,10 @@ pub(super) struct PeerQueue {
     posted: Mutex<Posted>,
     /// All peer messages up to this one are settled.
     settled: AtomicU64,
+    /// The number of this node's flush, or 0.
+    pub(super) flush: AtomicU64,
+    /// Whether the other node has sent a flush.
+    pub(super) is_peer_exiting: AtomicBool,
     /// It is closed.
     closed: Notify,
 }
@@ -79,6 +83,8 @@ impl PeerQueue {
             outstanding: Mutex::new(Outstanding::new()),
             posted: Mutex::default(),
             settled: AtomicU64::new(0),
+            flush: AtomicU64::new(0),
+            is_peer_exiting: AtomicBool::new(false),
             closed: Notify::new(),
         }
     }
@@ -135,6 +141,13 @@ impl PeerQueue {
             last: posted.last,
             first: outstanding.first(),
         })
+    }
+
+    /// Whether all peer messages are settled. A flush does not count: two exiting nodes would wait for each other.
+    pub(super) fn is_empty(&self) -> bool {
+        let flush = self.flush.load(Ordering::Acquire);
+        let depth = self.depth();
+        depth.is_none_or(|it| it.messages <= usize::from(it.first <= flush))
     }
 
     /// What the other node has not begun of its peer messages. It is not settled by that node any more.

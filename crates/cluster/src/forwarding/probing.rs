@@ -16,6 +16,9 @@ const EACH: Duration = Duration::from_secs(5);
 /// A probe that is not settled by then is lost.
 const PATIENCE: Duration = Duration::from_secs(4);
 
+/// The sender of a probe.
+pub(super) const NOBODY: &str = "probe.invalid";
+
 const NOTHING: Load = Load {
     stanzas: 0,
     bytes: 0,
@@ -24,7 +27,7 @@ const NOTHING: Load = Load {
 /// A question for the presence of nobody, from nobody. It goes all the way that stanzas go, and any version of a node reads it and has
 /// nothing to do for it.
 fn probe() -> Option<PeerMessage> {
-    let nobody = Jid::parse("probe.invalid").ok()?;
+    let nobody = Jid::parse(NOBODY).ok()?;
     Some(PeerMessage::Stanzas(Stanzas::Probe(nobody, Vec::new())))
 }
 

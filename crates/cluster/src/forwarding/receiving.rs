@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use rookery_delivery::{Credit, Envelope, Load, NodeId, Permit};
+use rookery_delivery::{Credit, Envelope, Load, NodeId, PeerMessage, Permit};
 use rookery_telemetry::Tracer;
 use rookery_wire::forwarding as wire;
 use rookery_wire::{Caller, forwarding::forwarding_server::Forwarding};
@@ -131,7 +131,7 @@ impl Receiving {
                 shared.inboxes.lock().remove(&self.from);
                 return;
             }
-            let envelope = self.open(batch);
+            let envelope = self.open(batch, &shared);
             if !envelope.is_empty() {
                 handler.receive(self.from, envelope).await;
             }
@@ -139,7 +139,7 @@ impl Receiving {
     }
 
     /// The peer messages of a batch that are new.
-    fn open(&self, batch: wire::Batch) -> Vec<Envelope> {
+    fn open(&self, batch: wire::Batch, shared: &Arc<Shared>) -> Vec<Envelope> {
         let end = batch.first.saturating_add(batch.messages.len() as u64);
         let start = self.record.begin(end);
         if start == end {
@@ -165,6 +165,10 @@ impl Receiving {
             let permit = permit.traced(span);
             let permit = permit.of_letter(&self.record.settled, number, is_awaited);
             match opened {
+                Ok(opened) if matches!(opened.message, PeerMessage::Flush) => {
+                    let shared = Arc::clone(shared);
+                    Forwarder { shared }.answer_flush(self.from, permit);
+                }
                 Ok(opened) => {
                     stanzas += load::stanzas(&opened.message);
                     envelope.push(Envelope {

@@ -8,7 +8,7 @@ use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, NotMoved};
 use rookery_routing::Standing;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::PeerSessions;
+use super::{ClusterView, PeerSessions, node_id};
 
 /// At least so many sessions go in each [`TICK`]: 500 in a second. Each client logs in anew, which costs the other nodes
 /// milliseconds.
@@ -90,8 +90,23 @@ impl PeerSessions {
         self.view.forwarder.are_empty()
     }
 
+    /// Waits, for a few seconds at most, until the other nodes have nothing in flight to this one.
+    pub async fn flush(&self) {
+        self.view.forwarder.flush(self.view.alive_peers()).await;
+    }
+
     /// Nothing that comes from other nodes is acknowledged any more: they find another way for it.
     pub fn stop_acknowledging(&self) {
         self.view.forwarder.stop_acknowledging();
+    }
+}
+
+impl ClusterView {
+    /// The other nodes whose runs have not ended, whether they serve or not.
+    pub(super) fn alive_peers(&self) -> Vec<NodeId> {
+        let members = self.table.members();
+        let others = members.iter().filter(|(id, _)| *id != self.own);
+        let runs = others.filter_map(|(id, _)| members.run(id));
+        runs.map(node_id).collect()
     }
 }

@@ -184,9 +184,7 @@ impl PeerSessions {
 
 impl Peers for PeerSessions {
     fn is_any_alive(&self) -> bool {
-        let members = self.view.table.members();
-        let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
-        others.any(|(_, member)| member.run.is_some())
+        !self.view.alive_peers().is_empty()
     }
 
     fn is_any_returning(&self) -> bool {

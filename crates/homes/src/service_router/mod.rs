@@ -193,7 +193,7 @@ impl ServiceRouter {
         &self,
         state: &mut State,
         key: &BareJid,
-        stanza: ForService,
+        mut stanza: ForService,
     ) -> Result<(), Box<NotTaken>> {
         if state.routes.len() >= MIN_ROUTES.max(2 * state.swept) {
             state.routes.retain(|_, route| !route.is_idle());
@@ -208,8 +208,9 @@ impl ServiceRouter {
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
-        let mut stanza = stanza;
-        let permit = stanza.permit.take();
+        // A bounce has the permit of its cause: a fan-out that the room's former home waits for, while the next home waits for that one.
+        let is_bounce = stanza.stanza.is_error() && self.parts.services.has_rooms(key.domain());
+        let permit = stanza.permit.take().filter(|_| !is_bounce);
         let now = || self.parts.clock.now().into_std();
         let permit = permit.unwrap_or_else(|| self.credit.take(NO_LOAD, now()));
         stanza.permit = Some(permit.by(&route.in_flight));

@@ -173,10 +173,6 @@ impl RoomActor {
             self.state = State::Open(Box::new(RoomHome::new(room, true, world.holder())));
         }
         match &mut self.state {
-            // An answer has the permit of its cause, for which the room's former home may be waiting.
-            State::Loading(waiting) if arrived.stanza.kind.is_answer() => {
-                waiting.push(ForService::new(arrived.stanza, arrived.ingress, None));
-            }
             State::Loading(waiting) => waiting.push(arrived),
             State::Open(home) if home.is_destroyed() => self.late.push(arrived),
             State::Open(home) => {

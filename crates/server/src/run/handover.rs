@@ -156,7 +156,12 @@ impl Handover {
     /// Waits until the others have all that was sent to them, homes of accounts among it.
     pub(super) async fn finish(&self) {
         let waits = async || self.router.waits_for_nodes().await || !self.peer_sessions.is_quiet();
-        if timeout(PATIENCE, until_quiet(waits)).await.is_err() {
+        let finished = async {
+            until_quiet(waits).await;
+            self.peer_sessions.flush().await;
+            until_quiet(waits).await;
+        };
+        if timeout(PATIENCE, finished).await.is_err() {
             tracing::warn!("some of what was sent to other nodes has not arrived");
         }
     }

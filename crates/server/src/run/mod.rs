@@ -7,7 +7,7 @@
 //! * `threads.rs` starts the threads and has them beat; `gates.rs` watches what readiness depends on, and
 //!   `memory.rs` how much memory is in use;
 //! * `cluster.rs` joins the other nodes, if there are any, and `administration.rs` is what operators see of them;
-//!   `handover.rs` gives them what this one has, and `saved_sessions.rs` keeps it when there are none;
+//!   `handover.rs` gives them what this one has, and `saved_sessions.rs` writes it to disk when there are none;
 //! * `stores.rs` opens whichever store is configured; `stopwatch.rs` measures the start;
 //! * `settings.rs` is what holds while the node runs, and follows the file; `clients.rs` the edge towards clients;
 //! * `systemd.rs` tells whoever has started the server how it is;

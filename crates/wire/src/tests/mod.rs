@@ -362,7 +362,7 @@ fn stanzas() -> (Single, FanOut, Probe) {
         to: to.clone(),
     };
     let from = text("a@b/c");
-    (single, fan_out, Probe { from, to })
+    (single, fan_out, Probe { from, to, flush: false })
 }
 
 fn registration() -> Registration {

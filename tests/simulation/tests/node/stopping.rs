@@ -53,6 +53,10 @@ impl Node {
                 || is_writing().await
         };
         step("stanzas in flight", until_quiet(is_busy).await);
+        if let Some(peers) = &peers {
+            peers.flush().await;
+            step("stanzas of other nodes", until_quiet(is_busy).await);
+        }
         peers.iter().for_each(PeerSessions::stop_acknowledging);
         let saved = match saving {
             Some(saving) => saving.finish(STEP_TIMEOUT).await.0.into(),

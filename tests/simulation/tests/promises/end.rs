@@ -71,7 +71,7 @@ impl Promises {
     fn unanswered(&self, living: &BTreeSet<StreamId>) -> Option<String> {
         let (number, asked) = self.requests.iter().find(|(_, asked)| {
             let may_stay = asked.is_left_to_client || !asked.is_read;
-            !may_stay && living.contains(&asked.stream) && asked.answers.is_none()
+            !may_stay && living.contains(&asked.stream) && !asked.is_answered
         })?;
         Some(format!(
             "request {number} of {:?} was not answered",

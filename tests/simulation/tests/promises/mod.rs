@@ -51,13 +51,6 @@ pub(crate) struct StreamId(pub(crate) u64);
 /// Stands for the user of another server.
 pub(crate) const REMOTE_STREAM: StreamId = StreamId(0);
 
-/// The answers that a request has got.
-#[derive(Debug, Default)]
-struct Answers {
-    timeouts: u32,
-    others: u32,
-}
-
 /// A message.
 #[derive(Debug)]
 pub(crate) struct Sent {
@@ -93,7 +86,7 @@ pub(crate) struct Asked {
     handed: Option<StreamId>,
     /// A client has it, and nothing is known of its answer: that may have been lost with its connection.
     is_left_to_client: bool,
-    answers: Answers,
+    is_answered: bool,
 }
 
 /// Everything that was promised.
@@ -153,25 +146,6 @@ pub(crate) struct Promises {
     pub(crate) trace: u64,
 }
 
-// === impl Answers ===
-
-impl Answers {
-    /// Counts an answer, and returns whether the request may have got so many.
-    fn add(&mut self, answer: &Stanza, has_fallen: bool) -> bool {
-        // Exception: a request that was on a crashed node gets a timeout error, and may be answered all the same.
-        if reading::is_timeout(answer) && has_fallen && self.timeouts == 0 {
-            self.timeouts += 1;
-        } else {
-            self.others += 1;
-        }
-        self.others <= 1
-    }
-
-    fn is_none(&self) -> bool {
-        self.timeouts + self.others == 0
-    }
-}
-
 // === impl Sent ===
 
 impl Sent {
@@ -212,7 +186,7 @@ impl Asked {
             is_read: false,
             handed: None,
             is_left_to_client: false,
-            answers: Answers::default(),
+            is_answered: false,
         }
     }
 }
@@ -427,11 +401,11 @@ impl Promises {
     }
 
     /// A client reads an answer.
-    pub(crate) fn answered(&mut self, number: u64, answer: &Stanza) {
+    pub(crate) fn answered(&mut self, number: u64) {
         let Some(asked) = self.requests.get_mut(&number) else {
             return self.break_with(|| format!("nobody has asked {number}"));
         };
-        let is_allowed = asked.answers.add(answer, self.has_fallen);
+        let is_allowed = !std::mem::replace(&mut asked.is_answered, true);
         self.hold(is_allowed, || {
             format!("request {number} was answered twice")
         });

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_stanza::{IqType, Jid, Kind, Stanza};
 
-use super::{Answers, Promises, REMOTE_STREAM, StreamId};
+use super::{Promises, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
 use crate::node::{COMPONENT, PUBSUB, ROOMS};
 use crate::reading;
@@ -35,7 +35,7 @@ struct Outgoing {
 #[derive(Debug)]
 struct Publication {
     stream: StreamId,
-    answers: Answers,
+    is_answered: bool,
     is_accepted: bool,
 }
 
@@ -117,7 +117,7 @@ impl Promises {
     pub(crate) fn publishes(&mut self, stream: StreamId, number: u64) {
         let publication = Publication {
             stream,
-            answers: Answers::default(),
+            is_answered: false,
             is_accepted: false,
         };
         self.traffic.publications.insert(number, publication);
@@ -142,7 +142,7 @@ impl Promises {
         if let Some(number) = reading::numbered(stanza, "publish") {
             let publication = publications.get_mut(&number)?;
             publication.is_accepted |= is_result;
-            let is_allowed = publication.answers.add(stanza, self.has_fallen);
+            let is_allowed = !std::mem::replace(&mut publication.is_answered, true);
             self.hold(is_allowed, || format!("publish{number} is answered twice"));
         }
         let is_message = matches!(stanza.kind, Kind::Message(_));
@@ -180,7 +180,7 @@ impl Promises {
             }
         }
         for (number, it) in &traffic.publications {
-            if living.contains(&it.stream) && it.answers.is_none() {
+            if living.contains(&it.stream) && !it.is_answered {
                 broken.push(format!("publish{number} was not answered"));
             }
             if !it.is_accepted {

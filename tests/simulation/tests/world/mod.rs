@@ -139,7 +139,7 @@ impl World {
         if self.random.happens(500) {
             let client = self.random.below(self.clients.len());
             self.client_acts(client);
-        } else if self.random.happens(42) {
+        } else if self.random.happens(52) {
             self.fault();
         } else {
             self.connection_acts();
@@ -163,10 +163,10 @@ impl World {
     }
 
     fn fault(&mut self) {
-        match self.random.below(12) {
+        match self.random.below(14) {
             _ if self.history.setup.is_orderly => self.orderly_stop(),
-            10.. => self.orderly_stop(),
-            0..=2 => self.node_fault(),
+            12.. => self.orderly_stop(),
+            0..=2 | 10..=11 => self.node_fault(),
             3..=7 => self.history.set_failing(!self.history.is_failing()),
             _ => self.stores.disk.sync(),
         }

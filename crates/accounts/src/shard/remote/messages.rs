@@ -199,8 +199,8 @@ impl HomeShard {
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
             PeerMessage::Returned(back) => self.given_back(from, &back),
-            // The service router takes these.
-            PeerMessage::ForService(..) => {}
+            // The service router and the peer queues take these.
+            PeerMessage::ForService(..) | PeerMessage::Flush => {}
             PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
         }
     }

@@ -103,7 +103,7 @@ impl HomeShard {
         });
         let fallen = bound.chain(binding).filter(|far| far.node == node);
         let mut fallen: Vec<SessionKey> = fallen.map(|far| far.key.clone()).collect();
-        // One that had moved there may not have registered yet.
+        // One that had moved there, or away from there, may not have registered yet.
         let moving = self.ports.iter().filter(|(_, port)| port.is_suspended);
         let moving = moving.map(|(id, port)| SessionKey {
             jid: port.jid.clone(),
@@ -116,7 +116,8 @@ impl HomeShard {
                 .flat_map(|it| it.nodes.sessions(&session.jid.bare()));
             listed.any(|(key, _)| key.id == session.id)
         };
-        fallen.extend(moving.filter(|it| !is_listed(it)));
+        fallen.extend(moving);
+        fallen.retain(|it| !is_listed(it));
         for session in fallen {
             self.unbound(session);
         }

@@ -71,6 +71,7 @@ fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable>
         Written::FanOut(many) => {
             PeerMessage::Stanzas(Stanzas::Many(stanza(many.stanza)?, addresses(&many.to)?))
         }
+        Written::Probe(probe) if probe.flush => PeerMessage::Flush,
         Written::Probe(probe) => {
             PeerMessage::Stanzas(Stanzas::Probe(address(&probe.from)?, addresses(&probe.to)?))
         }

@@ -232,7 +232,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
         (accounts(), vec(registrations(), 0..4))
             .prop_map(|(account, all)| PeerMessage::Register(account, all)),
         accounts().prop_map(PeerMessage::AskToRegister),
-        accounts().prop_map(PeerMessage::Recall),
+        prop_oneof![accounts().prop_map(PeerMessage::Recall), Just(PeerMessage::Flush)],
         given_back().prop_map(PeerMessage::Returned),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),

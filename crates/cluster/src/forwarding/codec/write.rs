@@ -88,6 +88,12 @@ impl Writer {
             PeerMessage::Stanzas(Stanzas::Probe(from, to)) => Written::Probe(wire::Probe {
                 from: self.text(from.as_str()),
                 to: self.addresses(to),
+                flush: false,
+            }),
+            PeerMessage::Flush => Written::Probe(wire::Probe {
+                from: self.text(crate::forwarding::probing::NOBODY),
+                to: Vec::new(),
+                flush: true,
             }),
             PeerMessage::FromSession(session, said) => Written::FromSession(wire::FromSession {
                 session: Some(self.session(session)),

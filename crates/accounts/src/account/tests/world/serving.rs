@@ -304,9 +304,12 @@ impl World {
     /// Memory is what the store has, and every message is accounted for.
     pub(super) fn check(&self) {
         let settled: i64 = self.ledger.settled.values().sum();
+        let paused = self.accounts.values();
+        let paused = paused.filter(|home| home.account.has_suspended());
+        let waiting: i64 = paused.map(|home| home.waiting.messages()).sum();
         assert_eq!(
             self.ledger.accepted,
-            settled + self.ledger.lost,
+            settled + waiting + self.ledger.lost,
             "the ledger: {:?}",
             self.ledger
         );

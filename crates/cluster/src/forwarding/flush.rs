@@ -1,0 +1,62 @@
+//! The last exchange before a node exits. Without it, a peer would resend what this node has handled and not yet reported, and
+//! bounce the requests that are still in transit.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rookery_delivery::{NodeId, PeerMessage, Permit};
+use tokio::time::{sleep, timeout};
+
+use super::Forwarder;
+use super::peer_queue::PeerQueue;
+
+/// How long an exiting node waits for its peers.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+// === impl Forwarder ===
+
+impl Forwarder {
+    /// Waits until these nodes have nothing in flight to this one, or are exiting too. They must have been told that it drains.
+    pub(crate) async fn flush(&self, peers: Vec<NodeId>) {
+        let queues: Vec<_> = peers.into_iter().filter_map(|it| self.queue(it)).collect();
+        for queue in &queues {
+            let number = queue.post(PeerMessage::Flush.into()).unwrap_or(0);
+            queue.flush.store(number, Ordering::Release);
+        }
+        let is_flushed = |queue: &Arc<PeerQueue>| {
+            let flush = queue.flush.load(Ordering::Acquire);
+            queue.is_peer_exiting.load(Ordering::Acquire)
+                || queue.depth().is_none_or(|it| it.first > flush)
+        };
+        if timeout(FLUSH_TIMEOUT, until(|| queues.iter().all(is_flushed)))
+            .await
+            .is_err()
+        {
+            tracing::warn!("a peer did not answer before this node exits; it may resend stanzas");
+        }
+    }
+
+    /// Settles the flush of an exiting node when the queue to it is empty.
+    pub(super) fn answer_flush(&self, from: NodeId, permit: Permit) {
+        let Some(queue) = self.queue(from) else {
+            return;
+        };
+        queue.is_peer_exiting.store(true, Ordering::Release);
+        let task = async move {
+            until(|| queue.is_empty()).await;
+            drop(permit);
+        };
+        if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
+            tracing::debug!(%closed, "a flush is settled at once");
+        }
+    }
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(POLL_INTERVAL).await;
+    }
+}
