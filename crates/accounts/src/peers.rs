@@ -48,7 +48,7 @@ impl Router {
             | PeerMessage::Recall(account)
             | PeerMessage::CloseAccount(account, _) => Some(account.as_jid()),
             PeerMessage::Returned(back) => Some(back.key.as_jid()),
-            PeerMessage::ForService(..) | PeerMessage::Flush => None,
+            PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => None,
         };
         let index = match (account, &envelope.message) {
             (Some(account), _) => Some(self.shards.index_of(account)),

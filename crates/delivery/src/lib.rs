@@ -14,6 +14,7 @@ mod budget;
 mod credit;
 mod home;
 mod metrics;
+mod notice;
 mod peer_message;
 mod routed;
 mod service;
@@ -25,6 +26,7 @@ pub use budget::Budget;
 pub use credit::{Credit, InFlight, Load, Permit, Settling};
 pub use home::{BindRefused, BindRequest, BindTerms, BoundResource, Homes, Overloaded};
 pub use metrics::{ErrorCondition, Limit, Lost, Metrics, Path, StanzaKind};
+pub use notice::Notice;
 pub use peer_message::{
     ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, Returned,
     Sent, Source, ToSession, Unprocessed,

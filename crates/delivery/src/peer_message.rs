@@ -16,6 +16,7 @@ use rookery_stanza::{BareJid, IngressId, Jid, RowId, Stanza, StanzaError};
 
 use crate::credit::Permit;
 use crate::home::{BindTerms, BoundResource};
+use crate::notice::Notice;
 use crate::routed::Stanzas;
 use crate::session::{Close, Delivery, Refusal, SessionId, SessionKey};
 
@@ -61,6 +62,8 @@ pub enum PeerMessage {
     Stanzas(Stanzas),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<IngressId>),
+    /// For the federation service.
+    Notice(Notice),
     /// From a session that lives here, to the home of its account.
     FromSession(SessionKey, FromSession),
     /// From the home of an account, to a session that lives there.

@@ -13,6 +13,7 @@ use futures_util::future::{BoxFuture, join_all};
 use rookery_stanza::{BareJid, Condition, ErrorType, IngressId, Jid, Kind, Stanza, StanzaError};
 
 use crate::credit::Permit;
+use crate::notice::Notice;
 use crate::peer_message::Source;
 use crate::routed::Routed;
 use crate::session::SessionId;
@@ -135,6 +136,11 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn is_blocked(&self, sender: &Jid) -> bool {
         let _ = sender;
         false
+    }
+
+    /// Takes a notice from the same service on another node.
+    fn notify(&self, notice: &Notice) {
+        let _ = notice;
     }
 
     /// The nodes are others now: what has a home here may belong elsewhere, and sessions may be gone with their nodes.
@@ -372,6 +378,11 @@ impl Services {
     pub fn is_blocked(&self, sender: &Jid) -> bool {
         let service = self.of(sender.domain());
         service.is_some_and(|service| service.is_blocked(sender))
+    }
+
+    /// Hands a notice from another node to the federation service.
+    pub fn notify(&self, notice: &Notice) {
+        self.others.iter().for_each(|it| it.notify(notice));
     }
 
     /// The nodes are others now.

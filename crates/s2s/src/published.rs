@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rookery_delivery::{Routed, Stanzas};
+use rookery_delivery::{Notice, Routed, Stanzas};
 use rookery_stanza::payload::result_set::{PagePosition, SetRequest, SetResult};
 use rookery_stanza::{BareJid, IqType, Jid, Kind, Stanza, ns};
 use rookery_xml::Element;
@@ -311,9 +311,7 @@ pub(crate) fn leave_out(world: &World, stanzas: &mut Vec<Stanza>) {
         true
     });
     for said in heard {
-        if let Some(service) = said.from.clone() {
-            world.tell_others(&said.with_to(service));
-        }
+        world.notify_peers(&Notice::BlockList(said));
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
+use rookery_delivery::{ForService, NotTaken, Notice, Placement, Service, Unreachable};
 use rookery_lifecycle::{Drain, DrainSignal, Settings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use tokio::time::{Instant, sleep};
@@ -114,14 +114,6 @@ impl Service for Servers {
         ) else {
             return refused(outward, Unreachable::NoServer);
         };
-        if from.domain() == to.domain() {
-            // Another node knows it, and does what follows.
-            if !suspended::hear(world, &outward.stanza) {
-                published::hear(world, &outward.stanza);
-            }
-            world.inlet.written(outward.stanza.kind);
-            return Ok(());
-        }
         if !world.reach.policy.talks_with(to.domain()) {
             return refused(outward, Unreachable::NoServer);
         }
@@ -168,6 +160,20 @@ impl Service for Servers {
     fn is_blocked(&self, sender: &Jid) -> bool {
         let policy = self.shared.running.get().map(|world| &world.reach.policy);
         policy.is_some_and(|policy| !policy.talks_with(sender.domain()) || policy.lists(sender))
+    }
+
+    fn notify(&self, notice: &Notice) {
+        let Some(world) = self.shared.running.get() else {
+            return;
+        };
+        match notice {
+            Notice::Suspended(name) => {
+                let suspended = &world.reach.policy.suspended;
+                suspended.suspend(name.as_str(), world.clock.now());
+            }
+            // The node that got it asks for the next page.
+            Notice::BlockList(stanza) => drop(published::hear(world, stanza)),
+        }
     }
 
     fn nodes_changed(&self) {

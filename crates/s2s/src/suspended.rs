@@ -5,13 +5,11 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_stanza::{IqType, Jid, Kind, Stanza};
+use rookery_delivery::Notice;
+use rookery_stanza::{Jid, Stanza};
 use tokio::time::Instant;
 
 use crate::world::World;
-
-/// What the id of a request is by which one node tells the others.
-const ID: &str = "suspend";
 
 const MINUTE: Duration = Duration::from_secs(60);
 const SUSPENDED: Duration = Duration::from_secs(600);
@@ -49,7 +47,7 @@ impl Suspended {
         until.get(name).is_some_and(|end| *end > Instant::now())
     }
 
-    fn suspend(&self, name: &str, now: Instant) {
+    pub(crate) fn suspend(&self, name: &str, now: Instant) {
         let mut until = self.until.lock();
         if until.len() >= NAMES {
             until.retain(|_, end| *end > now);
@@ -104,20 +102,9 @@ pub(crate) fn is_told(world: &World, message: &Stanza) -> bool {
     for name in suspended.tried(account, by, most, world.clock.now()) {
         tracing::info!(%name, "somebody looks for accounts, and learns nothing for a while");
         world.metrics.suspended.increment();
-        let all = Jid::parse(name.domain()).unwrap_or_else(|_| name.clone());
-        world.tell_others(&Stanza::iq(IqType::Set, ID).with_from(name).with_to(all));
+        world.notify_peers(&Notice::Suspended(name));
     }
     !suspended.has(by.domain())
-}
-
-/// Hears this from another node; false if it says something else.
-pub(crate) fn hear(world: &World, said: &Stanza) -> bool {
-    let is_this = said.id.as_deref() == Some(ID) && said.kind == Kind::Iq(IqType::Set);
-    if let Some(name) = said.from.as_ref().filter(|_| is_this) {
-        let suspended = &world.reach.policy.suspended;
-        suspended.suspend(name.as_str(), world.clock.now());
-    }
-    is_this
 }
 
 #[cfg(test)]

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rookery_delivery::{Nodes, PeerMessage, ServiceInlet, Stanzas};
+use rookery_delivery::{Nodes, Notice, PeerMessage, ServiceInlet};
 use rookery_lifecycle::{Clock, DrainSignal, Settings, TaskScope};
-use rookery_stanza::Stanza;
 use rookery_tls::ServerTls;
 
 use crate::admission::Admission;
@@ -48,12 +47,11 @@ pub(crate) struct World {
 // === impl World ===
 
 impl World {
-    /// Tells the other nodes what a server has said, or what has become of somebody there. It is addressed to his own domain: no server
-    /// writes to itself by this one, so whoever gets it knows what it is.
-    pub(crate) fn tell_others(&self, said: &Stanza) {
+    /// Sends a notice to the other nodes.
+    pub(crate) fn notify_peers(&self, notice: &Notice) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {
-            let message = PeerMessage::Stanzas(Stanzas::One(said.clone(), None));
+            let message = PeerMessage::Notice(notice.clone());
             if nodes.post(node, message.into()).is_err() {
                 tracing::debug!("a node does not hear what another one knows of a server");
             }

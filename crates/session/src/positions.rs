@@ -3,13 +3,12 @@
 //! After a crash the next home resends what may not have arrived. Rows come in order, so whatever is not newer is a duplicate.
 
 use rookery_delivery::{Custody, Delivery};
+use rookery_stanza::payload::room_status;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Kind, MessageType, PresenceType, RowId, Stanza};
 
 /// How many rooms are remembered. Beyond that, the one that has been silent for longest is forgotten.
 const MAX_ROOMS: usize = 1024;
-
-const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// The positions of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,12 +73,8 @@ impl Positions {
         let Some(Ok(at)) = presence.from.as_ref().map(|it| self.find(it.bare_str())) else {
             return;
         };
-        let Ok(Some(x)) = presence.child("x", MUC_USER) else {
-            return;
-        };
-        let has = |code| x.children().any(|it| it.attribute("code") == Some(code));
-        // 303 is a change of nickname.
-        if has("110") && !has("303") {
+        let has = |code| room_status::has(presence, code);
+        if has(room_status::SELF) && !has(room_status::NEW_NICKNAME) {
             self.rooms.remove(at);
         }
     }
@@ -91,6 +86,8 @@ mod tests {
     use rookery_xml::Element;
 
     use super::*;
+
+    const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
     fn row(order: u64) -> RowId {
         RowId::from_halves(order, 1)

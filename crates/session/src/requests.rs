@@ -40,7 +40,10 @@ impl Requests {
     pub(crate) fn sent(&mut self, stanza: &Stanza) {
         if stanza.is_request() {
             if self.latest.len() >= MAX_REQUESTS {
-                let is_open = self.latest.pop_front().is_some_and(|it| it.answered_by == 0);
+                let is_open = self
+                    .latest
+                    .pop_front()
+                    .is_some_and(|it| it.answered_by == 0);
                 self.forgotten = self.forgotten.saturating_add(is_open.into());
             }
             let (id, answered_by) = (hash(stanza.id.as_deref()), 0);

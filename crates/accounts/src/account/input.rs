@@ -126,12 +126,12 @@ impl Input {
             },
             // Messages that a session returns find another way also when the account was let go.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),
+            Self::Refused { batch, .. } => !batch.is_empty(),
             Self::Probed { .. }
             | Self::Detached { .. }
             | Self::Connected(..)
             | Self::Suspend(_)
             | Self::Recall
-            | Self::Refused { .. }
             | Self::Expired(_)
             | Self::Fallen(_) => false,
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use rookery_delivery::SessionKey;
 use rookery_extension::{FeatureState, PresenceEvent, SessionView};
+use rookery_stanza::payload::room_status;
 use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, ns};
 
 use super::effect::{Effect, Effects, Step};
@@ -321,10 +322,17 @@ impl Account {
             let Some(session) = self.sessions.at_mut(to) else {
                 return out.ignore(stanza);
             };
-            if let (Kind::Presence(PresenceType::Unavailable), Some(from)) =
-                (stanza.kind, &stanza.from)
-            {
-                session.unshare(from); // §4.6.1
+            match (stanza.kind, &stanza.from) {
+                // §4.6.1
+                (Kind::Presence(PresenceType::Unavailable), Some(from)) => session.unshare(from),
+                // The removal of an earlier session with this address may have come between the join and its answer.
+                (Kind::Presence(PresenceType::Available), Some(from))
+                    if cx.rules.hosts.is_component(from.domain())
+                        && room_status::has(stanza, room_status::SELF) =>
+                {
+                    session.share_with(from);
+                }
+                _ => {}
             }
             return session.pass(stanza.clone(), out);
         }

@@ -20,7 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Forwarder {
     /// Waits until these nodes have nothing in flight to this one, or are exiting too. They must have been told that it drains.
-    pub(crate) async fn flush(&self, peers: Vec<NodeId>) {
+    /// If `none_serves`, homes stay on the nodes that drain, so it waits until all are exiting.
+    pub(crate) async fn flush(&self, peers: Vec<NodeId>, none_serves: impl Fn() -> bool) {
         let queues: Vec<_> = peers.into_iter().filter_map(|it| self.queue(it)).collect();
         for queue in &queues {
             let number = queue.post(PeerMessage::Flush.into()).unwrap_or(0);
@@ -29,7 +30,9 @@ impl Forwarder {
         let is_flushed = |queue: &Arc<PeerQueue>| {
             let flush = queue.flush.load(Ordering::Acquire);
             queue.is_peer_exiting.load(Ordering::Acquire)
-                || queue.depth().is_none_or(|it| it.first > flush)
+                || queue
+                    .depth()
+                    .is_none_or(|it| it.first > flush && !none_serves())
         };
         if timeout(FLUSH_TIMEOUT, until(|| queues.iter().all(is_flushed)))
             .await

@@ -1,6 +1,6 @@
 //! What peer messages weigh.
 
-use rookery_delivery::{Delivery, FromSession, PeerMessage, Stanzas, ToSession};
+use rookery_delivery::{Delivery, FromSession, Notice, PeerMessage, Stanzas, ToSession};
 
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE: usize = 200;
@@ -19,7 +19,7 @@ pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
             let is_answerable = batch.iter().all(|sent| sent.stanza.kind.is_answerable());
             is_answerable.then_some(1)
         }
-        PeerMessage::Stanzas(_) | PeerMessage::ForService(..) => Some(4),
+        PeerMessage::Stanzas(_) | PeerMessage::ForService(..) | PeerMessage::Notice(_) => Some(4),
         _ => None,
     }
 }
@@ -28,7 +28,9 @@ pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
 pub(super) fn bytes(message: &PeerMessage) -> usize {
     let content = match message {
         PeerMessage::Stanzas(content) => content.size(),
-        PeerMessage::ForService(stanza, _) => stanza.size(),
+        PeerMessage::ForService(stanza, _) | PeerMessage::Notice(Notice::BlockList(stanza)) => {
+            stanza.size()
+        }
         PeerMessage::FromSession(_, said) => match said {
             FromSession::Submit(batch) => batch.iter().map(|sent| sent.stanza.size()).sum(),
             FromSession::Unbind(batch)

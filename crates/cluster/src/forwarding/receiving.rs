@@ -1,6 +1,7 @@
 //! Peer messages that come from another node are handed in, in order and once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -130,6 +131,10 @@ impl Receiving {
                 );
                 shared.inboxes.lock().remove(&self.from);
                 return;
+            }
+            if shared.silent.load(Ordering::SeqCst) {
+                // Its sender will resend it elsewhere.
+                continue;
             }
             let envelope = self.open(batch, &shared);
             if !envelope.is_empty() {

@@ -85,14 +85,12 @@ impl PeerSessions {
         drop(changed.await);
     }
 
-    /// Whether nothing is on its way to another node.
-    pub fn is_quiet(&self) -> bool {
-        self.view.forwarder.are_empty()
-    }
-
     /// Waits, for a few seconds at most, until the other nodes have nothing in flight to this one.
     pub async fn flush(&self) {
-        self.view.forwarder.flush(self.view.alive_peers()).await;
+        self.view
+            .forwarder
+            .flush(self.view.alive_peers(), || self.are_none())
+            .await;
     }
 
     /// Nothing that comes from other nodes is acknowledged any more: they find another way for it.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all, ready};
+use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
     HttpSessions, NodeId, Nodes as _, NotMoved, Peers, SessionId, SessionKey, SessionTransfer,
 };
@@ -16,6 +16,7 @@ use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, Standing};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::{ClusterView, named, run_of};
 use crate::proposals::NotChanged;
@@ -157,7 +158,15 @@ impl PeerSessions {
             written,
         };
         let address = address.ok_or(NotMoved::Stays)?;
-        if let Err(status) = peers.take(member, &address, request).await {
+        // The session's home is paused meanwhile, so a node that has exited must not cost the timeout of the call.
+        let ended = async {
+            while table.members().is_alive(run) {
+                sleep(PAUSE).await;
+            }
+            Err(Status::unavailable("its run has ended"))
+        };
+        let taken = select(peers.take(member, &address, request), Box::pin(ended));
+        if let (Err(status), _) = taken.await.factor_first() {
             tracing::info!(session = %session.jid, %status, "another node does not take a session; it stays");
             return Err(NotMoved::Stays);
         }
@@ -185,6 +194,10 @@ impl PeerSessions {
 impl Peers for PeerSessions {
     fn is_any_alive(&self) -> bool {
         !self.view.alive_peers().is_empty()
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.view.forwarder.are_empty()
     }
 
     fn is_any_returning(&self) -> bool {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    Envelope, ForService, NodeId, NotTaken, PeerMessage, Permit, Returned, Source, Stanzas,
+    Envelope, ForService, NodeId, NotTaken, Notice, PeerMessage, Permit, Returned, Source, Stanzas,
     Unreachable,
 };
 use rookery_stanza::{BareJid, Jid};
@@ -14,7 +14,7 @@ impl ServiceRouter {
     /// Whether a peer message is for this router, and not for an account shard.
     pub fn takes(&self, message: &PeerMessage) -> bool {
         let domain = match message {
-            PeerMessage::ForService(..) => return true,
+            PeerMessage::ForService(..) | PeerMessage::Notice(_) => return true,
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) => stanza.to.as_ref().map(Jid::domain),
             PeerMessage::Recall(key) | PeerMessage::Returned(Returned { key, .. }) => {
                 Some(key.domain())
@@ -53,6 +53,7 @@ impl ServiceRouter {
             PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
                 return self.deliver_or_forward(ForService::new(stanza, ingress, permit));
             }
+            PeerMessage::Notice(notice) => self.parts.services.notify(&notice),
             PeerMessage::Recall(key) => self.state.lock().returns.answer_recall(&key, source),
             PeerMessage::Returned(returned) => self.take_back(node, &returned),
             _ => {}
@@ -73,10 +74,8 @@ impl ServiceRouter {
         self.parts.services.deliver(stanza)
     }
 
-    /// Handles a stanza that its sender cannot take back: one of an older node, or a notice of the s2s service to all nodes, which is
-    /// addressed from a remote domain to itself.
+    /// Handles a stanza of a node of the previous version, which cannot take it back, and does not mark its notices.
     fn deliver_or_forward(self: &Arc<Self>, stanza: ForService) -> Result<(), Box<NotTaken>> {
-        self.count(|it| it.received(stanza.stanza.kind));
         let Parts {
             services, nodes, ..
         } = &self.parts;
@@ -84,8 +83,13 @@ impl ServiceRouter {
         let is_notice = addresses.is_some_and(|(from, to)| {
             from.domain() == to.domain() && services.is_of_others(to.domain())
         });
+        if is_notice {
+            services.notify(&Notice::from_stanza(stanza.stanza));
+            return Ok(());
+        }
+        self.count(|it| it.received(stanza.stanza.kind));
         let is_elsewhere = |key: BareJid| self.owner(&key) != nodes.own();
-        if !is_notice && self.key_of(&stanza).is_some_and(is_elsewhere) {
+        if self.key_of(&stanza).is_some_and(is_elsewhere) {
             return self.send(stanza);
         }
         services.deliver(stanza)

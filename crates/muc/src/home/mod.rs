@@ -157,6 +157,10 @@ impl RoomHome {
             newest,
             ..Self::new(room, false, holder)
         };
+        if home.room.occupants() > 0 {
+            // Not only with the first message: the next home may look just before that is stored.
+            home.write_checkpoint(holder);
+        }
         let forgotten = home.room.forget_removed();
         home.take(Cause::default(), forgotten);
         home.lose(gone);

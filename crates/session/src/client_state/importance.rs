@@ -3,6 +3,7 @@
 use rookery_archive::Content;
 use rookery_delivery::Delivery;
 use rookery_stanza::payload::carbon::{Carbon, Direction};
+use rookery_stanza::payload::room_status;
 use rookery_stanza::{Jid, Kind, MessageType, PayloadName, PresenceType, Stanza, ns};
 
 use super::config::Config;
@@ -59,7 +60,7 @@ impl Importance {
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
             Self::Latest(Topic::Presence(from.clone()))
-        } else if is_of_oneself(stanza) {
+        } else if room_status::has(stanza, room_status::SELF) {
             Self::High
         } else {
             Self::Low
@@ -74,15 +75,6 @@ impl Importance {
             Content::of(stanza.names()) == Content::Momentary || is_momentary_copy(stanza);
         if momentary { Self::Low } else { Self::High }
     }
-}
-
-/// Whether presence of a room is about the client itself (XEP-0045 §7.2.2).
-fn is_of_oneself(presence: &Stanza) -> bool {
-    let Ok(Some(user)) = presence.child("x", ROOM_USER) else {
-        return false;
-    };
-    user.children()
-        .any(|child| child.is("status", ROOM_USER) && child.attribute("code") == Some("110"))
 }
 
 /// Whether a message carries a chat state (XEP-0085) and nothing else that anybody would miss.

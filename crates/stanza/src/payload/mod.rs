@@ -10,6 +10,7 @@ pub mod forwarded;
 pub mod hint;
 pub mod result_set;
 pub mod retraction;
+pub mod room_status;
 pub mod stanza_id;
 #[cfg(test)]
 mod tests;

@@ -354,6 +354,7 @@ fn stanzas() -> (Single, FanOut, Probe) {
     let to = vec![text("a@b")];
     let single = Single {
         for_service: false,
+        notice: false,
         stanza: Some(stanza()),
         ingress: Some(ingress()),
     };
@@ -362,7 +363,15 @@ fn stanzas() -> (Single, FanOut, Probe) {
         to: to.clone(),
     };
     let from = text("a@b/c");
-    (single, fan_out, Probe { from, to, flush: false })
+    (
+        single,
+        fan_out,
+        Probe {
+            from,
+            to,
+            flush: false,
+        },
+    )
 }
 
 fn registration() -> Registration {

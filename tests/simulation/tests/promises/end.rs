@@ -70,7 +70,7 @@ impl Promises {
 
     fn unanswered(&self, living: &BTreeSet<StreamId>) -> Option<String> {
         let (number, asked) = self.requests.iter().find(|(_, asked)| {
-            let may_stay = asked.is_left_to_client || !asked.is_read;
+            let may_stay = asked.is_left_to_client || asked.met_full_stop || !asked.is_read;
             !may_stay && living.contains(&asked.stream) && !asked.is_answered
         })?;
         Some(format!(

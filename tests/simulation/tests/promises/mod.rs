@@ -86,6 +86,8 @@ pub(crate) struct Asked {
     handed: Option<StreamId>,
     /// A client has it, and nothing is known of its answer: that may have been lost with its connection.
     is_left_to_client: bool,
+    /// It was open when all nodes of a cluster stopped, or when a stop ran out of time.
+    met_full_stop: bool,
     is_answered: bool,
 }
 
@@ -186,6 +188,7 @@ impl Asked {
             is_read: false,
             handed: None,
             is_left_to_client: false,
+            met_full_stop: false,
             is_answered: false,
         }
     }

@@ -203,6 +203,20 @@ impl Promises {
         self.forget_lost_sessions();
     }
 
+    /// All nodes of a cluster have stopped, and will start one after the other.
+    pub(crate) fn stopped_fully(&mut self) {
+        // Exception: a session cannot be reached until its node is back, and another one may answer before that.
+        let handed = self.requests.values_mut().filter(|it| it.handed.is_some());
+        handed.for_each(|asked| asked.met_full_stop |= self.is_shared);
+    }
+
+    /// A node has saved its sessions although its stop ran out of time.
+    pub(crate) fn saved_late(&mut self) {
+        // Exception: such a node drops the requests that still wait for the store.
+        let requests = self.requests.values_mut();
+        requests.for_each(|asked| asked.met_full_stop |= asked.handed.is_none());
+    }
+
     pub(super) fn forget_lost_sessions(&mut self) {
         for asked in self.requests.values_mut() {
             // Exception: a request stays unanswered if the session that has it is lost with its node.

@@ -145,6 +145,10 @@ impl World {
         };
         if let Some(step) = late_step {
             let mut promises = self.history.promises();
+            let stopped = self.stops[&node].borrow();
+            if stopped.as_ref().is_some_and(|it| !it.saved.is_empty()) {
+                promises.saved_late();
+            }
             if !promises.has_failed && !self.history.setup.has_slow_dns {
                 promises.break_with(|| format!("node {node} stops too slowly: {step}"));
             }
@@ -156,6 +160,7 @@ impl World {
             self.plan(after, node, Event::Starts);
         } else if self.nodes.iter().all(|it| it.life.is_over()) {
             self.is_restarting = false;
+            self.history.promises().stopped_fully();
             for node in 0..self.nodes.len() {
                 let after = Duration::from_millis(self.random.below(3000) as u64);
                 self.plan(after, node, Event::Starts);

@@ -200,7 +200,7 @@ impl HomeShard {
             PeerMessage::Recall(account) => self.recalled(&account, cause),
             PeerMessage::Returned(back) => self.given_back(from, &back),
             // The service router and the peer queues take these.
-            PeerMessage::ForService(..) | PeerMessage::Flush => {}
+            PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
             PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
         }
     }

@@ -205,19 +205,12 @@ impl HomeShard {
 
     /// Looks at an input for a home here. False if it is a report from a node that the session has left since.
     pub(in crate::shard) fn admits(
-        &mut self,
+        &self,
         account: &BareJid,
         input: &Input,
         source: Source,
     ) -> bool {
         let (session, remote) = match (input, &self.remote) {
-            (Input::Unbound { session, .. }, _) => {
-                let slot = self.slots.of(account).filter(|it| it.is_gathering());
-                if let Some(gathering) = slot.and_then(|it| it.shared().gathering.as_mut()) {
-                    gathering.known.insert(session.id);
-                }
-                return true;
-            }
             (
                 Input::Connected(session, _)
                 | Input::Detached { session, .. }
@@ -246,6 +239,13 @@ impl HomeShard {
                 return false;
             };
             let there = remote.nodes.sessions(account);
+            // A node that answers does not know of a session that is still on its way there.
+            let mut moved = remote.nodes.moved_sessions(account);
+            moved.retain(|id| {
+                let is_its_end =
+                    |it: &Input| matches!(it, Input::Unbound { session, .. } if session.id == *id);
+                slot.home.waiting.find(is_its_end).is_none()
+            });
             let Some(gathering) = &mut slot.shared().gathering else {
                 return false;
             };
@@ -256,8 +256,6 @@ impl HomeShard {
                 let is_there = there.iter().any(|(_, it)| it == node);
                 is_there && !remote.fallen.contains(node)
             });
-            // A node that answers does not know of a session that is still on its way there.
-            let moved = remote.nodes.moved_sessions(account);
             let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
                 || gathering.since + ARRIVAL_TIMEOUT < self.now;
             let is_complete = gathering.nodes.is_empty() && have_arrived;

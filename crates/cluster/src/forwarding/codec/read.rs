@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BindTerms, BoundResource, Close, Custody, Delivery, FromSession, PeerMessage, Refusal,
+    BindTerms, BoundResource, Close, Custody, Delivery, FromSession, Notice, PeerMessage, Refusal,
     Registration, Returned, Sent, SessionId, SessionKey, Stanzas, ToSession, Unprocessed,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
@@ -62,7 +62,9 @@ fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable>
         Written::Stanza(single) => {
             let ingress = single.ingress.map(ingress);
             let stanza = stanza(single.stanza)?;
-            if single.for_service {
+            if single.notice {
+                PeerMessage::Notice(Notice::from_stanza(stanza))
+            } else if single.for_service {
                 PeerMessage::ForService(stanza, ingress)
             } else {
                 PeerMessage::Stanzas(Stanzas::One(stanza, ingress))

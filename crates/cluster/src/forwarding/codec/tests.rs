@@ -10,8 +10,8 @@ use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
     BindTerms, BoundResource, Close, Credit, Custody, Delivery, Envelope, FromSession, Load,
-    PeerMessage, Permit, Refusal, Registration, Returned, Sent, SessionId, SessionKey, Settlements,
-    Stanzas, ToSession, Unprocessed,
+    Notice, PeerMessage, Permit, Refusal, Registration, Returned, Sent, SessionId, SessionKey,
+    Settlements, Stanzas, ToSession, Unprocessed,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -232,8 +232,12 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
         (accounts(), vec(registrations(), 0..4))
             .prop_map(|(account, all)| PeerMessage::Register(account, all)),
         accounts().prop_map(PeerMessage::AskToRegister),
-        prop_oneof![accounts().prop_map(PeerMessage::Recall), Just(PeerMessage::Flush)],
+        prop_oneof![
+            accounts().prop_map(PeerMessage::Recall),
+            Just(PeerMessage::Flush)
+        ],
         given_back().prop_map(PeerMessage::Returned),
+        jids().prop_map(|it| PeerMessage::Notice(Notice::Suspended(it))),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),
     ]

@@ -80,6 +80,12 @@ impl Writer {
                 stanza: Some(self.stanza(stanza)),
                 ingress: ingress.map(recognised),
                 for_service: matches!(message, PeerMessage::ForService(..)),
+                notice: false,
+            }),
+            PeerMessage::Notice(notice) => Written::Stanza(wire::Single {
+                stanza: Some(self.stanza(&notice.to_stanza())),
+                notice: true,
+                ..wire::Single::default()
             }),
             PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => Written::FanOut(wire::FanOut {
                 stanza: Some(self.stanza(stanza)),

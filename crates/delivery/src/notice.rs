@@ -1,0 +1,40 @@
+//! What the federation service of one node tells those of the others.
+
+use rookery_stanza::{IqType, Jid, Kind, Stanza};
+
+/// The id that marks [`Notice::Suspended`] in the form of a stanza.
+const SUSPEND: &str = "suspend";
+
+/// A fact about another server that every node needs.
+#[derive(Clone, Debug)]
+pub enum Notice {
+    /// This user or domain has probed for accounts, and is refused for a while.
+    Suspended(Jid),
+    /// A pubsub service has sent a page of a block list, or a change to one.
+    BlockList(Stanza),
+}
+
+// === impl Notice ===
+
+impl Notice {
+    /// The form in which it travels: a stanza from a remote domain to itself, which nodes of the previous version understand.
+    pub fn to_stanza(&self) -> Stanza {
+        let mut stanza = match self {
+            Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND).with_from(name.clone()),
+            Self::BlockList(stanza) => stanza.clone(),
+        };
+        let from = stanza.from.as_ref();
+        stanza.to = from.and_then(|it| Jid::parse(it.domain()).ok());
+        stanza
+    }
+
+    /// Reads that form.
+    pub fn from_stanza(stanza: Stanza) -> Self {
+        let is_suspension =
+            stanza.kind == Kind::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND);
+        match &stanza.from {
+            Some(name) if is_suspension => Self::Suspended(name.clone()),
+            _ => Self::BlockList(stanza),
+        }
+    }
+}
