@@ -149,11 +149,11 @@ impl Inputs {
         std::mem::take(self).list
     }
 
-    /// Takes out the stanzas that were read before this moment.
-    pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<Waiting> {
+    /// Takes out the stanzas that were read before the moment that applies to their source.
+    pub(crate) fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<Waiting> {
         let is_overdue = |(input, cause): &Waiting| {
             let permit = cause.permit.as_ref();
-            input.is_overdue(permit, before)
+            input.is_overdue(permit, before(cause.source))
         };
         if !self.list.iter().any(is_overdue) {
             return Vec::new();
@@ -228,14 +228,17 @@ mod tests {
             inputs.push_back((message(), Some(credit.take(load, at(second))).into()));
         }
         inputs.push_back((Input::Expired(SessionId(1)), Cause::default()));
-        assert_eq!(inputs.take_overdue(at(0)).len(), 0);
-        assert_eq!(inputs.take_overdue(at(11)).len(), 2);
+        assert_eq!(inputs.take_overdue(|_| at(0)).len(), 0);
+        assert_eq!(inputs.take_overdue(|_| at(11)).len(), 2);
         assert_eq!(
             credit.in_flight().stanzas,
             1,
             "their senders are free again"
         );
-        assert_eq!((inputs.len(), inputs.take_overdue(at(60)).len()), (2, 1));
+        assert_eq!(
+            (inputs.len(), inputs.take_overdue(|_| at(60)).len()),
+            (2, 1)
+        );
         assert_eq!(inputs.bytes, 0);
     }
 
@@ -275,6 +278,6 @@ mod tests {
         let mut inputs = Inputs::default();
         inputs.push_back((Input::Received(returned, None), Some(permit).into()));
         let late = now + Duration::from_secs(60);
-        assert_eq!((inputs.take_overdue(late).len(), inputs.len()), (0, 1));
+        assert_eq!((inputs.take_overdue(|_| late).len(), inputs.len()), (0, 1));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use rookery_delivery::Source;
 use rookery_stanza::BareJid;
 
 use super::slot::Slot;
@@ -68,14 +69,18 @@ impl Slots {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Takes out the stanzas that were read before this moment, and still wait.
-    pub(super) fn take_overdue(&mut self, before: impl Fn(&Slot) -> Instant) -> Vec<Waiting> {
+    /// Takes out the stanzas that still wait, and were read before a moment that depends on their source and on whether their
+    /// home waits for other nodes.
+    pub(super) fn take_overdue(
+        &mut self,
+        before: impl Fn(bool, Source) -> Instant,
+    ) -> Vec<Waiting> {
         let mut overdue = Vec::new();
         for place in &self.watched {
             let slot = self.list.get_mut(place.0 as usize);
             if let Some(slot) = slot.and_then(Option::as_deref_mut) {
-                let before = before(slot);
-                overdue.extend(slot.home.waiting.take_overdue(before));
+                let waits = slot.waits_for_nodes();
+                overdue.extend(slot.home.waiting.take_overdue(|it| before(waits, it)));
             }
         }
         overdue

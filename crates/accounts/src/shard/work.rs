@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{Limit, Permit};
+use rookery_delivery::{Limit, Permit, Source};
 use rookery_stanza::{BareJid, Condition, Kind};
 use rookery_telemetry::Span;
 use tokio::sync::RwLock;
@@ -327,8 +327,9 @@ impl HomeShard {
         let before = if has_failed_over { long_before } else { before };
         self.take_back(before);
         let remote = self.take_overdue_remote(long_before);
-        let limit = |slot: &Slot| {
-            if slot.waits_for_nodes() {
+        // Another node may resend before this one has learnt of the failure.
+        let limit = |waits_for_nodes: bool, source: Source| {
+            if waits_for_nodes || source != Source::Here {
                 long_before
             } else {
                 before

@@ -11,7 +11,7 @@ use super::{Promises, StreamId};
 #[derive(Debug, Default)]
 pub(super) struct Copied {
     /// Those that have to get one.
-    expected: BTreeSet<StreamId>,
+    pub(super) expected: BTreeSet<StreamId>,
     /// Those that got one, as often as they did.
     made: Vec<StreamId>,
     /// Those that got the message itself.

@@ -190,6 +190,10 @@ impl Promises {
 
     /// A node has fallen, with all sessions there. Whether one that was on its way has as well, is known when it says something.
     pub(super) fn fall_with(&mut self, node: usize) {
+        for copied in self.copied.values_mut() {
+            let is_lost = |it: &Session| !it.is_going && it.node == Some(node);
+            (copied.expected).retain(|id| !self.sessions.get(id).is_some_and(is_lost));
+        }
         self.sessions
             .retain(|_, session| session.is_going || session.node != Some(node));
         let going = self.sessions.values_mut().filter(|it| it.is_going);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rookery_delivery::{
-    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Returned, SessionId,
+    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, Returned, SessionId,
 };
 use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
@@ -19,6 +19,8 @@ pub(super) struct RemoteHome {
     pub(super) outbox: Outbox<Waiting>,
     /// The sessions of the account that live here.
     pub(super) sessions: Vec<SessionId>,
+    /// Those whose end was sent there and is not confirmed. If it comes back, the next home needs their state to announce it.
+    pub(super) ended: Vec<Registration>,
     /// What they have sent there.
     pub(super) sent: InFlight,
 }
@@ -30,6 +32,7 @@ impl RemoteHome {
         Self {
             outbox: Outbox::new(node),
             sessions: Vec::new(),
+            ended: Vec::new(),
             sent: InFlight::default(),
         }
     }
@@ -156,7 +159,9 @@ impl HomeShard {
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
             return;
         };
-        self.register_and_send(account, home.sessions, home.sent, home.outbox.into_items());
+        let (mut ended, waiting) = (home.ended, home.outbox.into_items());
+        ended.retain(|it| waiting.iter().any(|(input, _)| input.ends(it.key.id)));
+        self.register_and_send(account, (home.sessions, ended), home.sent, waiting);
     }
 
     /// The home of an account was somewhere else, or here: its sessions here register with the next one, and what waits follows
@@ -164,7 +169,7 @@ impl HomeShard {
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
-        sessions: Vec<SessionId>,
+        (sessions, ended): (Vec<SessionId>, Vec<Registration>),
         sent: InFlight,
         waiting: VecDeque<Waiting>,
     ) {
@@ -182,7 +187,7 @@ impl HomeShard {
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
-        self.register_own(account, sessions, &waiting);
+        self.register_own(account, sessions, ended, &waiting);
         for (input, cause) in waiting {
             self.input_by(account, input, cause);
         }
@@ -264,12 +269,17 @@ impl HomeShard {
         let held = moving.into_values();
         let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
         let behind = remote.behind.values_mut();
-        held.chain(behind.flat_map(|it| it.waiting.take_overdue(before)))
+        held.chain(behind.flat_map(|it| it.waiting.take_overdue(|_| before)))
             .collect()
     }
 }
 
 impl Input {
+    /// Whether it says that this session has ended.
+    pub(super) fn ends(&self, id: SessionId) -> bool {
+        matches!(self, Self::Unbound { session, .. } if session.id == id)
+    }
+
     /// Whether it keeps its place among what a session says.
     pub(super) fn is_of_session(&self) -> bool {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })

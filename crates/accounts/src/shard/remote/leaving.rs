@@ -196,7 +196,7 @@ impl HomeShard {
         let late = late.flat_map(|(batch, by)| self.sent_again(batch, Permit::of_all(by)));
         let mut own: VecDeque<Waiting> = late.collect();
         own.extend(self.give_back_all(account, waiting));
-        self.register_and_send(account, sessions, sent, own);
+        self.register_and_send(account, (sessions, Vec::new()), sent, own);
         for (session, batch) in held {
             self.give_back_to_home(account, session, batch);
         }

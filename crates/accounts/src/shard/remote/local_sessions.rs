@@ -70,7 +70,10 @@ impl HomeShard {
                 if !rest.is_empty() {
                     self.give_back_to_home(&account, key.id, rest);
                 }
-                if let Some(remote) = &self.remote {
+                if let Some(remote) = &mut self.remote {
+                    if let Some(home) = remote.homes.get_mut(&account) {
+                        home.ended.retain(|it| it.key.id != key.id);
+                    }
                     remote.nodes.released(key);
                 }
             }
@@ -88,6 +91,16 @@ impl HomeShard {
             if !home.sessions.contains(&session) {
                 home.sessions.push(session);
             }
+        }
+    }
+
+    /// Keeps the state of a session that has ended until its home confirms that.
+    pub(super) fn keep_ended(&mut self, account: &BareJid, session: SessionId) {
+        if let (Some(mut ended), Some(remote)) = (self.registration(session), &mut self.remote)
+            && let Some(home) = remote.homes.get_mut(account)
+        {
+            ended.is_suspended = false;
+            home.ended.push(ended);
         }
     }
 

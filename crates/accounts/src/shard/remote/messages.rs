@@ -61,6 +61,7 @@ impl HomeShard {
                 session,
                 mut undelivered,
             } => {
+                self.keep_ended(account, session.id);
                 undelivered.extend(self.part_with_session(account, session.id));
                 (session, FromSession::Unbind(undelivered))
             }

@@ -24,6 +24,7 @@ impl HomeShard {
         &mut self,
         account: &BareJid,
         sessions: Vec<SessionId>,
+        ended: Vec<Registration>,
         waiting: &VecDeque<Waiting>,
     ) {
         let confirmed = |id: SessionId| {
@@ -33,26 +34,11 @@ impl HomeShard {
             });
             confirmed.flatten().copied()
         };
-        let registration = |id: &SessionId| {
-            let port = self.ports.get(id)?;
-            let known = port.known.as_deref()?;
-            Some(Registration {
-                key: SessionKey {
-                    jid: port.jid.clone(),
-                    id: *id,
-                },
-                state: known.state.clone(),
-                unconfirmed: known.unconfirmed.iter().collect(),
-                is_suspended: port.suspension.is_wanted,
-                confirmed: known
-                    .confirmed
-                    .iter()
-                    .copied()
-                    .chain(confirmed(*id))
-                    .collect(),
-            })
-        };
-        let registered: Vec<Registration> = sessions.iter().filter_map(registration).collect();
+        let living = sessions.iter().filter_map(|id| self.registration(*id));
+        let mut registered: Vec<Registration> = living.chain(ended).collect();
+        for session in &mut registered {
+            session.confirmed.extend(confirmed(session.key.id));
+        }
         let Some(remote) = &mut self.remote else {
             return;
         };
@@ -75,6 +61,19 @@ impl HomeShard {
         }
     }
 
+    /// What this node knows of a session whose home is elsewhere.
+    pub(super) fn registration(&self, id: SessionId) -> Option<Registration> {
+        let port = self.ports.get(&id)?;
+        let (known, jid) = (port.known.as_deref()?, port.jid.clone());
+        Some(Registration {
+            key: SessionKey { jid, id },
+            state: known.state.clone(),
+            unconfirmed: known.unconfirmed.iter().collect(),
+            is_suspended: port.suspension.is_wanted,
+            confirmed: known.confirmed.iter().copied().collect(),
+        })
+    }
+
     /// A new home of an account wants to know of the sessions here.
     pub(super) fn asked_to_register(&mut self, account: &BareJid) {
         let Some(remote) = &mut self.remote else {
@@ -91,7 +90,7 @@ impl HomeShard {
         let remote = self.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get(account));
         let sessions = home.map(|home| home.sessions.clone()).unwrap_or_default();
-        self.register_own(account, sessions, &VecDeque::new());
+        self.register_own(account, sessions, Vec::new(), &VecDeque::new());
     }
 
     /// What the home of an account says of a session that lives here.
@@ -241,11 +240,7 @@ impl HomeShard {
             let there = remote.nodes.sessions(account);
             // A node that answers does not know of a session that is still on its way there.
             let mut moved = remote.nodes.moved_sessions(account);
-            moved.retain(|id| {
-                let is_its_end =
-                    |it: &Input| matches!(it, Input::Unbound { session, .. } if session.id == *id);
-                slot.home.waiting.find(is_its_end).is_none()
-            });
+            moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
             let Some(gathering) = &mut slot.shared().gathering else {
                 return false;
             };

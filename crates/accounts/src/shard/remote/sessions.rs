@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_delivery::{NodeId, Permit, SessionId, SessionKey, Stanzas, ToSession};
+use rookery_delivery::{Close, NodeId, Permit, SessionId, SessionKey, Stanzas, ToSession};
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::super::outbox::Port;
@@ -52,6 +52,10 @@ impl HomeShard {
         let Some(far) = self.far_session(key, node) else {
             return;
         };
+        // This node stops, and the session has got away in time.
+        if self.closing.get(&key.id) == Some(&Close::SystemShutdown) {
+            self.closing.remove(&key.id);
+        }
         let mut port = Port::there(far, key.jid.clone());
         if let Some(former) = self.ports.remove(&key.id) {
             if former.is_here() {
