@@ -95,12 +95,12 @@ impl<'a> Applying<'a> {
     }
 
     fn entrust(&mut self, named: Named, custodian: RunId) -> Outcome {
-        let mut is_new = false;
+        let (by, mut is_new) = (self.by, false);
         let outcome = self.alter(&named, |route| {
-            is_new = route.custodian.replace(custodian) != Some(custodian);
+            is_new = route.acting() == by && route.custodian.replace(custodian) != Some(custodian);
         });
         if !is_new {
-            // Proposed twice, since the first answer was lost: it has gone there already.
+            // Proposed twice, since the first answer was lost: it has gone there already, and perhaps further.
             return outcome;
         }
         let routes = self.table.routes(&named.account);

@@ -293,7 +293,7 @@ impl Client {
                 drop(promises);
                 self.say(stanza.result_reply(None), up);
             }
-            (Kind::Iq(_), Some(number)) => promises.answered(number),
+            (Kind::Iq(_), Some(number)) => promises.answered(stream.id, number),
             _ => {}
         }
     }

@@ -199,6 +199,7 @@ impl Account {
             self.admit_next(&key.jid, cx, step);
         }
         self.all_returned(returned, ended.as_ref(), cx, step);
+        self.notify_of_expected(cx, step);
     }
 
     /// Gives a resource that became free to the session that waits for it, unless the account was removed in

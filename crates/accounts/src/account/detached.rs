@@ -42,6 +42,7 @@ impl Account {
         });
         let messages: Vec<_> = messages.collect();
         self.wait(&messages, cx, step);
+        self.notify_of_expected(cx, step);
     }
 
     /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send nothing more

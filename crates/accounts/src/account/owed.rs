@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionId;
-use rookery_stanza::{BareJid, Jid, RowId};
+use rookery_stanza::{Stanza, BareJid, Jid, RowId};
 use rookery_storage::message_log::{Row, Tail};
 
 use super::effect::{Effect, Step};
@@ -60,6 +60,8 @@ pub(super) struct Owed {
     /// Rows that nobody saw when they came, while each device that could be called was there, or seemed to be. One that turns
     /// out to be lost is called for them, also when another client has them.
     pub(super) unseen: BTreeSet<RowId>,
+    /// The latest messages that notified no device because an attended client was about to get them. It may end before that.
+    pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
     /// Rows that clients have, and that the log could not note yet.
     pub(super) unnoted: BTreeSet<RowId>,
 }
@@ -322,6 +324,7 @@ impl Account {
         for row in &rows {
             self.owed.quiet.remove(row);
             self.owed.senders.remove(row);
+            self.owed.expected.retain(|(_, it)| *it != Some(*row));
         }
         for session in self.sessions.iter_mut() {
             for row in &rows {

@@ -9,6 +9,9 @@ use super::effect::Step;
 use super::session::Session;
 use super::{Account, Context};
 
+/// For how many messages the decision to notify can be made again. One notification is enough to wake a device.
+const MAX_EXPECTED: usize = 16;
+
 impl Account {
     /// These messages wait: their rows are durable and owed, or a session has them that has no connection, or whose client
     /// nobody looks at. Of those that nobody sees on another client features hear, and of calls.
@@ -38,6 +41,13 @@ impl Account {
             told.push(WaitingMessage { stanza, count });
             rows.extend(*row);
         }
+        for (stanza, row) in messages.iter().filter(|(stanza, _)| !is_quiet(stanza)) {
+            let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
+            if row.is_some_and(|row| !is_handed(row) && self.is_near(row, cx)) {
+                self.owed.expected.push_front((stanza.clone(), *row));
+                self.owed.expected.truncate(MAX_EXPECTED);
+            }
+        }
         if told.is_empty() {
             return;
         }
@@ -47,6 +57,14 @@ impl Account {
             self.obey(orders, None, cx, step);
         } else if self.sessions.len() > 1 {
             self.owed.leave_unseen(rows);
+        }
+    }
+
+    /// A session has ended or lost its connection: messages that it was about to get may need a notification after all.
+    pub(super) fn notify_of_expected(&mut self, cx: &Context<'_>, step: &mut Step) {
+        let expected = std::mem::take(&mut self.owed.expected);
+        if !expected.is_empty() {
+            self.wait(&expected.into_iter().rev().collect::<Vec<_>>(), cx, step);
         }
     }
 

@@ -185,6 +185,6 @@ impl ServiceRouter {
         let since = self.parts.clock.now();
         let route = state.routes.entry(key.clone());
         let route = route.or_insert_with(|| Route::new(owner));
-        (route, Held { stanza, since })
+        (route, Held::new(stanza, since))
     }
 }

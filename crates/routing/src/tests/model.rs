@@ -155,7 +155,11 @@ impl Model {
                 let custodian = RunId(custodian);
                 let change = Change::Entrust(whom.named(), custodian);
                 let outcome = if self.is_alive(custodian) {
-                    self.alter(whom, |route| route.custodian = Some(custodian))
+                    self.alter(whom, |route| {
+                        if route.acting() == RunId(whom.by) {
+                            route.custodian = Some(custodian);
+                        }
+                    })
                 } else {
                     Outcome::Unknown
                 };

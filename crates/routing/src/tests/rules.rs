@@ -249,6 +249,17 @@ fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
 }
 
 #[test]
+fn a_late_retry_does_not_bring_back_a_session_that_has_gone_further() {
+    let mut cluster = Cluster::of(3);
+    cluster.bind(1, BALCONY, 10);
+    for (by, to) in [(1, 2), (2, 3), (1, 2)] {
+        let entrust = Change::Entrust(named(BALCONY, 10), RunId(to));
+        assert_eq!(cluster.change(by, entrust), Outcome::Done);
+    }
+    assert_eq!(cluster.owner(BALCONY), Some((3, 10)));
+}
+
+#[test]
 fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
     let mut cluster = Cluster::of(3);
     let room = parts("balcony@rooms.example.com").0;

@@ -404,11 +404,12 @@ impl Promises {
     }
 
     /// A client reads an answer.
-    pub(crate) fn answered(&mut self, number: u64) {
+    pub(crate) fn answered(&mut self, stream: StreamId, number: u64) {
         let Some(asked) = self.requests.get_mut(&number) else {
             return self.break_with(|| format!("nobody has asked {number}"));
         };
-        let is_allowed = !std::mem::replace(&mut asked.is_answered, true);
+        // A later session with the same address may get an answer that it has not asked for.
+        let is_allowed = asked.stream != stream || !std::mem::replace(&mut asked.is_answered, true);
         self.hold(is_allowed, || {
             format!("request {number} was answered twice")
         });

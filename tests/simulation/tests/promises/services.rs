@@ -114,6 +114,16 @@ impl Promises {
         })
     }
 
+    /// A saved session is back on its node.
+    pub(super) fn is_restored(&mut self, stream: StreamId) {
+        // Exception: it counted as offline while the other nodes served.
+        let last = self.traffic.publications.keys().next_back().copied();
+        let subscriber = self.traffic.subscribers.get_mut(&stream);
+        if let Some((since, _)) = subscriber.filter(|_| self.is_shared) {
+            *since = last.unwrap_or(0);
+        }
+    }
+
     pub(crate) fn publishes(&mut self, stream: StreamId, number: u64) {
         let publication = Publication {
             stream,
@@ -142,7 +152,9 @@ impl Promises {
         if let Some(number) = reading::numbered(stanza, "publish") {
             let publication = publications.get_mut(&number)?;
             publication.is_accepted |= is_result;
-            let is_allowed = !std::mem::replace(&mut publication.is_answered, true);
+            // A later session with the same address may get an answer that it has not asked for.
+            let is_allowed = publication.stream != stream
+                || !std::mem::replace(&mut publication.is_answered, true);
             self.hold(is_allowed, || format!("publish{number} is answered twice"));
         }
         let is_message = matches!(stanza.kind, Kind::Message(_));

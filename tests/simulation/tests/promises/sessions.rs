@@ -28,6 +28,8 @@ pub(super) struct Session {
     pub(super) node: Option<usize>,
     /// Its node has written it down for another one.
     is_going: bool,
+    /// It is on disk, while all nodes restart.
+    is_saved: bool,
     /// Whether it is about to go to another node, or has just come: copies that are made meanwhile are in the archive only.
     moving: Moving,
     carbons: bool,
@@ -86,6 +88,7 @@ impl Promises {
             jid: jid.clone(),
             node: Some(node),
             is_going: false,
+            is_saved: false,
             moving: Moving::No,
             carbons,
             is_bound: false,
@@ -174,6 +177,10 @@ impl Promises {
             self.forget_calls(|gone| *gone == account);
         }
         let session = self.sessions.get_mut(&stream);
+        if session.is_some_and(|it| std::mem::take(&mut it.is_saved)) {
+            self.is_restored(stream);
+        }
+        let session = self.sessions.get_mut(&stream);
         session.is_some_and(|session| {
             session.moving = Moving::Leaves;
             session.has_arrived_at(node);
@@ -212,6 +219,7 @@ impl Promises {
         // Exception: a session cannot be reached until its node is back, and another one may answer before that.
         let handed = self.requests.values_mut().filter(|it| it.handed.is_some());
         handed.for_each(|asked| asked.met_full_stop |= self.is_shared);
+        self.sessions.values_mut().for_each(|it| it.is_saved = true);
     }
 
     /// A node has saved its sessions although its stop ran out of time.

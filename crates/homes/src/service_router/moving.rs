@@ -1,0 +1,146 @@
+//! Outboxes whose owner has changed: they hold new stanzas, recall the old ones, and resend both.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_delivery::{ForService, NotTaken, PeerMessage, Unreachable};
+use rookery_stanza::BareJid;
+use tokio::time::{Instant, sleep};
+
+use super::{Held, Route, ServiceRouter, State};
+
+/// How many stanzas all outboxes together may hold.
+const MAX_HELD_STANZAS: usize = 100_000;
+
+/// How many bytes one outbox may hold.
+const MAX_HELD_BYTES: usize = 64 << 20;
+
+/// How long a stanza is held before it bounces. Longer than it takes to declare a frozen node dead.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long after it was read a stanza is still resent. This ends a search for an owner that returns everything.
+const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often moving outboxes are looked at.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+// === impl Held ===
+
+impl Held {
+    pub(super) fn new(mut stanza: ForService, since: Instant) -> Self {
+        if stanza.stanza.kind.is_answer() {
+            // An answer has the permit of its cause, which may be a stanza that this outbox waits for.
+            stanza.permit = None;
+        }
+        Self { stanza, since }
+    }
+}
+
+// === impl ServiceRouter ===
+
+impl ServiceRouter {
+    pub(super) fn hold(
+        &self,
+        state: &mut State,
+        key: &BareJid,
+        stanza: ForService,
+    ) -> Result<(), Box<NotTaken>> {
+        self.recall(state, key);
+        let size = stanza.stanza.size();
+        let has_room = |route: &&mut Route| {
+            let outbox = &route.outbox;
+            state.held < MAX_HELD_STANZAS && outbox.has_room(size, usize::MAX, MAX_HELD_BYTES)
+        };
+        let Some(route) = state.routes.get_mut(key).filter(has_room) else {
+            self.parts.rejected.increment();
+            let (outward, why) = (stanza, Unreachable::Unread);
+            return Err(Box::new(NotTaken { outward, why }));
+        };
+        route.outbox.hold(size, Held::new(stanza, self.parts.clock.now()));
+        self.count_held(state, 1);
+        Ok(())
+    }
+
+    /// Asks the former owner of a key for what it has not started, unless that was done.
+    pub(super) fn recall(&self, state: &mut State, key: &BareJid) {
+        let Some(Route { outbox, .. }) = state.routes.get_mut(key) else {
+            return;
+        };
+        if !outbox.recall() {
+            return;
+        }
+        state.moving.insert(key.clone());
+        let (nodes, recall) = (&self.parts.nodes, PeerMessage::Recall(key.clone()));
+        let former = Some(outbox.owner()).filter(|it| *it != nodes.own());
+        match former.and_then(|it| nodes.post(it, recall.into()).ok()) {
+            Some(number) => outbox.posted(number),
+            None => outbox.skip_recall(),
+        }
+    }
+
+    /// Starts the task that ends moves, if one is needed.
+    pub(super) fn watch(self: &Arc<Self>, state: &mut State) {
+        if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
+            return;
+        }
+        let router = Arc::clone(self);
+        let task = async move {
+            while let Some(refused) = router.advance() {
+                router.bounce(refused).await;
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let spawned = self.parts.scope.spawn("service-outboxes", task);
+        state.is_watched = spawned.is_ok();
+        if let Err(error) = spawned {
+            tracing::warn!(%error, "stanzas for a moved home are held until the next one is sent");
+        }
+    }
+
+    /// Ends the moves that can end. Returns the stanzas to bounce, or `None` when there is nothing left to watch.
+    fn advance(&self) -> Option<Vec<NotTaken>> {
+        let state = &mut *self.state.lock();
+        let now = self.parts.clock.now();
+        for key in std::mem::take(&mut state.moving) {
+            let Some(route) = state.routes.get_mut(&key) else {
+                continue;
+            };
+            // By then the former owner has delivered or bounced what it had started.
+            let is_late = || route.outbox.items().any(|it| now - it.since >= RESEND_TIMEOUT);
+            if route.outbox.is_recalled() && (route.in_flight.is_over() || is_late()) {
+                self.resend(state, &key);
+                continue;
+            }
+            let overdue = route.outbox.take_overdue(|held| {
+                held.stanza.stanza.kind.is_answerable() && now - held.since >= HOLD_TIMEOUT
+            });
+            for Held { stanza, .. } in overdue {
+                self.count_held(state, -1);
+                let (outward, why) = (stanza, Unreachable::Unread);
+                state.refused.push(NotTaken { outward, why });
+            }
+            state.moving.insert(key);
+        }
+        state.is_watched = !state.moving.is_empty() || !state.refused.is_empty();
+        state.is_watched.then(|| std::mem::take(&mut state.refused))
+    }
+
+    /// Sends everything that an outbox has to the present owner.
+    fn resend(&self, state: &mut State, key: &BareJid) {
+        let route = state.routes.remove(key);
+        let now = self.parts.clock.now().into_std();
+        for Held { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
+            self.count_held(state, -1);
+            if stanza
+                .permit
+                .as_ref()
+                .is_some_and(|it| it.since() + RESEND_TIMEOUT < now)
+            {
+                let (outward, why) = (stanza, Unreachable::Unread);
+                state.refused.push(NotTaken { outward, why });
+            } else if let Err(refused) = self.send_to(state, key, stanza) {
+                state.refused.push(*refused);
+            }
+        }
+    }
+}
