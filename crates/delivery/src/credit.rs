@@ -23,7 +23,7 @@ pub struct Credit {
 }
 
 /// How much is in flight, or may be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
     /// Stanzas.
     pub stanzas: usize,

@@ -57,6 +57,8 @@ pub struct SessionActor {
     pub(crate) gate: Gate,
     /// Deliveries that came after the end.
     pub(crate) late: Vec<Delivery>,
+    /// How many confirmations wait for room at the home.
+    pub(crate) retried_confirmations: u32,
     pub(crate) positions: Positions,
     pub(crate) requests: Requests,
     /// What came of rooms, once anything did.
@@ -116,6 +118,7 @@ impl SessionActor {
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
+                retried_confirmations: 0,
                 positions: Positions::default(),
                 requests: Requests::default(),
                 repeats: None,
@@ -364,14 +367,18 @@ impl SessionActor {
     }
 
     /// The client has these rows; a home that is busy is told again.
-    pub(crate) fn confirm(&self, rows: Vec<RowId>, ctx: &mut Context<Self>) {
+    pub(crate) fn confirm(&mut self, rows: Vec<RowId>, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
         };
         if let Err(busy) = self.shared.homes.confirmed(&key, rows) {
             let limited = self.shared.metrics.limited.of(Limiter::HomeQueue);
             limited.increment();
-            ctx.run_later(RETRY, move |act, ctx| act.confirm(busy.0, ctx));
+            self.retried_confirmations += 1;
+            ctx.run_later(RETRY, move |act, ctx| {
+                act.retried_confirmations -= 1;
+                act.confirm(busy.0, ctx);
+            });
         }
     }
 }

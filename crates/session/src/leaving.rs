@@ -162,7 +162,8 @@ impl SessionActor {
         let (Some(Stage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
-        if self.shared.homes.suspend(&key).is_err() {
+        // The next home would hand over again what this one has not heard of.
+        if self.retried_confirmations > 0 || self.shared.homes.suspend(&key).is_err() {
             ctx.run_later(RETRY, Self::suspend);
         }
     }

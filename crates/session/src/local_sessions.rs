@@ -115,6 +115,7 @@ impl SessionActor {
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
+                retried_confirmations: 0,
                 positions: std::mem::take(&mut saved.positions),
                 requests: std::mem::take(&mut saved.requests),
                 repeats: saved.repeats.take(),

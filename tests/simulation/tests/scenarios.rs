@@ -206,6 +206,38 @@ fn a_session_and_its_home_move_while_rooms_talk() {
     });
 }
 
+/// A request was on its way to a session on a frozen node, and the account's home went there too. Nobody answered it.
+#[test]
+fn a_delivery_comes_back_when_the_account_has_no_session_left() {
+    play(CHAT, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        let juliet = world.log_in("juliet/one", 0).await;
+        let other = world.log_in("juliet/two", 1).await;
+        world.freeze(1);
+        world.ask_of(romeo, world.jid(other));
+        world.work(100).await;
+        world.log_out(juliet);
+    });
+}
+
+/// The departure of a session was slow, and reached the room after the join of the next one with its address.
+#[test]
+fn a_client_logs_in_again_on_another_node_and_joins() {
+    let setup = Setup {
+        has_slow_dns: true,
+        ..ROOMS
+    };
+    play(setup, async |world| {
+        let juliet = world.begin_login("juliet/one", 2);
+        for node in [0, 1, 2] {
+            world.work(200).await;
+            world.log_out(juliet);
+            world.work(100).await;
+            world.resume_on(juliet, node);
+        }
+    });
+}
+
 /// Lets three clients use everything while `stop` stops nodes in order.
 async fn traffic_during(world: &mut World, nodes: usize, stop: impl FnOnce(&mut World)) {
     for (node, name) in ["romeo/one", "juliet/one", "nurse/one"].iter().enumerate() {

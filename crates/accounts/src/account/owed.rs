@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rookery_delivery::SessionId;
-use rookery_stanza::{Stanza, BareJid, Jid, RowId};
+use rookery_stanza::{BareJid, Jid, RowId, Stanza};
 use rookery_storage::message_log::{Row, Tail};
 
 use super::effect::{Effect, Step};

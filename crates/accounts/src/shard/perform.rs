@@ -76,7 +76,10 @@ impl HomeShard {
                 };
                 self.route(stanza, Some(ingress), permit);
             }
-            Effect::FanOut { stanza, to } => {
+            Effect::FanOut { stanza, mut to } => {
+                if let Some((rooms, permit)) = self.take_rooms(&stanza, &mut to) {
+                    self.spread(rooms, Some(&permit), |to| Stanzas::Many(stanza.clone(), to));
+                }
                 let name = match stanza.kind {
                     Kind::Presence(_) => "presence.fan_out",
                     // Of nodes of the account (XEP-0163).

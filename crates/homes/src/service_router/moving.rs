@@ -56,7 +56,9 @@ impl ServiceRouter {
             let (outward, why) = (stanza, Unreachable::Unread);
             return Err(Box::new(NotTaken { outward, why }));
         };
-        route.outbox.hold(size, Held::new(stanza, self.parts.clock.now()));
+        route
+            .outbox
+            .hold(size, Held::new(stanza, self.parts.clock.now()));
         self.count_held(state, 1);
         Ok(())
     }
@@ -106,7 +108,12 @@ impl ServiceRouter {
                 continue;
             };
             // By then the former owner has delivered or bounced what it had started.
-            let is_late = || route.outbox.items().any(|it| now - it.since >= RESEND_TIMEOUT);
+            let is_late = || {
+                route
+                    .outbox
+                    .items()
+                    .any(|it| now - it.since >= RESEND_TIMEOUT)
+            };
             if route.outbox.is_recalled() && (route.in_flight.is_over() || is_late()) {
                 self.resend(state, &key);
                 continue;

@@ -157,8 +157,7 @@ impl RoomHome {
             newest,
             ..Self::new(room, false, holder)
         };
-        if home.room.occupants() > 0 {
-            // Not only with the first message: the next home may look just before that is stored.
+        if home.room.occupants() > 0 && !home.is_held() {
             home.write_checkpoint(holder);
         }
         let forgotten = home.room.forget_removed();

@@ -149,8 +149,10 @@ impl RoomActor {
                 return;
             }
         }
-        for stanza in waiting {
-            self.take(stanza);
+        if self.is_elsewhere() {
+            self.return_all(waiting, false);
+        } else {
+            waiting.into_iter().for_each(|stanza| self.take(stanza));
         }
         self.go_on(context);
     }

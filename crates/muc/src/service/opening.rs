@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{NodeId, Nodes};
-use rookery_stanza::{BareJid, Jid};
+use rookery_stanza::{BareJid, IngressId, Jid};
 use rookery_storage::{StoreError, message_log};
 use tokio::time::sleep;
 
@@ -77,7 +77,7 @@ impl Shared {
                 .ok_or_else(|| unavailable("its home is not here"))?;
         }
         let (now, rules) = (self.clock.unix_millis(), Arc::clone(&world.rules));
-        let Some(stored) = world.store.load(jid, (*epoch, now), rules).await? else {
+        let Some(stored) = world.store.load(jid.clone(), (*epoch, now), rules).await? else {
             return Ok(None);
         };
         let clients = stored.room.clients();
@@ -85,12 +85,17 @@ impl Shared {
         let clients = clients.into_iter().zip(bound);
         let lost = clients.filter(|(client, now)| stored.room.is_former(client, *now));
         let lost: Vec<Jid> = lost.map(|(client, _)| client).collect();
+        let mut home = Box::new(RoomHome::reopened(stored, &lost, world.holder()));
+        // The store names this home before it takes a stanza. A next home that has looked earlier does not wait, and would resend it.
+        if let Some(write) = home.write() {
+            let no_message = |_| IngressId {
+                session: 0,
+                count: 0,
+            };
+            home.written(&world.store.write(&jid, *epoch, write, no_message).await?);
+        }
         self.metrics.loading.observe(self.clock.now() - begun);
-        Ok(Some(Box::new(RoomHome::reopened(
-            stored,
-            &lost,
-            world.holder(),
-        ))))
+        Ok(Some(home))
     }
 }
 

@@ -223,7 +223,13 @@ impl Log {
             if self.history.has(Mistake::ForgetEpochs) {
                 let rows = messages.iter_mut().flat_map(|message| &mut message.rows);
                 rows.for_each(|row| row.epoch = epoch);
-                appended = self.disk.append(messages, true);
+                appended = self.disk.append(messages.clone(), true);
+            }
+        }
+        let rows = messages.iter().flat_map(|message| &message.rows);
+        for (row, appended) in rows.zip(&appended) {
+            if let Appended::At(_) = appended {
+                self.history.promises().writes(self.life.node, &row.account);
             }
         }
         if is_backwards {
@@ -259,6 +265,8 @@ impl MessageLog for Log {
             .note(|| format!("   node {node} opens {account} with {epoch}: {opened:?}"));
         if let Ok(Opened::Fenced { .. }) = opened {
             self.history.met(Hazard::HomeFencedOffBeforeItBegan);
+        } else {
+            self.history.promises().opens(node, account);
         }
         pause(&self.history, "open", account).await;
         self.life.goes_on().await;

@@ -134,9 +134,16 @@ impl SessionPort for Port {
         self.hears(&batch);
         self.plant_in_session(&mut batch);
         let rows = batch.iter().filter_map(|one| one.custody.row()).collect();
+        let answers = batch.iter().map(|one| &one.stanza);
+        let answers = answers.filter(|it| matches!(it.kind, Kind::Iq(kind) if !kind.is_request()));
+        let answers: Vec<u64> = answers.filter_map(reading::number).collect();
         let before = self.port.queued();
         let handed = self.port.deliver(batch);
         let history = &self.homes.history;
+        for number in answers.into_iter().filter(|_| handed.is_ok()) {
+            let stream = StreamId(self.session.id.0);
+            history.promises().answer_handed(stream, number);
+        }
         // Into an empty queue everything fits.
         if before > 0 && handed.is_ok() {
             let bytes = self.port.queued();

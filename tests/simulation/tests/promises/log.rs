@@ -38,6 +38,19 @@ impl Promises {
         rows.collect()
     }
 
+    /// A node has opened a log, and fenced its former homes.
+    pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
+        self.owners.insert(key.clone(), node);
+    }
+
+    /// A node has added a row to a log.
+    pub(crate) fn writes(&mut self, node: usize, key: &BareJid) {
+        let owner = self.owners.get(key).copied().unwrap_or(node);
+        self.hold(owner == node, || {
+            format!("node {node} appends to {key}, which node {owner} has opened")
+        });
+    }
+
     /// The log may have these messages, and has not said so: their senders may have no copies, and what is for somebody may
     /// come late.
     pub(crate) fn not_appended(&mut self, rows: &[Appending], is_in_vain: bool) {

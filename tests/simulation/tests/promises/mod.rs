@@ -97,6 +97,10 @@ pub(crate) struct Promises {
     pub(crate) messages: BTreeMap<u64, Sent>,
     pub(crate) requests: BTreeMap<u64, Asked>,
     sessions: BTreeMap<StreamId, Session>,
+    /// The node that has opened each log last.
+    owners: BTreeMap<BareJid, usize>,
+    /// The requests whose sessions have taken an answer.
+    handed_answers: BTreeSet<(StreamId, u64)>,
     seen: BTreeMap<StreamId, Seen>,
     copied: BTreeMap<(BareJid, u64), Copied>,
     /// The one id of each message in each log, and the other way round.
@@ -401,6 +405,14 @@ impl Promises {
             let from = asked.stream;
             self.request_in_order(stream, from, number);
         }
+    }
+
+    /// A session has taken an answer. It would drop a second one, but only a crash may cause that.
+    pub(crate) fn answer_handed(&mut self, stream: StreamId, number: u64) {
+        let is_new = self.handed_answers.insert((stream, number));
+        self.hold(is_new || self.has_fallen, || {
+            format!("{stream:?} is handed two answers to request {number}")
+        });
     }
 
     /// A client reads an answer.

@@ -79,7 +79,7 @@ impl World {
         }
         match self.random.below(100) {
             0..=4 => self.cut(at),
-            5 => self.say_goodbye(at),
+            5 => self.log_out(at),
             6..=8 => self.clients[at].is_stalled = !self.clients[at].is_stalled,
             9..=12 => {
                 let priority = self.random.pick(&[-1, 0, 0, 1, 5]);
@@ -106,7 +106,7 @@ impl World {
         client.is_online().then_some((client, up))
     }
 
-    fn say_goodbye(&mut self, at: usize) {
+    pub(crate) fn log_out(&mut self, at: usize) {
         let Some((client, mut up)) = self.writer(at) else {
             return;
         };

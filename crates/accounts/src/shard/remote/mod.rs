@@ -76,6 +76,9 @@ struct Released {
     far: Option<Arc<FarSession>>,
     /// The credit of whoever let it go.
     permit: Option<Permit>,
+    /// Its departures from rooms, and until when they are waited for, in unix milliseconds.
+    departures: InFlight,
+    until: u64,
 }
 
 /// What the sessions of an account have sent after its home moved. Their credit bounds it.

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_delivery::{Close, NodeId, Permit, SessionId, SessionKey, Stanzas, ToSession};
+use rookery_delivery::{
+    Close, Credit, InFlight, Load, NodeId, Permit, SessionId, SessionKey, Stanzas, ToSession,
+};
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::super::outbox::Port;
@@ -11,6 +13,9 @@ use super::super::{Answer, HomeShard, Todo};
 use super::Released;
 use super::far_session::FarSession;
 use crate::account::Input;
+
+/// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in milliseconds.
+const DEPARTURE_TIMEOUT: u64 = 3000;
 
 // === impl HomeShard: sessions elsewhere, with their homes here ===
 
@@ -197,8 +202,29 @@ impl HomeShard {
                 session,
                 far,
                 permit,
+                departures: InFlight::default(),
+                until: self.now + DEPARTURE_TIMEOUT,
             });
         }
+    }
+
+    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with a permit that delays the
+    /// release of its resource: the next session may have another home, whose joins would overtake this presence.
+    pub(in crate::shard) fn take_rooms(
+        &self,
+        presence: &Stanza,
+        to: &mut Vec<Jid>,
+    ) -> Option<(Vec<Jid>, Permit)> {
+        let released = self.remote.as_ref()?.released.last()?;
+        if presence.from.as_ref() != Some(&released.session.jid) {
+            return None;
+        }
+        let is_room = |it: &mut Jid| self.shards.services.has_rooms(it.domain());
+        let rooms: Vec<Jid> = to.extract_if(.., is_room).collect();
+        let (nothing, now) = (Load::default(), self.clock.now().into_std());
+        let permit = released.permit.clone();
+        let permit = permit.unwrap_or_else(|| Credit::new(nothing).take(nothing, now));
+        Some((rooms, permit.by(&released.departures)))
     }
 
     /// Has the nodes of sessions that were let go know: their resources are free for others.
@@ -209,6 +235,9 @@ impl HomeShard {
         // With the last session the home may go elsewhere, and what its client has must not come again from there.
         let slots = &mut self.slots;
         let is_noted = |released: &mut Released| {
+            if !released.departures.is_over() && self.now < released.until {
+                return false;
+            }
             let slot = slots.of(&released.session.jid.bare());
             slot.is_none_or(|slot| !slot.home.account.is_idle() || !slot.confirms())
         };

@@ -258,3 +258,28 @@ async fn what_is_dropped_by_a_node_that_stops_is_not_settled() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(credit.in_flight().stanzas, 1);
 }
+
+#[tokio::test]
+async fn an_exiting_node_waits_until_its_peer_knows_what_is_settled() {
+    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let credit = credit();
+    first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
+    let envelope = second.next().await;
+    let mut flush = std::pin::pin!(second.forwarder.flush(vec![first.node], || false));
+    let early = tokio::time::timeout(Duration::from_millis(200), &mut flush).await;
+    assert!(early.is_err(), "a peer message is not settled yet");
+    drop(envelope);
+    flush.await;
+    assert_eq!(credit.in_flight().stanzas, 0);
+}
+
+#[tokio::test]
+async fn two_exiting_nodes_do_not_wait_for_each_other() {
+    let (first, second) = End::two(QueueLimits::default()).await;
+    let flushes = [(&first, SECOND), (&second, first.node)];
+    let flushes = flushes.map(|(end, peer)| end.forwarder.flush(vec![peer], || true));
+    futures_util::future::join_all(flushes).await;
+    let are_settled =
+        || first.forwarder.settled(SECOND) + second.forwarder.settled(first.node) == 2;
+    until("both flushes are settled", are_settled).await;
+}
