@@ -10,8 +10,8 @@ use actix_rt::ArbiterHandle;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_delivery::{
-    BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, LocalSessions, Nodes,
-    Overloaded, Permit, Services, SessionKey,
+    BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, InFlight, LocalSessions,
+    Nodes, Overloaded, Permit, Services, SessionKey,
 };
 use rookery_extension::{Features, Hosts};
 use rookery_homes::ServiceRouter;
@@ -85,6 +85,8 @@ pub(crate) struct Shards {
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
     /// Held while saved sessions may still be restored.
     pub(crate) restoring: Arc<RwLock<()>>,
+    /// Registrations of sessions that have come here, until their homes on other nodes have them.
+    pub(crate) registering: InFlight,
     /// The sessions of this node, for those that come from other ones.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }
@@ -112,6 +114,7 @@ impl Router {
             nodes: parts.nodes.clone(),
             service_router,
             restoring: Arc::default(),
+            registering: InFlight::default(),
             local_sessions: OnceLock::new(),
         });
         let Parts {

@@ -116,8 +116,7 @@ impl SavedSessions {
         }
         // Rooms resume when this node serves. A home on another node that lacks a session would bounce their messages.
         let registered = async {
-            let is_sending = || self.others.as_ref().is_some_and(|it| !it.is_quiet());
-            while router.waits_for_nodes().await || is_sending() {
+            while !router.shards.registering.is_over() {
                 sleep(LOOK).await;
             }
         };

@@ -78,9 +78,6 @@ pub trait Peers: SessionTransfer {
     /// Whether another node is alive.
     fn is_any_alive(&self) -> bool;
 
-    /// Whether nothing is in flight to another node.
-    fn is_quiet(&self) -> bool;
-
     /// Waits until each other member has served since this call, at most for 10 seconds.
     fn until_returned(&self) -> BoxFuture<'_, ()>;
 

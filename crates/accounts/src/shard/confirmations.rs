@@ -3,7 +3,7 @@
 //! On a server that runs alone it is gathered for a moment, so that one job of the log does for many messages. Where there are
 //! several nodes the home may have to leave at any moment, and it is noted at once.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ const MOMENT: Duration = Duration::from_millis(20);
 /// What is to be noted, by account, until a task takes it.
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
-    accounts: Mutex<HashMap<BareJid, Noting>>,
+    accounts: Mutex<BTreeMap<BareJid, Noting>>,
     hurry: Notify,
 }
 
@@ -48,7 +48,7 @@ impl Gathered {
     }
 
     /// Takes what has come within a moment.
-    async fn next(&self) -> HashMap<BareJid, Noting> {
+    async fn next(&self) -> BTreeMap<BareJid, Noting> {
         // In time or before it, the moment is over.
         drop(tokio::time::timeout(MOMENT, self.hurry.notified()).await);
         std::mem::take(&mut *self.accounts.lock())

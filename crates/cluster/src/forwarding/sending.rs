@@ -56,6 +56,7 @@ async fn send(queue: &Arc<PeerQueue>, shared: &Shared) {
             pause = FIRST_PAUSE;
         }
         tokio::select! {
+            biased;
             () = &mut closed => return,
             () = tokio::time::sleep(pause) => {}
         }

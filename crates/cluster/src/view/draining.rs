@@ -85,6 +85,11 @@ impl PeerSessions {
         drop(changed.await);
     }
 
+    /// Whether nothing is on its way to another node.
+    pub fn is_quiet(&self) -> bool {
+        self.view.forwarder.are_empty()
+    }
+
     /// Waits, for a few seconds at most, until the other nodes have nothing in flight to this one.
     pub async fn flush(&self) {
         self.view

@@ -196,10 +196,6 @@ impl Peers for PeerSessions {
         !self.view.alive_peers().is_empty()
     }
 
-    fn is_quiet(&self) -> bool {
-        self.view.forwarder.are_empty()
-    }
-
     fn is_any_returning(&self) -> bool {
         let members = self.view.table.members();
         let mut others = members.iter().filter(|(id, _)| *id != self.view.own);

@@ -152,7 +152,9 @@ impl RoomActor {
         if self.is_elsewhere() {
             self.return_all(waiting, false);
         } else {
-            waiting.into_iter().for_each(|stanza| self.take(stanza));
+            for stanza in waiting {
+                self.take(stanza);
+            }
         }
         self.go_on(context);
     }

@@ -105,7 +105,7 @@ impl SessionTable {
         let domain = number(&self.domains.read(), account.domain())?;
         let key = Key::new(domain, account.local());
         let hash = self.hasher.hash_one(key);
-        let shard = self.shard(hash).read();
+        let shard = self.shard(key).read();
         Some(read(shard.get(hash, key)?))
     }
 
@@ -118,7 +118,7 @@ impl SessionTable {
     ) -> T {
         let key = Key::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
-        let shard = self.shard(hash);
+        let shard = self.shard(key);
         let before: RouteList = shard.read().get(hash, key).into_iter().flatten().collect();
         let is_alive = |route: &Route| members.is_alive(route.acting());
         let (mut live, mut dead): (RouteList, RouteList) =
@@ -163,6 +163,7 @@ impl SessionTable {
                 }));
             }
         }
+        swept.sort_by(|one, other| one.account.cmp(&other.account));
         swept
     }
 
@@ -170,7 +171,7 @@ impl SessionTable {
     pub(crate) fn restore(&self, account: &BareJid, routes: &[Route]) {
         let key = Key::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
-        Arc::make_mut(&mut self.shard(hash).write()).put(hash, key, routes, &self.hasher);
+        Arc::make_mut(&mut self.shard(key).write()).put(hash, key, routes, &self.hasher);
     }
 
     /// The parts of the table as they are now, and the names of the hosts in them.
@@ -207,10 +208,12 @@ impl SessionTable {
         clippy::indexing_slicing,
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
-    fn shard(&self, hash: u64) -> &RwLock<Arc<Shard>> {
-        // Bits that neither the buckets nor the tags of the table inside of a shard are made of.
-        let bits = usize::try_from((hash >> 36) & 0xffff).unwrap_or_default();
-        &self.shards[bits % SHARDS]
+    fn shard(&self, key: Key<'_>) -> &RwLock<Arc<Shard>> {
+        // Not by the random hash: parts are swept in order, and the simulation must be repeatable.
+        let (domain, local) = key.parts();
+        let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        let hash = local.bytes().fold(0x811c_9dc5 ^ domain, fnv);
+        &self.shards[(hash ^ hash >> 16) as usize % SHARDS]
     }
 
     /// The number of a host, which gets one if it has none.

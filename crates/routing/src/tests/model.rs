@@ -134,6 +134,14 @@ impl Model {
         }
     }
 
+    fn entrust(&mut self, whom: Whom, custodian: RunId) -> Outcome {
+        self.alter(whom, |route| {
+            if route.acting() == RunId(whom.by) {
+                route.custodian = Some(custodian);
+            }
+        })
+    }
+
     /// What the change is answered, and what it does.
     fn change(&mut self, step: &Step) -> Option<(Whom, Change, Outcome)> {
         match *step {
@@ -155,11 +163,7 @@ impl Model {
                 let custodian = RunId(custodian);
                 let change = Change::Entrust(whom.named(), custodian);
                 let outcome = if self.is_alive(custodian) {
-                    self.alter(whom, |route| {
-                        if route.acting() == RunId(whom.by) {
-                            route.custodian = Some(custodian);
-                        }
-                    })
+                    self.entrust(whom, custodian)
                 } else {
                     Outcome::Unknown
                 };

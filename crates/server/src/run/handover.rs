@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use rookery_accounts::Router;
 use rookery_c2s::Listening;
 use rookery_cluster::{Node, PeerSessions};
-use rookery_delivery::{Close, Peers as _, Services};
+use rookery_delivery::{Close, Services};
 use rookery_lifecycle::{Clock, DrainSignal, ScopeClosed, TaskScope};
 use rookery_routing::Command;
 use rookery_telemetry::Registry;

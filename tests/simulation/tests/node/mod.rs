@@ -345,7 +345,7 @@ fn router_config(history: &History) -> rookery_accounts::Config {
         } else {
             config.waiting_stanzas
         },
-        offline_messages: 20,
+        offline_messages: 17,
         ..config
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_accounts::SessionsToSave;
 use rookery_cluster::PeerSessions;
-use rookery_delivery::{Close, Peers as _};
+use rookery_delivery::Close;
 use tokio::time::{sleep, timeout};
 
 use super::Node;

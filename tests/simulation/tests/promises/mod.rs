@@ -336,7 +336,13 @@ impl Promises {
                 hazards.push(Hazard::NewMessageDuringReplay);
             }
             self.row_handed((&account, to), (number, row, is_delayed), disk);
-            self.note_apart(to, row, is_delayed);
+            // The home may have routed it to the full JID before it handled the session's presence, which needs no write.
+            let is_early = stanza.to.as_ref().is_some_and(Jid::is_full)
+                && self
+                    .sessions
+                    .get(&to)
+                    .is_some_and(|it| number <= it.told_after);
+            self.note_apart(to, row, (is_delayed, is_early));
         }
         if is_delayed {
             hazards.push(Hazard::ReplayedWithDelay);

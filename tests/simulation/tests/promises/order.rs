@@ -54,11 +54,16 @@ impl Seen {
 impl Promises {
     /// A session that takes no messages for its account gets only what is for itself: what is older may still come for the
     /// account. What is delayed may be from when it still took some.
-    pub(super) fn note_apart(&mut self, to: StreamId, row: RowId, is_delayed: bool) {
+    pub(super) fn note_apart(
+        &mut self,
+        to: StreamId,
+        row: RowId,
+        (is_delayed, is_early): (bool, bool),
+    ) {
         let takes = self.sessions.get(&to).and_then(Session::takes);
         let seen = self.seen.entry(to).or_default();
         match takes {
-            Some(true) => {}
+            Some(true) if !is_early => {}
             Some(false) if !is_delayed => drop(seen.apart.insert(row)),
             _ => drop(seen.perhaps_apart.insert(row)),
         }

@@ -39,7 +39,9 @@ pub(super) struct Session {
     /// Its client has lost its connection.
     is_away: bool,
     /// Whether it takes messages for its account, as it has said last, and as its home has told everybody.
-    takes: (bool, bool),
+    takes: (bool, Option<bool>),
+    /// The last message that had been sent when its home told that.
+    pub(super) told_after: u64,
 }
 
 // === impl Session ===
@@ -68,7 +70,7 @@ impl Session {
     /// Whether it takes messages for its account, if that is certain.
     pub(super) fn takes(&self) -> Option<bool> {
         let (said, told) = self.takes;
-        (said == told).then_some(told)
+        told.filter(|told| *told == said)
     }
 }
 
@@ -94,7 +96,8 @@ impl Promises {
             is_bound: false,
             may_end: false,
             is_away: false,
-            takes: (false, false),
+            takes: (false, Some(false)),
+            told_after: 0,
         };
         self.sessions.insert(stream, session);
         self.note(|| format!("   {stream:?} wants {jid}, carbons: {carbons}"));
@@ -147,7 +150,7 @@ impl Promises {
     /// Homes may have fallen that knew which of them take messages.
     pub(super) fn are_unknown(&mut self) {
         for session in self.sessions.values_mut() {
-            session.takes.1 = !session.takes.0;
+            session.takes.1 = None;
         }
     }
 
@@ -252,7 +255,10 @@ impl Promises {
         if let Some(session) = self.sessions.get_mut(&stream)
             && presence.from.as_ref() == Some(&session.jid)
         {
-            session.takes.1 = reading::priority(presence) >= 0;
+            let takes = reading::priority(presence) >= 0;
+            if session.takes.1.replace(takes) != Some(takes) {
+                session.told_after = self.messages.keys().next_back().copied().unwrap_or(0);
+            }
         }
     }
 

@@ -141,6 +141,13 @@ impl World {
             self.client_acts(client);
         } else if self.random.happens(52) {
             self.fault();
+        } else if !self.history.setup.is_orderly && self.random.happens(6) {
+            // A node fails while the store works.
+            let client = self.random.below(self.clients.len());
+            self.send(client);
+            self.everybody_reads();
+            self.pass(8).await;
+            self.node_fault();
         } else {
             self.connection_acts();
         }

@@ -170,7 +170,7 @@ impl World {
     }
 
     /// Sends a message to another account, to a client of one, or to its own account.
-    fn send(&mut self, at: usize) {
+    pub(super) fn send(&mut self, at: usize) {
         let other = self.any_client();
         let to = if self.random.happens(750) {
             other.bare().to_jid()

@@ -219,7 +219,8 @@ impl HomeShard {
                 self.lives_here(&account, key.id, node);
                 if self.location(&account, Source::Here) == Location::There(node) {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
-                    self.post(node, [&account], message, None);
+                    let permit = self.empty_permit().by(&self.shards.registering);
+                    self.post(node, [&account], message, Some(permit));
                 }
             }
             (_, Some(own)) => self.register(own, &account, vec![registration]),

@@ -221,10 +221,15 @@ impl HomeShard {
         }
         let is_room = |it: &mut Jid| self.shards.services.has_rooms(it.domain());
         let rooms: Vec<Jid> = to.extract_if(.., is_room).collect();
-        let (nothing, now) = (Load::default(), self.clock.now().into_std());
         let permit = released.permit.clone();
-        let permit = permit.unwrap_or_else(|| Credit::new(nothing).take(nothing, now));
+        let permit = permit.unwrap_or_else(|| self.empty_permit());
         Some((rooms, permit.by(&released.departures)))
+    }
+
+    /// A permit that holds nobody's credit, to learn when something is settled.
+    pub(super) fn empty_permit(&self) -> Permit {
+        let nothing = Load::default();
+        Credit::new(nothing).take(nothing, self.clock.now().into_std())
     }
 
     /// Has the nodes of sessions that were let go know: their resources are free for others.
