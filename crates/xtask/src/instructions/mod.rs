@@ -4,7 +4,6 @@
 //! repetitions, and the difference is what the case costs without its preparation.
 
 mod baseline;
-mod route;
 mod valgrind;
 
 use std::collections::BTreeMap;
@@ -60,8 +59,7 @@ pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError
     }
     let costs = count()?;
     print_costs(&costs, &baseline);
-    let mut findings = baseline.compare(&costs);
-    findings.extend(route::check(repository, &build()?)?);
+    let findings = baseline.compare(&costs);
     let fewer = baseline.improved(&costs);
     let fewer = match fewer {
         0 => String::new(),

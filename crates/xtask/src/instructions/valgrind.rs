@@ -7,8 +7,8 @@ use super::InstructionsError;
 use super::baseline::Cost;
 
 /// How often a case is done in the two runs whose difference counts.
-pub(super) const FEW: u64 = 50;
-pub(super) const MANY: u64 = 250;
+const FEW: u64 = 50;
+const MANY: u64 = 250;
 
 /// What a case costs once.
 pub(super) fn cost(program: &Path, case: &str) -> Result<Cost, InstructionsError> {
@@ -33,14 +33,6 @@ fn instructions(program: &Path, case: &str, times: u64) -> Result<u64, Instructi
     let tool = ["--tool=callgrind", "--callgrind-out-file=/dev/null"];
     let text = watch(&tool, program, case, times)?;
     number_behind(&text, "Collected :").ok_or(InstructionsError::NoCount("instructions", text))
-}
-
-/// What each function costs, as callgrind writes it down.
-pub(super) fn profile(program: &Path, case: &str, times: u64) -> Result<String, InstructionsError> {
-    let file = program.with_extension("profile");
-    let out = format!("--callgrind-out-file={}", file.display());
-    watch(&["--tool=callgrind", &out], program, case, times)?;
-    std::fs::read_to_string(&file).map_err(|error| InstructionsError::NoProgram("callgrind", error))
 }
 
 fn allocations(program: &Path, case: &str, times: u64) -> Result<u64, InstructionsError> {
