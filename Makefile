@@ -1,6 +1,6 @@
 # What one does with this repository. `make` alone lists it.
 
-.PHONY: help run cluster test test-prosody test-kubernetes check bench micro docs clean
+.PHONY: help run cluster test test-prosody test-kubernetes simulate check bench micro docs clean
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -34,6 +34,9 @@ test-kubernetes: ## run the chart on a Kubernetes built for the run, as root; AR
 	.ci/setup kubernetes
 	python3 -B -m unittest discover --quiet --start-directory tests/kubernetes
 	python3 -B tests/kubernetes/run.py $(ARGS)
+
+simulate: ## play fresh seeds of the simulation and print those that fail: RUNS=10000, or MINUTES=60
+	tests/simulation/fresh
 
 check: ## everything that must hold besides the tests
 	.ci/setup check
