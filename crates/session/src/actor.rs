@@ -10,7 +10,7 @@ use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, Budget, Close, Delivery, Permit, SessionId,
 };
 use rookery_stanza::payload::client_state::ClientState;
-use rookery_stanza::{Condition, Kind, MessageType, RowId, Stanza, StanzaError};
+use rookery_stanza::{Condition, Kind, RowId, Stanza, StanzaError};
 use rookery_telemetry::span;
 use rookery_xml::Element;
 
@@ -294,23 +294,6 @@ impl SessionActor {
                 }
             }
         }
-    }
-
-    /// Drops the room messages, carbons and answers that the client has been sent before.
-    fn leave_out_repeats(&mut self, batch: &mut Vec<Delivery>) {
-        let shared = &self.shared;
-        batch.retain(|it| {
-            let has_rooms = |domain: &str| shared.homes.has_rooms(domain);
-            let is_of_room = it.stanza.kind == Kind::Message(MessageType::Groupchat);
-            let is_duplicate = self.positions.is_duplicate(it, has_rooms)
-                || self.requests.is_duplicate(&it.stanza)
-                || is_of_room && self.repeats.get_or_insert_default().include(&it.stanza);
-            if is_duplicate {
-                self.budget.give_back(it.stanza.size());
-                shared.metrics.repeated.increment();
-            }
-            !is_duplicate
-        });
     }
 
     /// Takes what the home delivers. For a client that is away it waits, if there is a place for it.

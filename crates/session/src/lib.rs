@@ -14,6 +14,7 @@ pub mod client_state;
 mod config;
 mod context;
 mod detached;
+mod duplicates;
 mod ending;
 mod finding;
 mod leaving;
