@@ -17,15 +17,6 @@ impl Account {
         verdict == Verdict::Pass
     }
 
-    /// The resource that presence says is gone, if it is one of the account's own that no session here has.
-    fn departure(&self, stanza: &Stanza) -> Option<Jid> {
-        let resource = stanza.from.as_ref().filter(|_| is_departure(stanza))?;
-        self.sessions
-            .at(resource)
-            .is_none()
-            .then(|| resource.clone())
-    }
-
     /// Lets features learn what the clients of subscribers on other servers can do.
     fn follow_contact(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
         let is_of_interest = matches!(
@@ -68,8 +59,8 @@ impl Account {
                 Verdict::Refuse(error) => return step.now().bounce(stanza, error),
             }
         }
-        if let Some(resource) = self.departure(&stanza) {
-            return self.departed(resource, cx, step);
+        if let Some(resource) = stanza.from.as_ref().filter(|_| is_departure(&stanza)) {
+            return self.departed(resource.clone(), cx, step);
         }
         self.follow_contact(&stanza, cx, step);
         match stanza.kind {

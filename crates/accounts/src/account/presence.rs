@@ -179,8 +179,8 @@ impl Account {
         }
     }
 
-    /// Presence says that a resource of this account is gone, and no session here has that: it fell with its home, and its
-    /// contacts are told.
+    /// Presence says that a resource of this account is gone: it fell with its home. Its contacts are told, unless a newer
+    /// session is available at that address.
     pub(super) fn departed(&mut self, jid: Jid, cx: &Context<'_>, step: &mut Step) {
         let fallen = Fallen {
             jid,

@@ -27,6 +27,10 @@ impl ClusterView {
     ) {
         // What came before nobody has heard.
         self.look_at_standing();
+        if !self.others().is_empty() {
+            // The serving nodes have announced these sessions. This one would do so again when the next node goes down.
+            (0..Table::PARTS).for_each(|part| drop(self.table.sweep(part)));
+        }
         // The part of the table that is swept next, and how long that has time.
         let (mut unswept, mut pause) = (Table::PARTS, Duration::ZERO);
         loop {

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
 use rookery_extension::{Feature, Features, Keep, Registry, SessionData, Spec};
+use rookery_stanza::{PresenceType, Stanza};
 use rookery_storage::record::{Record, RecordError};
 
 use super::super::Input;
@@ -180,4 +181,23 @@ fn a_session_that_goes_to_another_node_gets_nothing_before_what_is_older_rfc6120
 
 fn chat(to: &str, number: usize) -> String {
     format!("<message to='{to}' type='chat'><body>{number}</body></message>")
+}
+
+#[test]
+fn a_late_announcement_of_a_crash_says_nothing_of_a_newer_session() {
+    let mut world = World::new(&["romeo", "juliet"]);
+    world.befriend(ORCHARD, JULIET);
+    for client in [ORCHARD, SQUARE, JULIET] {
+        world.login(client);
+    }
+    world.forget();
+    let account = bare("romeo@example.com");
+    let gone = Stanza::presence(PresenceType::Unavailable).with_from(jid(ORCHARD));
+    world.input(
+        &account,
+        Input::Received(gone.with_to(account.to_jid()), None),
+    );
+    for client in [ORCHARD, SQUARE, JULIET] {
+        assert_eq!(world.received(client), [""; 0], "{client}");
+    }
 }
