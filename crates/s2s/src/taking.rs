@@ -226,6 +226,11 @@ impl Taking {
         self.received.lock().ask(self.held.len());
     }
 
+    /// Whether an acknowledgement would cover everything that was read, or the stream has none.
+    pub(crate) fn is_settled(&self) -> bool {
+        !self.is_managed || self.held.is_empty() && self.received.lock().is_settled()
+    }
+
     pub(crate) fn is_asked(&self) -> bool {
         self.received.lock().is_asked()
     }

@@ -15,6 +15,9 @@ use crate::stream::Effect;
 const LAST_READING: Duration = Duration::from_secs(5);
 const LAST_WORDS: Duration = Duration::from_secs(5);
 
+/// How long a stream that is to end waits for a moment when everything that it has brought is settled.
+const LAST_TAKING: Duration = Duration::from_millis(500);
+
 // === impl Connection ===
 
 impl Connection {
@@ -35,7 +38,11 @@ impl Connection {
             return true;
         }
         let is_read = self.sending.as_ref().is_none_or(Sending::is_read);
-        let is_due = |by: Instant| is_read || by <= self.world.clock.now();
+        // Prosody bounces what is unacknowledged when a stream ends, and its rooms remove the recipients.
+        let now = self.world.clock.now();
+        let is_acknowledged =
+            |by| by + LAST_TAKING <= now + LAST_READING || self.taking.is_settled();
+        let is_due = |by: Instant| is_read && is_acknowledged(by) || by <= now;
         let leaves = !self.has_left && self.leaves.is_some_and(is_due);
         if leaves {
             self.leave(effects);
@@ -79,7 +86,7 @@ impl Connection {
     /// When something is due though nothing happens.
     pub(super) fn next_look(&self) -> Instant {
         let now = self.world.clock.now();
-        if self.taking.is_asked() {
+        if self.taking.is_asked() || self.leaves.is_some() && !self.taking.is_settled() {
             return now + SETTLING;
         }
         let keepalive = Duration::from_secs(self.config.keepalive_seconds.max(1));
@@ -110,7 +117,10 @@ impl Connection {
         } else if self.deadline.is_some_and(|deadline| deadline <= now) {
             let late = StreamCondition::ConnectionTimeout.into();
             self.stream.fail(&late, effects);
-        } else if self.taking.is_asked() || self.deadline.is_some() || !self.line.is_quiet() {
+        } else if self.taking.is_asked()
+            || self.deadline.or(self.leaves).is_some()
+            || !self.line.is_quiet()
+        {
             // What is settled is told in any case.
         } else if self.idle_at() <= now && is_read && self.leaves.is_none() {
             self.leave_soon();
