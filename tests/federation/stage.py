@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import threading
 import time
+import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
@@ -186,6 +187,14 @@ class Rookery(Server):
         for name in people:
             subprocess.run([*command, "user", "add", f"{name}@{self.domain}"], input=PASSWORD.encode(), check=True, capture_output=True)
         self.begin(command)
+
+    def is_ready(self) -> bool:
+        """The listener for clients opens before the one for servers."""
+        try:
+            urllib.request.urlopen(f"http://127.0.0.1:{self.ops}/readyz", timeout=1).close()
+        except OSError:
+            return False
+        return True
 
     def ask(self, *arguments: str) -> str:
         """What a command says that has to succeed."""
