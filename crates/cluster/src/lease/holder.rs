@@ -206,6 +206,9 @@ impl Answers {
             let calls = member.leases.witness.lock().knows(run);
             let (peer, own) = (&peer.address, member.peers.own_address());
             match (answers, calls) {
+                (_, true) if **peer == *own => Some(format!(
+                    "another running node advertises {own}; give each node its own cluster.advertise"
+                )),
                 (Some(true), false) => Some(format!("{peer} does not reach this node at {own}")),
                 (None, _) | (Some(false), true) => Some(format!("this node does not reach {peer}")),
                 (Some(true), true) | (Some(false), false) => None,

@@ -1,16 +1,21 @@
 //! Nodes that are behind one address, because somebody has given them the same settings.
 
+use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::maybe_done;
 use parking_lot::Mutex;
 use rookery_lifecycle::TaskScope;
+use rookery_routing::Table;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::running::{Plan, new, wait_for_voters};
+use crate::running::{Plan, new};
 
 /// Passes connections on to where `behind` says when they come.
 async fn pass_on(front: TcpListener, behind: Arc<Mutex<String>>) {
@@ -24,8 +29,8 @@ async fn pass_on(front: TcpListener, behind: Arc<Mutex<String>>) {
     }
 }
 
-/// Who has lost its disk comes back as a new member at the address of the former one, which is removed then. Here both go
-/// on.
+/// A node that has lost its disk returns as a new member at its former address, and the former member is removed. Here the
+/// former member still runs. The newer one serves only if it has its lease before the former one first calls it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_goes_on_is_not_removed_for_a_newer_one_at_its_address() {
     let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -39,15 +44,27 @@ async fn a_member_that_goes_on_is_not_removed_for_a_newer_one_at_its_address() {
     let at_that_address = async || {
         let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
         *behind.lock() = std::mem::replace(&mut plan.settings.address, address.clone());
-        plan.start().await.unwrap()
+        plan
     };
-    let second = at_that_address().await;
+    let second = at_that_address().await.start().await.unwrap();
     let third = at_that_address().await;
-    wait_for_voters(&[&first, &second, &third]).await;
-    let is_removed = first.node.until(|node| node.table().members().len() < 3);
-    let removed = tokio::time::timeout(Duration::from_secs(8), is_removed).await;
+    let mut third = pin!(maybe_done(third.start()));
+    let watched = async {
+        let has_joined = |table: &Table| table.members().len() == 3;
+        first.until("the third node joins", has_joined).await;
+        let is_removed = first.node.until(|node| node.table().members().len() < 3);
+        tokio::time::timeout(Duration::from_secs(8), is_removed).await
+    };
+    let starting = third.as_mut().then(|()| pending());
+    let removed = tokio::select! {
+        removed = watched => removed,
+        never = starting => never,
+    };
     assert!(removed.is_err(), "one of them is gone: {removed:?}");
-    for running in [third, second, first] {
+    if let Some(third) = third.take_output() {
+        third.unwrap().stop().await;
+    }
+    for running in [second, first] {
         running.stop().await;
     }
     scope.close(Duration::ZERO).await;
