@@ -30,6 +30,6 @@ fn check_as<R: Record + PartialEq + Debug>(bytes: &[u8]) {
             );
         }
         Err(StoreError::Corrupt(reason)) => assert!(reason.starts_with(R::NAME), "{reason}"),
-        Err(StoreError::Unavailable(reason)) => assert_eq!(reason, "", "it will never be better"),
+        Err(other) => assert_eq!(other.to_string(), "", "it will never be better"),
     }
 }

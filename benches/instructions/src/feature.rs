@@ -11,6 +11,7 @@ use rookery_extension::{
 use rookery_features::{Config, Parts, catalog};
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
+use rookery_storage::Fence;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryLog;
 use rookery_xml::{Element, Limits, StreamNamespaces};
@@ -59,6 +60,7 @@ fn accounts(store: Arc<MemoryStore>, runtime: &Runtime) -> Accounts {
 fn view(jid: &BareJid) -> AccountView<'_> {
     AccountView {
         jid,
+        fence: Fence::NONE,
         kept: FeatureState::NOTHING,
         roster: &EmptyRoster,
         sessions: &NoSessions,

@@ -16,8 +16,8 @@ use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryLog, MessageLog};
 use rookery_storage::{
-    AccountStore, Credentials, RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramKeys,
-    Subscription,
+    AccountStore, Credentials, Fence, RosterItem, RosterStore, RosterUpdate, RosterWrite,
+    ScramKeys, Subscription,
 };
 use rookery_telemetry::Registry;
 use tokio::sync::Notify;
@@ -197,7 +197,7 @@ async fn update(store: &MemoryStore, account: BareJid, writes: Vec<RosterWrite>)
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update).await.unwrap());
+    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
 }
 
 fn contact(jid: BareJid) -> RosterWrite {

@@ -9,7 +9,7 @@ use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{
-    Belongings, Created, Credentials, DataUpdate, DataWrite, Store, StoreError, removal,
+    Belongings, Created, Credentials, DataUpdate, DataWrite, Fence, Store, StoreError, removal,
 };
 use zeroize::Zeroizing;
 
@@ -247,7 +247,7 @@ impl Accounts {
             }],
             limit: u64::MAX,
         });
-        let written = stream::iter(notes.map(|note| self.store.update_data(note)));
+        let written = stream::iter(notes.map(|note| self.store.update_data(note, Fence::NONE)));
         let written = written.buffer_unordered(CONTACTS);
         written.try_for_each(async |_| Ok(())).await
     }

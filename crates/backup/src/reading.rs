@@ -164,6 +164,7 @@ fn read<R: Read>(from: &mut PartReader<R>) -> Result<Option<Piece>, BackupError>
     };
     let piece = Piece::from_record(&record).map_err(|error| match error {
         StoreError::Corrupt(what) | StoreError::Unavailable(what) => from.damaged(what),
+        StoreError::Fenced => from.damaged(StoreError::Fenced.to_string()),
     })?;
     Ok(Some(piece))
 }

@@ -6,7 +6,7 @@ use rookery_storage::backup::{ExportAccounts, ExportLogs, LogPart};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, NewMessage, NewRow, Purpose};
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, ScramKeys, StoreError,
+    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
 };
 
 use crate::{Backup, BackupError, Heading, Only, Restored, Source, Summary, Target};
@@ -117,7 +117,7 @@ async fn server() -> Server {
         writes: vec![write],
         limit: u64::MAX,
     };
-    server.store.update_data(update).await.unwrap();
+    server.store.update_data(update, Fence::NONE).await.unwrap();
     server
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::{Datum, StoreError, Subscription};
+use rookery_storage::{Datum, Fence, StoreError, Subscription};
 
 use crate::session_data::{SessionData, Writing, WrittenDown};
 use crate::sessions::{SessionView, Sessions};
@@ -75,6 +75,8 @@ pub struct EmptyRoster;
 pub struct AccountView<'a> {
     /// Which account.
     pub jid: &'a BareJid,
+    /// The fence of its home, which every write to its records needs.
+    pub fence: Fence,
     /// What the features keep for it.
     pub kept: &'a FeatureState,
     /// Its contacts.

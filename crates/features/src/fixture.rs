@@ -16,7 +16,7 @@ use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryLog, MessageLog};
 use rookery_storage::records::refusal;
-use rookery_storage::{AccountStore, Credentials, DataStore, ScramKeys};
+use rookery_storage::{AccountStore, Credentials, DataStore, Fence, ScramKeys};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use tokio::runtime::Handle;
@@ -214,6 +214,7 @@ impl Scene {
         };
         look(AccountView {
             jid: &juliet(),
+            fence: Fence::NONE,
             kept: &kept,
             roster: &EmptyRoster,
             sessions: &NoSessions,
@@ -227,7 +228,7 @@ impl Scene {
             match order {
                 Order::Keep(keep) => self.home.lock().kept.apply(keep),
                 Order::Store(update) => {
-                    soon(self.store.update_data(update)).unwrap();
+                    soon(self.store.update_data(update, Fence::NONE)).unwrap();
                 }
                 order => self.home.lock().orders.push(order),
             }

@@ -7,12 +7,21 @@
 //! 3. The sender resends returned and unsettled stanzas, in order, before anything later ([`Outbox`]).
 //! 4. A timeout may bounce a stanza. It never lets a later one overtake it.
 //!
-//! The account shards use the two state machines directly. [`ServiceRouter`] runs them for all other keys.
+//! The owner runs each home on a [`Scheduler`]: opening, open with pending writes, leaving.
+//!
+//! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side, and for
+//! rooms and pubsub services [`ServiceHomes`] runs the owner's side.
 
 mod outbox;
 mod returns;
+mod scheduler;
+mod service_homes;
 mod service_router;
 
 pub use outbox::Outbox;
 pub use returns::Returns;
+pub use scheduler::{Done, Scheduler, Step, Then, Turn};
+pub use service_homes::{
+    Closing, Entity, Environment, Opened, Output, Pending, ServiceHomes, Usage,
+};
 pub use service_router::{Accounting, Parts, ServiceRouter};

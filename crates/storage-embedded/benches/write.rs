@@ -10,7 +10,7 @@ use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::future::try_join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, ScramKeys, StoreError,
+    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
 };
 use rookery_storage_embedded::{Config, EmbeddedStore};
 use rookery_telemetry::Registry;
@@ -53,7 +53,10 @@ fn update(number: usize) -> DataUpdate {
 
 async fn write_at_once(store: &EmbeddedStore, first: usize, at_once: usize) {
     let one = async |number| -> Result<(), StoreError> {
-        store.update_data(update(number)).await.map(drop)
+        store
+            .update_data(update(number), Fence::NONE)
+            .await
+            .map(drop)
     };
     let all = (first..first + at_once).map(one);
     try_join_all(all).await.expect("room for every record");

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, StoreError, Term, kinds,
+    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, StoreError, Term,
+    kinds,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Params, Row, params, params_from_iter};
@@ -41,7 +42,7 @@ impl DataStore for EmbeddedStore {
         .await
     }
 
-    async fn update_data(&self, update: DataUpdate) -> Result<DataWritten, StoreError> {
+    async fn update_data(&self, update: DataUpdate, _: Fence) -> Result<DataWritten, StoreError> {
         self.write(Operation::UpdateData, move |connection| {
             write(connection, &update)
         })
@@ -205,7 +206,6 @@ fn make(
                            RETURNING length(CAST(name AS BLOB)) + length(value)";
                 growth -= deleted_bytes(connection, sql, params![id, kind])?;
             }
-            DataWrite::Fence(_) => {}
         }
     }
     Ok(growth)

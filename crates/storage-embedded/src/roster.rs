@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use rookery_storage::{
-    Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
+    Fence, Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
 };
 use rusqlite::{Connection, OptionalExtension, params};
 
@@ -27,14 +27,14 @@ enum Step {
 
 #[async_trait]
 impl RosterStore for EmbeddedStore {
-    async fn update_roster(&self, update: RosterUpdate) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, _: Fence) -> Result<bool, StoreError> {
         let RosterUpdate {
             account,
             version,
             floor,
             writes,
         } = update;
-        let steps: Vec<Step> = writes.into_iter().filter_map(Step::of).collect();
+        let steps: Vec<Step> = writes.into_iter().map(Step::of).collect();
         self.write(Operation::UpdateRoster, move |connection| {
             let Some(id) = set_version(connection, &account, version, floor)? else {
                 return Ok(false);
@@ -119,16 +119,15 @@ fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failur
 // === impl Step ===
 
 impl Step {
-    fn of(write: RosterWrite) -> Option<Self> {
-        Some(match write {
+    fn of(write: RosterWrite) -> Self {
+        match write {
             RosterWrite::Put(item) => Self::Put {
                 record: item.to_record(),
                 jid: item.jid,
             },
             RosterWrite::Forget(jid) => Self::Forget(jid),
             RosterWrite::Remove(tombstone) => Self::Remove(tombstone),
-            RosterWrite::Fence(_) => return None,
-        })
+        }
     }
 
     fn make(&self, connection: &Connection, id: i64) -> rusqlite::Result<()> {

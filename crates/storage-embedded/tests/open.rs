@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, ScramKeys,
+    AccountStore, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence, ScramKeys,
 };
 use rookery_storage_embedded::{Config, EmbeddedStore, OpenError};
 use rookery_telemetry::Registry;
@@ -106,7 +106,10 @@ async fn a_store_of_the_first_schema_is_brought_up_to_date() {
         }],
         limit: 1,
     };
-    assert_eq!(store.update_data(update).await, Ok(DataWritten::Done));
+    assert_eq!(
+        store.update_data(update, Fence::NONE).await,
+        Ok(DataWritten::Done)
+    );
     let state = store.load_account(&romeo, &["note"]).await.unwrap();
     assert_eq!(state.map(|state| state.data.len()), Some(1));
     store.close().await;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use futures_util::future::{join, join_all};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, ScramKeys,
-    StoreError,
+    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence,
+    ScramKeys, StoreError,
 };
 use rookery_storage_embedded::{Config, EmbeddedStore};
 use rookery_telemetry::Registry;
@@ -78,7 +78,7 @@ async fn put(store: &EmbeddedStore, mark: u64) -> Result<DataWritten, StoreError
         writes: vec![write],
         limit: u64::MAX,
     };
-    store.update_data(update).await
+    store.update_data(update, Fence::NONE).await
 }
 
 /// The names of all records.
@@ -148,7 +148,8 @@ async fn many_at_once_are_written_in_their_order() {
         writes: vec![note(number)],
         limit: u64::MAX,
     };
-    let written = join_all((0..500).map(|number| lodging.update_data(update(number)))).await;
+    let written =
+        join_all((0..500).map(|number| lodging.update_data(update(number), Fence::NONE))).await;
     assert!(
         written
             .iter()

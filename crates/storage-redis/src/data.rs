@@ -7,11 +7,11 @@ use futures_util::{StreamExt, stream};
 use redis::{Cmd, Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, StoreError, Term,
+    AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, StoreError, Term,
 };
 
 use crate::directory;
-use crate::fence::{digits, fenced};
+use crate::fence::digits;
 use crate::keys::Keys;
 use crate::metrics::Operation;
 use crate::queue::Crowded;
@@ -64,9 +64,13 @@ impl DataStore for RedisStore {
         self.wire.measured(Operation::ReadData, read).await
     }
 
-    async fn update_data(&self, update: DataUpdate) -> Result<DataWritten, StoreError> {
+    async fn update_data(
+        &self,
+        update: DataUpdate,
+        fence: Fence,
+    ) -> Result<DataWritten, StoreError> {
         self.wire
-            .measured(Operation::UpdateData, self.update(update))
+            .measured(Operation::UpdateData, self.update(update, fence))
             .await
     }
 
@@ -125,20 +129,20 @@ impl RedisStore {
         Ok(Some(AccountState { roster, data }))
     }
 
-    async fn update(&self, update: DataUpdate) -> Result<DataWritten, StoreError> {
+    async fn update(&self, update: DataUpdate, fence: Fence) -> Result<DataWritten, StoreError> {
         let account = &update.account;
         let keys = self.wire.keys(account);
-        let mut kinds: Vec<&'static str> = update.writes.iter().filter_map(kind_of).collect();
+        let mut kinds: Vec<&'static str> = update.writes.iter().map(kind_of).collect();
         kinds.sort_unstable();
         kinds.dedup();
-        let (command, mut entries) = self.updating(&update, &keys, &kinds);
+        let (command, mut entries) = self.updating(&update, fence, &keys, &kinds);
         terms::enter(&self.wire, account, &entries).await?;
         let answer = self.wire.write(&keys, vec![command], Crowded::Refuse);
         let answer = reply::one(answer.await?)?;
         let written = match answer {
             Value::Int(-1) => Ok(DataWritten::NoSuchAccount),
             Value::Int(-2) => Ok(DataWritten::Full),
-            Value::Int(-3) => Err(fenced()),
+            Value::Int(-3) => Err(StoreError::Fenced),
             former => {
                 for record in reply::list(former)? {
                     let [kind, name, terms] = reply::exactly(reply::list(record)?)?;
@@ -159,6 +163,7 @@ impl RedisStore {
     fn updating(
         &self,
         update: &DataUpdate,
+        fence: Fence,
         keys: &Keys,
         kinds: &[&'static str],
     ) -> (Cmd, BTreeSet<Entry>) {
@@ -167,19 +172,15 @@ impl RedisStore {
             names.extend([keys.of_kind("data", kind), keys.of_kind("terms", kind)]);
         }
         names.push(keys.key("home"));
-        let fences = update.writes.iter().filter_map(|write| match write {
-            DataWrite::Fence(epoch) => Some(*epoch),
-            _ => None,
-        });
         let mut command = self.wire.scripts.update_data.call(&names);
-        command.arg(digits(fences.min().unwrap_or(u64::MAX)));
+        command.arg(digits(fence.epoch().unwrap_or(u64::MAX)));
         command.arg(update.limit).arg(kinds.len());
         for kind in kinds {
             command.arg(*kind);
         }
         let mut entries = BTreeSet::new();
         for write in &update.writes {
-            let nth = kinds.iter().position(|kind| Some(*kind) == kind_of(write));
+            let nth = kinds.iter().position(|kind| *kind == kind_of(write));
             let nth = nth.unwrap_or_default() + 1;
             match write {
                 DataWrite::Put {
@@ -195,7 +196,6 @@ impl RedisStore {
                 }
                 DataWrite::Remove { name, .. } => command.arg("r").arg(nth).arg(name),
                 DataWrite::Clear { .. } => command.arg("c").arg(nth),
-                DataWrite::Fence(_) => continue,
             };
         }
         (command, entries)
@@ -249,12 +249,11 @@ impl RedisStore {
     }
 }
 
-fn kind_of(write: &DataWrite) -> Option<&'static str> {
+fn kind_of(write: &DataWrite) -> &'static str {
     match write {
         DataWrite::Put { kind, .. }
         | DataWrite::Remove { kind, .. }
-        | DataWrite::Clear { kind } => Some(kind),
-        DataWrite::Fence(_) => None,
+        | DataWrite::Clear { kind } => kind,
     }
 }
 

@@ -5,10 +5,10 @@ use redis::Value;
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use rookery_storage::{
-    Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
+    Fence, Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, StoreError, Tombstone,
 };
 
-use crate::fence::{digits, fenced};
+use crate::fence::digits;
 use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::reply;
@@ -16,16 +16,12 @@ use crate::store::RedisStore;
 
 #[async_trait]
 impl RosterStore for RedisStore {
-    async fn update_roster(&self, update: RosterUpdate) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError> {
         let work = async {
             let keys = self.wire.keys(&update.account);
             let names = ["account", "roster", "tombstones", "home"].map(|name| keys.key(name));
             let mut command = self.wire.scripts.update_roster.call(&names);
-            let fences = update.writes.iter().filter_map(|write| match write {
-                RosterWrite::Fence(epoch) => Some(*epoch),
-                _ => None,
-            });
-            command.arg(digits(fences.min().unwrap_or(u64::MAX)));
+            command.arg(digits(fence.epoch().unwrap_or(u64::MAX)));
             command.arg(update.version).arg(update.floor);
             for write in &update.writes {
                 match write {
@@ -37,7 +33,6 @@ impl RosterStore for RedisStore {
                     RosterWrite::Remove(gone) => {
                         command.arg("r").arg(gone.jid.as_str()).arg(gone.removed)
                     }
-                    RosterWrite::Fence(_) => continue,
                 };
             }
             let answer = reply::one(
@@ -46,7 +41,7 @@ impl RosterStore for RedisStore {
                     .await?,
             )?;
             match reply::int(&answer)? {
-                2 => Err(fenced()),
+                2 => Err(StoreError::Fenced),
                 done => Ok(done == 1),
             }
         };

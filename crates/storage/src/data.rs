@@ -6,6 +6,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
+use crate::Fence;
 use crate::error::StoreError;
 use crate::roster::Roster;
 
@@ -55,9 +56,6 @@ pub enum DataWrite {
         /// The kind.
         kind: &'static str,
     },
-    /// Has the update fail as unavailable if a home of a later epoch has opened the account's log: that one has read the records
-    /// by now. A store that one node has to itself knows no such home.
-    Fence(u64),
 }
 
 /// Changes to the records of one account, made all or none.
@@ -112,8 +110,12 @@ pub trait DataStore: Send + Sync {
         name: Option<&str>,
     ) -> Result<Vec<Datum>, StoreError>;
 
-    /// Makes the changes.
-    async fn update_data(&self, update: DataUpdate) -> Result<DataWritten, StoreError>;
+    /// Makes the changes. A store that only one node can use ignores the fence.
+    async fn update_data(
+        &self,
+        update: DataUpdate,
+        fence: Fence,
+    ) -> Result<DataWritten, StoreError>;
 
     /// Up to `limit` records of a kind of the accounts of `host` that each have, for each of `terms`, a
     /// term of the same field whose text begins with that text; in the order of the accounts' localparts.

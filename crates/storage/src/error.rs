@@ -9,4 +9,7 @@ pub enum StoreError {
     /// A record cannot be read: damaged, or written by a newer version.
     #[error("the record cannot be read: {0}")]
     Corrupt(String),
+    /// A later home has opened the entity. Nothing was written.
+    #[error("a later home has opened the entity")]
+    Fenced,
 }

@@ -11,6 +11,7 @@ mod client;
 mod credentials;
 mod data;
 mod error;
+mod handle;
 pub mod kinds;
 pub mod memory;
 pub mod message_log;
@@ -28,6 +29,7 @@ pub use client::{Client, Token};
 pub use credentials::{Credentials, ScramHash, ScramKeys};
 pub use data::{AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
 pub use error::StoreError;
+pub use handle::{Entities, Fence, Handle, Opening};
 pub use removal::Belongings;
 pub use roster::{
     Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Subscription, Tombstone,

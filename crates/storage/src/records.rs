@@ -8,7 +8,7 @@ use rookery_stanza::{BareJid, Condition, StanzaError};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use crate::record::{Record, RecordError};
-use crate::{DataUpdate, DataWrite, DataWritten, Datum, Store, StoreError};
+use crate::{DataUpdate, DataWrite, DataWritten, Datum, Fence, Store, StoreError};
 
 /// Reads and writes the records of accounts, none of which may have more bytes than an account is allowed.
 #[derive(Clone, Debug)]
@@ -27,11 +27,6 @@ struct StoredElementMessage {
     xml: Vec<u8>,
 }
 
-tokio::task_local! {
-    /// For which account the work at hand is done by its home, and the epoch of that.
-    static HOME: (BareJid, u64);
-}
-
 /// How many records are asked for at the same time.
 const AT_ONCE: usize = 16;
 
@@ -43,12 +38,6 @@ const STORED: Limits = Limits {
     max_namespaces: usize::MAX,
     max_name_bytes: usize::MAX,
 };
-
-/// Does what the home of an account does in this epoch. If another home has opened the account's log by then, what the work
-/// writes to the account's records fails: the next home has read them.
-pub async fn as_home<T>(account: BareJid, epoch: u64, work: impl Future<Output = T>) -> T {
-    HOME.scope((account, epoch), work).await
-}
 
 // === impl AccountRecords ===
 
@@ -118,20 +107,25 @@ impl AccountRecords {
     pub async fn write(
         &self,
         account: BareJid,
-        mut writes: Vec<DataWrite>,
+        fence: Fence,
+        writes: Vec<DataWrite>,
     ) -> Result<(), StanzaError> {
-        let epoch =
-            HOME.try_with(|(home, epoch)| (*home == account && *epoch > 0).then_some(*epoch));
-        writes.extend(epoch.ok().flatten().map(DataWrite::Fence));
-        match self.store.update_data(self.update(&account, writes)).await {
-            Ok(DataWritten::Done) => Ok(()),
-            // A guest, or an account that was removed just now.
-            Ok(DataWritten::NoSuchAccount) => Err(Condition::ServiceUnavailable.into()),
-            Ok(DataWritten::Full) => {
-                Err(StanzaError::new(Condition::ResourceConstraint)
-                    .with_text("the account is full"))
-            }
-            Err(error) => Err(refusal(&error)),
+        let written = self.store.update_data(self.update(&account, writes), fence);
+        answer(written.await.map_err(|error| refusal(&error))?)
+    }
+}
+
+/// What a requester is told about the result of a write.
+///
+/// # Errors
+/// The entity does not exist, or is full.
+pub fn answer(written: DataWritten) -> Result<(), StanzaError> {
+    match written {
+        DataWritten::Done => Ok(()),
+        // A guest, or an account that was removed just now.
+        DataWritten::NoSuchAccount => Err(Condition::ServiceUnavailable.into()),
+        DataWritten::Full => {
+            Err(StanzaError::new(Condition::ResourceConstraint).with_text("the account is full"))
         }
     }
 }
@@ -139,7 +133,7 @@ impl AccountRecords {
 /// What a requester is told when the store fails.
 pub fn refusal(error: &StoreError) -> StanzaError {
     match error {
-        StoreError::Unavailable(_) => Condition::ResourceConstraint.into(),
+        StoreError::Unavailable(_) | StoreError::Fenced => Condition::ResourceConstraint.into(),
         StoreError::Corrupt(_) => Condition::InternalServerError.into(),
     }
 }

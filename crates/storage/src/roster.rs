@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
+use crate::Fence;
 use crate::error::StoreError;
 
 /// Who receives whose presence (RFC 6121 §2.1.2.5).
@@ -74,8 +75,6 @@ pub enum RosterWrite {
     Forget(BareJid),
     /// Removes an item and leaves a tombstone.
     Remove(Tombstone),
-    /// As [`DataWrite::Fence`](crate::DataWrite::Fence).
-    Fence(u64),
 }
 
 /// Changes to one roster, made all or none.
@@ -95,5 +94,5 @@ pub struct RosterUpdate {
 #[async_trait]
 pub trait RosterStore: Send + Sync {
     /// Makes the changes. `false` when there is no such account (any more); nothing was changed then.
-    async fn update_roster(&self, update: RosterUpdate) -> Result<bool, StoreError>;
+    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError>;
 }

@@ -276,9 +276,14 @@ impl Step {
     pub(crate) fn write(&mut self, write: Write) {
         self.writes.push((write, Effects::default()));
     }
+}
 
-    /// Whether something in it goes to others when the store has answered, so that what is sent later has to wait for it.
-    pub(crate) fn sends(&self) -> bool {
+impl rookery_homes::Step for Step {
+    fn has_writes(&self) -> bool {
+        !self.writes.is_empty()
+    }
+
+    fn sends(&self) -> bool {
         let writes = |(write, after): &(Write, Effects)| match &write.change {
             Change::Append(append) => append.sends() || after.send(),
             _ => true,
@@ -286,14 +291,12 @@ impl Step {
         self.effects.send() || self.writes.iter().any(writes)
     }
 
-    /// Whether the store is asked for nothing but to append rows.
-    pub(crate) fn only_appends(&self) -> bool {
+    fn only_appends(&self) -> bool {
         let mut writes = self.writes.iter();
         writes.all(|(write, _)| matches!(write.change, Change::Append(_)))
     }
 
-    /// Whether nothing may be handled before the store has answered: later inputs depend on the answer.
-    pub(crate) fn ends_batch(&self) -> bool {
+    fn ends_batch(&self) -> bool {
         self.writes
             .iter()
             .any(|(write, _)| write.change.is_depended_on())

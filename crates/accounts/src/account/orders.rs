@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use rookery_extension::{AccountView, Order, Outcome, Question, Verdict};
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
+use rookery_storage::Fence;
 use rookery_xml::Element;
 
 use super::effect::{Change, Effect, Effects, Step, Write};
@@ -15,6 +16,7 @@ impl Account {
     pub(super) fn view(&self, cx: &Context<'_>) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
+            fence: Fence::at(self.epoch),
             kept: &self.kept,
             roster: &self.roster,
             sessions: &self.sessions,

@@ -61,7 +61,7 @@ impl Account {
             let changed = match write {
                 RosterWrite::Put(contact) if contact.listed => item::to_element(contact),
                 RosterWrite::Remove(tombstone) => item::removal(&tombstone.jid),
-                RosterWrite::Put(_) | RosterWrite::Forget(_) | RosterWrite::Fence(_) => continue,
+                RosterWrite::Put(_) | RosterWrite::Forget(_) => continue,
             };
             let query = item::query(update.version, [changed]);
             let push = self.push_id(Stanza::iq(IqType::Set, "").with_payload(query));

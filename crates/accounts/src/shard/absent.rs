@@ -66,7 +66,7 @@ impl HomeShard {
             return;
         }
         let asked = std::mem::take(&mut self.absent.asked);
-        let (store, shards) = (Arc::clone(&self.store), Arc::clone(&self.shards));
+        let (store, shards) = (Arc::clone(&self.entities.store), Arc::clone(&self.shards));
         let known = Arc::clone(&self.absent.known);
         let task = async move {
             for (account, from) in asked {
@@ -90,7 +90,7 @@ impl HomeShard {
     pub(super) fn tell_contacts(&self, account: BareJid) {
         let removal = Removal {
             shards: Arc::clone(&self.shards),
-            store: Arc::clone(&self.store),
+            store: Arc::clone(&self.entities.store),
             hosts: self.rules.hosts.clone(),
             clock: self.clock.clone(),
             metrics: self.metrics.clone(),

@@ -65,7 +65,11 @@ impl HomeShard {
         if self.appends.add(part, messages) {
             return;
         }
-        let (log, shards, index) = (Arc::clone(&self.log), Arc::clone(&self.shards), self.index);
+        let (log, shards, index) = (
+            Arc::clone(&self.entities.log),
+            Arc::clone(&self.shards),
+            self.index,
+        );
         let appends = Arc::clone(&self.appends);
         let task = async move {
             let Some(Batch {

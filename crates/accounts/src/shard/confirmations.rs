@@ -77,7 +77,11 @@ impl HomeShard {
         if !is_first {
             return;
         }
-        let (log, shards, index) = (Arc::clone(&self.log), Arc::clone(&self.shards), self.index);
+        let (log, shards, index) = (
+            Arc::clone(&self.entities.log),
+            Arc::clone(&self.shards),
+            self.index,
+        );
         let gathering = Arc::clone(&gathered);
         let task = async move {
             let accounts = gathering.next().await.into_iter();
@@ -97,7 +101,11 @@ impl HomeShard {
         let Some(noting) = self.noting(account, rows, again) else {
             return;
         };
-        let (log, shards, index) = (Arc::clone(&self.log), Arc::clone(&self.shards), self.index);
+        let (log, shards, index) = (
+            Arc::clone(&self.entities.log),
+            Arc::clone(&self.shards),
+            self.index,
+        );
         let account = account.clone();
         let task = async move {
             let tell = |noted| shards.tell(index, noted);
@@ -140,7 +148,7 @@ impl HomeShard {
                 continue;
             }
             // Not while it is at it, nor while it reads: what it noted in between would be handed over again.
-            if !slot.home.is_busy() && !slot.confirms() {
+            if !slot.home.scheduler.is_busy() && !slot.confirms() {
                 self.note(&account, rows, true);
             }
             self.unnoted.insert(account);

@@ -33,7 +33,7 @@ impl HomeShard {
         let mut anew = Account::new(account.clone(), ingress);
         anew.begin_epoch(slot.home.account.epoch());
         let fallen = std::mem::replace(&mut slot.home.account, anew).fall();
-        slot.home.stale = true;
+        slot.home.scheduler.is_stale = true;
         if !fallen.is_empty() {
             slot.home
                 .waiting

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use rookery_delivery::Limit;
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::StoreError;
-use rookery_storage::message_log::Opened;
+use rookery_storage::{Fence, Opening, StoreError};
 use tokio::time::timeout;
 
 use super::message::Loaded;
 use super::slots::SlotIndex;
-use super::store::{StoredAccount, read_account};
+use super::store::open_account;
 use super::work::STORE_TIME;
 use super::{HomeShard, Todo};
-use crate::account::{Context, Debt, Input, PendingSteps};
+use crate::account::{Context, Input, PendingSteps};
 
 impl HomeShard {
     /// Asks the store for an account's data.
@@ -22,16 +21,17 @@ impl HomeShard {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        slot.home.load();
+        slot.home.scheduler.begin_opening();
         let account = slot.home.account.jid().clone();
-        let (store, log) = (Arc::clone(&self.store), Arc::clone(&self.log));
+        let entities = self.entities.clone();
         let (index, shards) = (self.index, Arc::clone(&self.shards));
         let (features, asked) = (self.rules.features.clone(), account.clone());
         let span = slot.home.waiting.span();
         let span = span.map(|span| span.child("store.read"));
         let epoch = self.remote.as_ref().map(|_| slot.home.account.epoch());
+        let fence = epoch.map_or(Fence::NONE, Fence::at);
         let task = async move {
-            let read = read_account(&*store, &*log, (&asked, epoch), features.data_kinds());
+            let read = open_account(&entities, &asked, fence, features.data_kinds());
             let state = timeout(STORE_TIME, read)
                 .await
                 .unwrap_or_else(|_| Err(StoreError::Unavailable("it takes too long".to_owned())));
@@ -63,25 +63,18 @@ impl HomeShard {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        slot.home.stop_loading();
-        let kept = |read: StoredAccount| match read {
-            StoredAccount::Account {
-                state,
-                opened: Opened::Home(tail),
-                debt,
-            } => {
+        slot.home.scheduler.end_opening();
+        let kept = |(opening, debt)| match opening {
+            Opening::Found(state, tail) => {
                 let kept = self.rules.features.keep(&state.data)?;
-                Ok(Ok((Some((*state, kept, tail)), debt)))
+                Ok(Ok((Some((state, kept, tail)), debt)))
             }
-            StoredAccount::Account {
-                opened: Opened::Fenced { epoch },
-                ..
-            } => Ok(Err(epoch)),
-            StoredAccount::Nobody => Ok(Ok((None, Debt::default()))),
+            Opening::Missing => Ok(Ok((None, debt))),
+            Opening::Fenced { epoch } => Ok(Err(epoch)),
         };
         match state.and_then(kept) {
             Ok(Err(epoch)) => {
-                slot.home.fenced = true;
+                slot.home.scheduler.is_fenced = true;
                 self.fenced(&account, epoch);
             }
             Ok(Ok((stored, debt))) => {

@@ -8,13 +8,12 @@ use rookery_delivery::{
 };
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
-use rookery_storage::StoreError;
+use rookery_storage::{Opening, StoreError};
 use tokio::sync::oneshot;
 
 use super::slots::SlotIndex;
-use super::store::StoredAccount;
-use crate::account::Answered as Reply;
 use crate::account::Answers;
+use crate::account::{Answered as Reply, Debt};
 
 /// A client sent a batch.
 #[derive(Debug, Message)]
@@ -87,7 +86,7 @@ pub(crate) struct SessionAt(pub(crate) Jid);
 #[rtype(result = "()")]
 pub(crate) struct Loaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<StoredAccount, StoreError>,
+    pub(super) state: Result<(Opening, Debt), StoreError>,
 }
 
 /// Jobs that the store has done, or has not.

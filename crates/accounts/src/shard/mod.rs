@@ -40,8 +40,8 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::BareJid;
-use rookery_storage::Store;
 use rookery_storage::message_log::MessageLog;
+use rookery_storage::{Entities, Store};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -78,8 +78,7 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 pub(crate) struct HomeShard {
     index: usize,
     rules: Arc<Rules>,
-    store: Arc<dyn Store>,
-    log: Arc<dyn MessageLog>,
+    entities: Entities,
     numbers: Numbers,
     /// How many jobs the store was given.
     jobs: u64,
@@ -215,8 +214,7 @@ impl HomeShard {
         Self {
             index,
             rules,
-            store,
-            log,
+            entities: Entities { store, log },
             numbers,
             jobs: 0,
             shards,

@@ -337,7 +337,7 @@ impl HomeShard {
         let Some(slot) = self.slots.of(account) else {
             return;
         };
-        slot.home.stale = true;
+        slot.home.scheduler.is_stale = true;
         let (bound, waiting) = slot.home.account.session_ids();
         for session in bound.into_iter().chain(waiting) {
             self.close(session, reason);

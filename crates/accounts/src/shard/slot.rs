@@ -12,8 +12,6 @@ use crate::account::{Account, Home, PendingSteps, Turn};
 /// What a home has to do with other nodes. There is none of it where there is one node.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
-    /// The home is on another node now: this one begins nothing more.
-    pub(super) is_leaving: bool,
     /// The epoch of a later home that has opened the log; 0 if none was seen.
     pub(super) fenced_by: u64,
     /// Until all sessions of the account have registered.
@@ -64,8 +62,8 @@ impl Slot {
 
     /// Begins to handle what waits, as far as the store and other nodes allow.
     pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<Turn> {
-        let may_begin = self.may_begin();
-        self.home.begin(steps, may_begin)
+        let is_gathering = self.is_gathering();
+        self.home.scheduler.begin(steps, is_gathering)
     }
 
     /// What it has to do with other nodes.
@@ -75,18 +73,17 @@ impl Slot {
 
     /// Whether the home is on another node now.
     pub(super) fn is_leaving(&self) -> bool {
-        self.shared.as_ref().is_some_and(|shared| shared.is_leaving)
+        self.home.scheduler.is_leaving
     }
 
     /// Whether something may be handled while the store works.
     pub(super) fn takes_more(&self) -> bool {
-        self.may_begin() && self.home.takes_more()
+        self.may_begin() && self.home.scheduler.takes_more()
     }
 
     /// Whether something may be handled, as far as other nodes are concerned.
     pub(super) fn may_begin(&self) -> bool {
-        let shared = self.shared.as_ref();
-        shared.is_none_or(|shared| !shared.is_leaving && shared.gathering.is_none())
+        !self.is_leaving() && !self.is_gathering()
     }
 
     /// Whether it waits until the nodes of its sessions have registered these.
@@ -102,7 +99,7 @@ impl Slot {
 
     /// Whether all sessions of the account are known.
     pub(super) fn knows_sessions(&self) -> bool {
-        self.may_begin() && !self.home.is_loading()
+        self.may_begin() && !self.home.scheduler.is_opening()
     }
 
     /// Whether nodes of sessions are to be told what is known of these.
@@ -117,12 +114,12 @@ impl Slot {
 
     /// Whether it may be let go since another node is the home: the store does nothing for it.
     pub(super) fn may_leave(&self) -> bool {
-        !self.home.is_busy() && !self.confirms()
+        !self.home.scheduler.is_busy() && !self.confirms()
     }
 
     /// Whether nothing waits, and the store does nothing for it.
     pub(super) fn is_done(&self) -> bool {
-        !self.home.is_busy() && self.home.waiting.is_empty() && !self.confirms()
+        !self.home.scheduler.is_busy() && self.home.waiting.is_empty() && !self.confirms()
     }
 
     /// What confirmations share, and who reads what is owed waits for.

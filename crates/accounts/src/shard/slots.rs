@@ -109,7 +109,7 @@ impl Slots {
                 self.remove(*place);
                 return false;
             }
-            slot.watched = slot.home.is_busy() || slot.home.account.is_idle();
+            slot.watched = slot.home.scheduler.is_busy() || slot.home.account.is_idle();
             slot.watched
         });
         watched.shrink_to(watched.len() * 2);

@@ -5,11 +5,8 @@ use std::fmt;
 use futures_util::future::BoxFuture;
 use rookery_extension::Outcome;
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::message_log::{Header, MessageLog, NewMessage, Opened};
-use rookery_storage::records::as_home;
-use rookery_storage::{
-    AccountState, DataUpdate, DataWrite, RosterUpdate, RosterWrite, Store, StoreError, removal,
-};
+use rookery_storage::message_log::{Header, MessageLog, NewMessage};
+use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
 use tokio::sync::RwLock;
 
 use super::appends::are_small;
@@ -59,12 +56,7 @@ impl Job {
     /// its end.
     pub(crate) fn add(&mut self, change: &mut Change) {
         match change {
-            Change::Roster(update) => {
-                let mut update = update.clone();
-                let fence = (self.epoch > 0).then_some(RosterWrite::Fence(self.epoch));
-                update.writes.extend(fence);
-                self.roster = Some(update);
-            }
+            Change::Roster(update) => self.roster = Some(update.clone()),
             Change::Append(append) => {
                 self.append
                     .push(append.to_message(&self.account, self.epoch));
@@ -73,12 +65,7 @@ impl Job {
             Change::Read(after) => self.read = Some(Reading { after: *after }),
             Change::AwaitConfirmations => self.awaits_confirmations = true,
             Change::Survey(_) | Change::Offline(_) => self.survey = true,
-            Change::Data(update) => {
-                let mut update = update.clone();
-                let fence = (self.epoch > 0).then_some(DataWrite::Fence(self.epoch));
-                update.writes.extend(fence);
-                self.data.push(update);
-            }
+            Change::Data(update) => self.data.push(update.clone()),
             Change::Ask(asking) => self.ask = asking.outcome.take(),
         }
     }
@@ -100,14 +87,10 @@ impl Job {
     }
 
     /// Does it: first what is written, then what is read, when the confirmations that `confirming` knows are through.
-    pub(crate) async fn run(
-        self,
-        store: &dyn Store,
-        log: &dyn MessageLog,
-        confirming: Option<&RwLock<()>>,
-    ) -> Answers {
+    pub(crate) async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> Answers {
+        let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
         let roster = match self.roster {
-            Some(update) => Some(store.update_roster(update).await),
+            Some(update) => Some(store.update_roster(update, fence).await),
             None => None,
         };
         let mut answers = if self.append.is_empty() {
@@ -123,11 +106,12 @@ impl Job {
             retraction.carry_out(log, &self.account).await;
         }
         for update in self.data {
-            answers.data.push_back(store.update_data(update).await);
+            answers
+                .data
+                .push_back(store.update_data(update, fence).await);
         }
         if let Some(ask) = self.ask {
-            let outcome = as_home(self.account.clone(), self.epoch, ask);
-            answers.outcome = Some(Box::new(outcome.await));
+            answers.outcome = Some(Box::new(ask.await));
         }
         if let Some(confirming) = confirming {
             drop(confirming.write().await);
@@ -162,52 +146,22 @@ impl Survey {
     }
 }
 
-/// What the store has of an account.
-#[derive(Debug)]
-pub(crate) enum StoredAccount {
-    /// There is no such account.
-    Nobody,
-    /// There is one.
-    Account {
-        /// Its data.
-        state: Box<AccountState>,
-        /// What came of opening its log.
-        opened: Opened,
-        /// What it is owed.
-        debt: Debt,
-    },
-}
-
-/// Reads an account, the end of its log, and how much it is owed. With an epoch, all earlier homes of the account are fenced
-/// off first, so that nothing comes later that is not seen here.
-pub(crate) async fn read_account(
-    store: &dyn Store,
-    log: &dyn MessageLog,
-    (account, epoch): (&BareJid, Option<u64>),
+/// Opens an account, and reads how much it is owed.
+pub(crate) async fn open_account(
+    entities: &Entities,
+    account: &BareJid,
+    fence: Fence,
     kinds: &[&'static str],
-) -> Result<StoredAccount, StoreError> {
-    let kinds: Vec<_> = kinds
-        .iter()
-        .copied()
-        .chain([removal::REMOVED, DIRECTED])
-        .collect();
-    let Some(state) = store.load_account(account, &kinds).await? else {
-        return Ok(StoredAccount::Nobody);
+) -> Result<(Opening, Debt), StoreError> {
+    let kinds = [kinds, &[removal::REMOVED, DIRECTED]].concat();
+    let opening = entities.open(account, fence, &kinds).await?;
+    let debt = match &opening {
+        Opening::Found(_, tail) if tail.owed > 0 => {
+            read_debt(&*entities.log, account, tail.owed).await?
+        }
+        _ => Debt::default(),
     };
-    let opened = match epoch {
-        Some(epoch) => log.open(account, epoch).await?,
-        None => Opened::Home(log.tail(account).await?),
-    };
-    let debt = match opened {
-        Opened::Home(tail) if tail.owed > 0 => read_debt(log, account, tail.owed).await?,
-        Opened::Home(_) | Opened::Fenced { .. } => Debt::default(),
-    };
-    let state = Box::new(state);
-    Ok(StoredAccount::Account {
-        state,
-        opened,
-        debt,
-    })
+    Ok((opening, debt))
 }
 
 /// Reads how much is owed and, where that is little, whether it is something to read.

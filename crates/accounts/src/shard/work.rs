@@ -69,7 +69,7 @@ impl HomeShard {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        if !slot.home.is_busy() && slot.home.waiting.is_empty() {
+        if !slot.home.scheduler.is_busy() && slot.home.waiting.is_empty() {
             return self.work(place, Some((input, cause)), PendingSteps::new());
         }
         let config = self.rules.config.get();
@@ -82,7 +82,7 @@ impl HomeShard {
         }
         slot.home.waiting.push_back((input, cause));
         // A home that may move to another node does one thing after the other.
-        if !slot.home.is_busy() || self.remote.is_none() && slot.takes_more() {
+        if !slot.home.scheduler.is_busy() || self.remote.is_none() && slot.takes_more() {
             self.work(place, None, PendingSteps::new());
         }
     }
@@ -169,9 +169,9 @@ impl HomeShard {
         };
         match slot.home.end(turn, first) {
             Then::Write(steps) => self.write(place, steps),
-            Then::Load if !slot.is_leaving() => self.load(place),
-            Then::Rest if !slot.is_leaving() => self.rest(place),
-            Then::Wait | Then::Load | Then::Rest => {}
+            Then::Open => self.load(place),
+            Then::Rest => self.rest(place),
+            Then::Wait | Then::Leave => {}
         }
     }
 
@@ -214,14 +214,14 @@ impl HomeShard {
             self.gathered.hurry();
         }
         // A home that may move to another node waits for nobody else.
-        let joins = self.remote.is_none() && self.log.syncs_together();
+        let joins = self.remote.is_none() && self.entities.log.syncs_together();
         let span = steps
             .iter()
             .find_map(|(_, cause)| cause.permit.as_ref()?.span())
             .map(|span| span.child("store.write"));
         let small = if joins { job.take_small() } else { None };
         let is_alone = joins && small.is_none();
-        slot.home.write(number, steps, is_alone);
+        slot.home.scheduler.start_job(number, steps, is_alone);
         match small {
             Some(messages) => self.append(place, number, messages, span),
             None => self.run(place, number, (job, span), confirming),
@@ -236,10 +236,10 @@ impl HomeShard {
         (job, span): (Job, Option<Span>),
         confirming: Option<Arc<RwLock<()>>>,
     ) {
-        let (store, log) = (Arc::clone(&self.store), Arc::clone(&self.log));
+        let entities = self.entities.clone();
         let (index, shards) = (self.index, Arc::clone(&self.shards));
         let task = async move {
-            let answers = timeout(STORE_TIME, job.run(&*store, &*log, confirming.as_deref())).await;
+            let answers = timeout(STORE_TIME, job.run(&entities, confirming.as_deref())).await;
             let answers = answers.unwrap_or_else(|_| Answers::none());
             drop(span);
             let written = Written::one(place, number, answers);
@@ -269,9 +269,9 @@ impl HomeShard {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        slot.home.answered(number, answers);
+        slot.home.scheduler.answered(number, answers);
         while let Some(slot) = self.slots.get_mut(place)
-            && let Some(done) = slot.home.take_done()
+            && let Some(done) = slot.home.scheduler.take_done()
         {
             self.go_on_after(place, done);
         }
@@ -283,7 +283,7 @@ impl HomeShard {
             return;
         };
         let account = slot.home.account.jid().clone();
-        let fenced = done.answers.fenced;
+        let fenced = done.answer.fenced;
         let cx = Context {
             rules: &self.rules,
             now: self.now,

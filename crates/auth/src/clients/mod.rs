@@ -17,7 +17,9 @@ use std::sync::Arc;
 use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::Record as _;
-use rookery_storage::{Client, DataUpdate, DataWrite, DataWritten, Store, StoreError, Token};
+use rookery_storage::{
+    Client, DataUpdate, DataWrite, DataWritten, Fence, Store, StoreError, Token,
+};
 use rookery_stream::{GrantedToken, Grants, Wishes};
 use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
@@ -388,7 +390,7 @@ impl Clients {
             // Their number is bounded, and each is small.
             limit: i64::MAX.unsigned_abs(),
         };
-        self.inner.store.update_data(update).await
+        self.inner.store.update_data(update, Fence::NONE).await
     }
 
     /// Seconds since 1970.

@@ -6,7 +6,7 @@ use rookery_lifecycle::TaskScope;
 use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    DataStore, DataUpdate, DataWrite, RosterItem, RosterStore, RosterUpdate, RosterWrite,
+    DataStore, DataUpdate, DataWrite, Fence, RosterItem, RosterStore, RosterUpdate, RosterWrite,
     StoreError, Subscription, removal,
 };
 use rookery_telemetry::Registry;
@@ -74,7 +74,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
             .map(|jid| RosterWrite::Put(contact(jid)))
             .into(),
     };
-    assert!(store.update_roster(update).await.unwrap());
+    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
     // The nurse has approved him, and tybalt somebody whose name begins in the same way.
     for (account, approved) in [
         (&nurse, &romeo),
@@ -91,7 +91,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
             writes: vec![write],
             limit: u64::MAX,
         };
-        store.update_data(update).await.unwrap();
+        store.update_data(update, Fence::NONE).await.unwrap();
     }
     accounts.delete("romeo@localhost").await.unwrap();
     for (account, is_told) in [(&juliet, true), (&nurse, true), (&tybalt, false)] {

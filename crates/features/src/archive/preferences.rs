@@ -79,10 +79,13 @@ impl PreferencesHandler {
             return Answer::Now(Err(error.with_text("too many addresses")));
         }
         let (records, account) = (self.records.clone(), context.account.jid.clone());
+        let fence = context.account.fence;
         let change = async move {
             let answer = wanted.to_element();
             let kept = (wanted != everything()).then_some(ArchivePreferences(wanted));
-            records.write(account, vec![write(kept.as_ref())]).await?;
+            records
+                .write(account, fence, vec![write(kept.as_ref())])
+                .await?;
             // What comes next is judged by it already.
             Ok(Outcome {
                 answer: Ok(Some(answer)),

@@ -181,9 +181,10 @@ impl IqHandler for BlockHandler {
         let told = contacts_changed(context.account, &before, &after);
         let default_list = privacy_lists::default_list(&context, &after);
         let (records, reports) = (self.records.clone(), self.reports.clone());
+        let fence = context.account.fence;
         let change = async move {
             if !writes.is_empty() {
-                records.write(account.clone(), writes).await?;
+                records.write(account.clone(), fence, writes).await?;
             }
             let mut then = vec![push(block_push(&added))];
             then.extend(default_list.map(changed_push));
@@ -222,9 +223,10 @@ impl IqHandler for UnblockHandler {
         let told = contacts_changed(context.account, &before, &after);
         let default_list = privacy_lists::default_list(&context, &after);
         let records = self.records.clone();
+        let fence = context.account.fence;
         let change = async move {
             if !removed.is_empty() {
-                records.write(account, writes).await?;
+                records.write(account, fence, writes).await?;
             }
             let kept = (!after.is_empty()).then_some(after);
             let mut then = vec![push(unblock_push(&items))];

@@ -52,8 +52,9 @@ impl AdHocCommand for Invite {
         writes.push(invitation.write());
         open.push(invitation);
         let records = self.0.records.clone();
+        let fence = context.account.fence;
         let invited = async move {
-            if let Err(error) = records.write(account, writes).await {
+            if let Err(error) = records.write(account, fence, writes).await {
                 return Outcome::from(Err(error));
             }
             let answer = command.answer(CommandStatus::Completed, "1", [link.to_element()]);

@@ -9,7 +9,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::{Record, RecordError};
 use rookery_storage::records::{AccountRecords, StoredElement};
 use rookery_storage::{
-    DataWrite, Datum, RosterItem, RosterUpdate, RosterWrite, Store, StoreError, Subscription, Term,
+    DataWrite, Datum, Fence, RosterItem, RosterUpdate, RosterWrite, Store, StoreError,
+    Subscription, Term,
 };
 use rookery_xml::Element;
 
@@ -237,7 +238,10 @@ impl NewContact {
             ..self.invitation
         };
         store
-            .update_data(records.update(&self.inviter, vec![used.write()]))
+            .update_data(
+                records.update(&self.inviter, vec![used.write()]),
+                Fence::NONE,
+            )
             .await?;
         let invited_by = DataWrite::Put {
             kind: INVITED_BY,
@@ -246,7 +250,9 @@ impl NewContact {
             terms: Vec::new(),
         };
         let writes = vec![invited_by, Accounts::approval(&self.inviter)];
-        store.update_data(records.update(account, writes)).await?;
+        store
+            .update_data(records.update(account, writes), Fence::NONE)
+            .await?;
         // RFC 6121 §3.4: his answer to the request that comes in return is given already.
         let contact = RosterItem {
             jid: self.inviter,
@@ -265,6 +271,6 @@ impl NewContact {
             floor: 0,
             writes: vec![RosterWrite::Put(contact)],
         };
-        store.update_roster(update).await.map(|_| ())
+        store.update_roster(update, Fence::NONE).await.map(|_| ())
     }
 }

@@ -3,8 +3,8 @@
 use rookery_extension::{AccountView, Keep, Order, Outcome};
 use rookery_pubsub::{Change, Nodes};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
-use rookery_storage::DataWrite;
 use rookery_storage::records::AccountRecords;
+use rookery_storage::{DataWrite, Fence};
 
 use super::{OwnNodes, fresh, nodes, send};
 use crate::chat_notifications::ChatSettings;
@@ -26,6 +26,8 @@ pub(crate) struct Besides {
 /// What is in memory of what an account publishes.
 #[derive(Debug)]
 pub(super) struct Kept {
+    /// The fence of the home that keeps it.
+    fence: Fence,
     pub(super) nodes: Nodes,
     pub(super) chats: ChatSettings,
     /// The sessions that want notifications of the `storage:bookmarks` node.
@@ -44,6 +46,7 @@ impl Kept {
             }
         });
         Self {
+            fence: account.fence,
             legacy_clients,
             nodes: nodes(account),
             chats: account.kept.get().cloned().unwrap_or_default(),
@@ -102,7 +105,7 @@ pub(super) async fn make(
         answer = changed.answer;
         after.extend(changed.notices.into_iter().map(send));
     }
-    records.write(account.clone(), writes).await?;
+    records.write(account.clone(), kept.fence, writes).await?;
     if changes_bookmarks && !kept.legacy_clients.is_empty() {
         // The change is made, so a failed read only costs the notification.
         let notification = legacy_notification(records, account).await.ok();

@@ -175,9 +175,10 @@ impl Handler {
         let (blocked, unblocked) = rules.blocked_since(&before);
         let shown = presence_changes(&before, &rules, active.as_deref(), context);
         let (records, account) = (self.records.clone(), context.account.jid.clone());
+        let fence = context.account.fence;
         let change = async move {
             if !writes.is_empty() {
-                records.write(account, writes).await?;
+                records.write(account, fence, writes).await?;
             }
             let (lists, block_list) = rules.into_kept();
             let mut orders = vec![

@@ -240,9 +240,10 @@ fn change(
     services: Services,
 ) -> Answer {
     let (records, account) = (records.clone(), context.account.jid.clone());
+    let fence = context.account.fence;
     let change = async move {
         if !writes.is_empty() {
-            records.write(account, writes).await?;
+            records.write(account, fence, writes).await?;
         }
         Ok(Outcome {
             answer: Ok(None),

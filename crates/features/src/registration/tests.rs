@@ -11,7 +11,7 @@ use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{Jid, Kind};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
-    AccountStore as _, Credentials, RosterStore as _, RosterUpdate, RosterWrite,
+    AccountStore as _, Credentials, Fence, RosterStore as _, RosterUpdate, RosterWrite,
 };
 use rookery_xml::Element;
 
@@ -80,6 +80,7 @@ impl Office {
             host: &self.host,
             account: AccountView {
                 jid: &juliet(),
+                fence: Fence::NONE,
                 kept: FeatureState::NOTHING,
                 roster: &EmptyRoster,
                 sessions: &NoSessions,
@@ -322,7 +323,11 @@ async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_
         floor: 0,
         writes: vec![RosterWrite::Put(item)],
     };
-    office.store.update_roster(update).await.unwrap();
+    office
+        .store
+        .update_roster(update, Fence::NONE)
+        .await
+        .unwrap();
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
     let outcome = office.user(IqMethod::Set, remove).await;
     assert_eq!(outcome.answer, Ok(None));

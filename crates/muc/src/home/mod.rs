@@ -1,13 +1,10 @@
-//! The home of a room, without I/O: stanzas come one after the other, and nothing that depends on a write leaves before the store
-//! has confirmed it. Writes are made one at a time; what comes meanwhile is in the next one.
+//! A room with its time and its checkpoints, without I/O. It turns inputs into steps; its home writes them, then performs them.
 
-use std::collections::VecDeque;
-
-use rookery_delivery::{InFlight, Permit, Source};
+use rookery_delivery::InFlight;
+use rookery_homes::Step as _;
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{IngressId, Jid, Kind, RowId, Stanza};
+use rookery_stanza::{IngressId, Jid, RowId, Stanza};
 use rookery_storage::DataWrite;
-use rookery_telemetry::Span;
 
 use crate::progress::Progress;
 use crate::room::record::OccupiedRecord;
@@ -19,17 +16,12 @@ const MOST_AHEAD: u64 = 10_000;
 /// A busy room writes a checkpoint after so many messages, which keeps the replay after a crash short.
 const CHECKPOINT_MESSAGES: usize = 100;
 
-/// A room with its store.
+/// An open room.
 #[derive(Debug)]
 pub(crate) struct RoomHome {
     pub(crate) room: Room,
-    pending: VecDeque<Pending>,
-    /// What the next write is made of.
-    next: Write,
-    /// The number of the next write.
-    number: u64,
-    is_writing: bool,
-    is_destroyed: bool,
+    /// The room is not in the store yet.
+    is_new: bool,
     /// When the last stanza came. No two come at one time, so that it is clear who was there when something was said.
     last: u64,
     /// The newest message that everybody was told of, with those before it.
@@ -43,17 +35,18 @@ pub(crate) struct RoomHome {
     unchecked: usize,
 }
 
-/// What came, and what is to be done for it when its write is durable.
-#[derive(Debug)]
-struct Pending {
-    cause: Cause,
+/// The writes and effects of one input.
+#[derive(Debug, Default)]
+pub(crate) struct RoomStep {
+    write: Write,
     /// The room time up to which everything is sent once its effects are.
     time: Option<u64>,
-    /// The write that it waits for.
-    write: Option<u64>,
-    /// Its message is the one of that write with this index.
-    message: Option<usize>,
+    /// Its message is in a write that has started.
+    awaits_row: bool,
     row: Option<RowId>,
+    /// No input is handled before it is written.
+    ends_batch: bool,
+    pub(crate) ends_room: bool,
     then: Vec<Effect>,
 }
 
@@ -67,19 +60,6 @@ pub(crate) struct Stored {
     pub(crate) repeated: Vec<Past>,
     /// The newest message of its log.
     pub(crate) newest: Option<RowId>,
-}
-
-/// Who caused something.
-#[derive(Debug, Default)]
-pub(crate) struct Cause {
-    /// What he sent.
-    pub(crate) stanza: Option<Stanza>,
-    /// What it is recognised by if it comes once more.
-    pub(crate) ingress: Option<IngressId>,
-    /// His credit.
-    pub(crate) permit: Option<Permit>,
-    /// The outbox that it came from.
-    pub(crate) source: Source,
 }
 
 /// What is to be written: first the messages, then the records. If a part fails, the room is read again.
@@ -111,8 +91,45 @@ pub(crate) enum Out {
     Archive(Stanza, bool),
     Retract(Retraction),
     Erase(Box<Erasure>),
-    /// All that came of a stanza is on its way, and is to be counted as in flight until it is settled.
-    Done(Option<Kind>, Option<Permit>, InFlight),
+}
+
+// === impl RoomStep ===
+
+impl RoomStep {
+    /// A step that sends this stanza, if there is one, and writes nothing.
+    pub(crate) fn reply(stanza: Option<Stanza>) -> Self {
+        Self {
+            then: stanza.map(Effect::Send).into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The stanzas of such a step.
+    pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
+        self.then.into_iter().filter_map(|effect| match effect {
+            Effect::Send(stanza) => Some(stanza),
+            _ => None,
+        })
+    }
+}
+
+impl rookery_homes::Step for RoomStep {
+    fn has_writes(&self) -> bool {
+        let write = &self.write;
+        !write.records.is_empty() || !write.messages.is_empty() || write.destroys
+    }
+
+    fn only_appends(&self) -> bool {
+        self.write.records.is_empty() && !self.write.destroys
+    }
+
+    fn ends_batch(&self) -> bool {
+        self.ends_batch
+    }
+
+    fn sends(&self) -> bool {
+        !self.then.is_empty()
+    }
 }
 
 // === impl RoomHome ===
@@ -120,20 +137,12 @@ pub(crate) enum Out {
 impl RoomHome {
     /// `holder` names this run of the node, and is not 0.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
-        let next = Write {
-            creates: is_new,
-            ..Write::default()
-        };
         Self {
             progress: Progress::new(room.checkpoint.settled_until),
             holder,
             unchecked: 0,
             room,
-            pending: VecDeque::new(),
-            next,
-            number: 0,
-            is_writing: false,
-            is_destroyed: false,
+            is_new,
             last: 0,
             newest: None,
             said: None,
@@ -141,7 +150,7 @@ impl RoomHome {
     }
 
     /// A room goes on without the clients that are gone, and resends what its former home may not have delivered.
-    pub(crate) fn reopened(stored: Stored, gone: &[Jid], holder: u64) -> Self {
+    pub(crate) fn reopened(stored: Stored, gone: &[Jid], holder: u64) -> (Self, Vec<RoomStep>) {
         let Stored {
             room,
             unsettled_after,
@@ -157,17 +166,22 @@ impl RoomHome {
             newest,
             ..Self::new(room, false, holder)
         };
+        // The store names this home before it takes a stanza. A next home that has looked earlier does not wait, and would resend it.
+        let mut claim = RoomStep::default();
         if home.room.occupants() > 0 && !home.is_held() {
-            home.write_checkpoint(holder);
+            home.write_checkpoint(holder, &mut claim);
+            claim.ends_batch = true;
         }
         let forgotten = home.room.forget_removed();
-        home.take(Cause::default(), forgotten);
-        home.lose(gone);
+        let mut steps = vec![claim, home.take(forgotten)];
+        steps.extend(home.lose(gone));
         let entered = home.room.repeat_entering(unsettled_after);
-        home.take(Cause::default(), entered);
+        steps.push(home.take(entered));
         let again = home.room.repeat(repeated);
-        home.take_at(Some(home.last), Cause::default(), again);
-        home
+        let mut replay = home.take(again);
+        replay.time = Some(home.last);
+        steps.push(replay);
+        (home, steps)
     }
 
     /// Whether the store has an older checkpoint than it could have, now or when the fan-out is settled.
@@ -186,16 +200,17 @@ impl RoomHome {
     }
 
     /// Stores how far the fan-out is settled. With `is_last`, the next home need not wait for this one.
-    pub(crate) fn checkpoint(&mut self, is_last: bool) {
+    pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomStep {
         self.unchecked = 0;
-        let settled_until = self.progress.settled_until();
+        let (settled_until, mut step) = (self.progress.settled_until(), RoomStep::default());
         if self.is_held() && (is_last || settled_until != self.room.checkpoint.settled_until) {
             self.room.checkpoint.settled_until = settled_until;
-            self.write_checkpoint(if is_last { 0 } else { self.holder });
+            self.write_checkpoint(if is_last { 0 } else { self.holder }, &mut step);
         }
+        step
     }
 
-    fn write_checkpoint(&mut self, holder: u64) {
+    fn write_checkpoint(&mut self, holder: u64, into: &mut RoomStep) {
         let checkpoint = &mut self.room.checkpoint;
         (checkpoint.occupants, checkpoint.holder) = (1, holder);
         let mut step = Step::default();
@@ -205,26 +220,35 @@ impl RoomHome {
             checkpoint,
             vec![OccupiedRecord::term()],
         );
-        self.next.records.append(&mut step.records);
+        into.write.records.append(&mut step.records);
     }
 
-    /// These clients are gone.
-    pub(crate) fn lose(&mut self, clients: &[Jid]) {
-        for client in clients {
+    /// Removes the occupants of clients that are gone.
+    pub(crate) fn lose(&mut self, clients: &[Jid]) -> Vec<RoomStep> {
+        let lose = |client| {
             let mut step = Step::default();
             self.room.lost(client, &mut step);
-            self.take(Cause::default(), step);
-        }
+            self.take(step)
+        };
+        clients.iter().map(lose).collect()
     }
 
-    /// Takes a stanza.
-    pub(crate) fn handle(&mut self, cause: Cause, now: u64) {
-        if let Some(stanza) = cause.stanza.clone() {
-            let now = self.tick(now);
-            let session = cause.ingress.map_or(0, |ingress| ingress.session);
-            let step = self.room.handle(stanza, session, now);
-            self.take_at(Some(now), cause, step);
+    /// Handles a stanza.
+    pub(crate) fn handle(
+        &mut self,
+        stanza: Stanza,
+        ingress: Option<IngressId>,
+        now: u64,
+    ) -> RoomStep {
+        let now = self.tick(now);
+        let session = ingress.map_or(0, |ingress| ingress.session);
+        let decided = self.room.handle(stanza, session, now);
+        let mut step = self.take(decided);
+        step.time = Some(now);
+        for message in &mut step.write.messages {
+            message.ingress = ingress;
         }
+        step
     }
 
     /// When something comes: later than all that came before, unless the clock was set back.
@@ -238,91 +262,81 @@ impl RoomHome {
         self.last
     }
 
-    /// Takes what the room has decided on.
-    pub(crate) fn take(&mut self, cause: Cause, step: Step) {
-        self.take_at(None, cause, step);
-    }
-
-    fn take_at(&mut self, time: Option<u64>, cause: Cause, mut step: Step) {
-        let mut writes = !step.records.is_empty() || step.append.is_some() || step.destroys;
-        self.next.records.append(&mut step.records);
+    /// Adds checkpoints to a decision of the room.
+    pub(crate) fn take(&mut self, decided: Step) -> RoomStep {
+        let message = decided.append.map(|append| Said {
+            append,
+            ingress: None,
+            received: self.last,
+        });
+        let mut step = RoomStep {
+            write: Write {
+                creates: false,
+                records: decided.records,
+                messages: message.into_iter().collect(),
+                destroys: decided.destroys,
+            },
+            ends_batch: decided.destroys,
+            ends_room: decided.destroys,
+            then: decided.then,
+            ..RoomStep::default()
+        };
         // Before this home sends anything, the store says so: the next one waits for it then.
-        if (writes || !step.then.is_empty()) && self.room.occupants() > 0 && !self.is_held() {
-            self.write_checkpoint(self.holder);
-            writes = true;
+        if (step.has_writes() || step.sends()) && self.room.occupants() > 0 && !self.is_held() {
+            self.write_checkpoint(self.holder, &mut step);
         }
-        self.unchecked += usize::from(step.append.is_some());
+        self.unchecked += step.write.messages.len();
         if self.unchecked >= CHECKPOINT_MESSAGES {
-            self.checkpoint(false);
+            let mut checkpoint = self.checkpoint(false);
+            step.write.records.append(&mut checkpoint.write.records);
         }
-        let message = step.append.map(|append| {
-            self.next.messages.push(Said {
-                append,
-                ingress: cause.ingress,
-                received: self.last,
-            });
-            self.next.messages.len() - 1
-        });
-        self.next.destroys |= step.destroys;
-        self.is_destroyed |= step.destroys;
-        self.pending.push_back(Pending {
-            cause,
-            time,
-            write: writes.then_some(self.number),
-            message,
-            row: None,
-            then: step.then,
-        });
+        step
     }
 
-    /// What is to be written now.
-    pub(crate) fn write(&mut self) -> Option<Write> {
-        let next = &self.next;
-        let is_something = !next.records.is_empty() || !next.messages.is_empty() || next.destroys;
-        if self.is_writing || !is_something {
-            return None;
+    /// Moves the writes of these steps into one.
+    pub(crate) fn write(&mut self, steps: Vec<&mut RoomStep>) -> Write {
+        let mut all = Write {
+            creates: std::mem::take(&mut self.is_new),
+            ..Write::default()
+        };
+        for step in steps {
+            let mut write = std::mem::take(&mut step.write);
+            step.awaits_row = !write.messages.is_empty();
+            all.records.append(&mut write.records);
+            all.messages.append(&mut write.messages);
+            all.destroys |= write.destroys;
         }
-        self.is_writing = true;
-        self.number += 1;
-        Some(std::mem::take(&mut self.next))
+        all
     }
 
-    /// The write is durable. Its messages have these ids.
-    pub(crate) fn written(&mut self, rows: &[RowId]) {
-        // What was written before has been said by now.
+    /// The write of these steps is durable. Its messages have these ids.
+    pub(crate) fn written(&mut self, steps: Vec<&mut RoomStep>, rows: &[RowId]) {
+        // The messages of the previous write have been sent by now.
         self.newest = self.newest.max(self.said);
         self.said = rows.iter().max().copied();
-        self.is_writing = false;
-        let written = self.number.checked_sub(1);
-        for pending in self.pending.iter_mut().filter(|it| it.write == written) {
-            pending.write = None;
-            pending.row = pending.message.and_then(|at| rows.get(at).copied());
+        for (step, row) in steps.into_iter().filter(|step| step.awaits_row).zip(rows) {
+            step.row = Some(*row);
         }
     }
 
-    /// What may leave, in order.
-    pub(crate) fn ready(&mut self, now: u64) -> Vec<Out> {
+    /// Returns the effects of a durable step. Their permits must be counted in the second result until they are settled.
+    pub(crate) fn perform(&mut self, step: RoomStep, now: u64) -> (Vec<Out>, &InFlight) {
         let mut out = Vec::new();
-        while self.pending.front().is_some_and(|it| it.write.is_none())
-            && let Some(Pending {
-                cause,
-                time,
-                row,
-                then,
-                ..
-            }) = self.pending.pop_front()
-        {
-            for effect in then {
-                self.carry_out(effect, row, now, &mut out);
-            }
-            let kind = cause.stanza.map(|stanza| stanza.kind);
-            out.push(Out::Done(
-                kind,
-                cause.permit,
-                self.progress.send(time).clone(),
-            ));
+        for effect in step.then {
+            self.carry_out(effect, step.row, now, &mut out);
         }
-        out
+        (out, self.progress.send(step.time))
+    }
+
+    /// Writes and performs steps at once, as a store would that gives their messages these ids.
+    #[cfg(test)]
+    pub(crate) fn run(&mut self, mut steps: Vec<RoomStep>, rows: &[RowId], now: u64) -> Vec<Out> {
+        if steps.iter().any(RoomStep::has_writes) {
+            self.write(steps.iter_mut().collect());
+            self.written(steps.iter_mut().collect(), rows);
+        }
+        let effects = steps.into_iter().map(|step| self.perform(step, now).0);
+        effects.flatten().collect()
     }
 
     fn carry_out(&mut self, effect: Effect, row: Option<RowId>, now: u64, out: &mut Vec<Out>) {
@@ -359,27 +373,6 @@ impl RoomHome {
             Effect::Retract(retraction) => out.push(Out::Retract(retraction)),
             Effect::Erase(erasure) => out.push(Out::Erase(erasure)),
         }
-    }
-
-    /// The span of what waits for a write, if it is traced.
-    pub(crate) fn span(&self) -> Option<&Span> {
-        let mut pending = self.pending.iter().filter(|it| it.write.is_some());
-        pending.find_map(|pending| pending.cause.permit.as_ref()?.span())
-    }
-
-    /// Whether nothing waits.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.pending.is_empty() && !self.is_writing && self.next.records.is_empty()
-    }
-
-    /// Whether the room is over.
-    pub(crate) fn is_destroyed(&self) -> bool {
-        self.is_destroyed
-    }
-
-    /// What had not been done when a write failed: all of it.
-    pub(crate) fn undone(self) -> impl Iterator<Item = Cause> {
-        self.pending.into_iter().map(|pending| pending.cause)
     }
 }
 

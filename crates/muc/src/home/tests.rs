@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_lifecycle::Settings;
-use rookery_stanza::BareJid;
+use rookery_stanza::{BareJid, Kind};
 use rookery_xml::{Limits, StreamNamespaces};
 
 use super::*;
@@ -18,27 +18,30 @@ fn stanza(from: &str, xml: &str) -> Stanza {
     stanza.with_from(Jid::parse(from).unwrap())
 }
 
-fn comes(home: &mut RoomHome, from: &str, xml: &str, now: u64) {
-    let cause = Cause {
-        stanza: Some(stanza(from, xml)),
-        ..Cause::default()
-    };
-    home.handle(cause, now);
+/// A room with the steps that it has not written yet.
+struct Home {
+    home: RoomHome,
+    steps: Vec<RoomStep>,
 }
 
-fn enters(home: &mut RoomHome, name: &str, now: u64) {
+fn comes(home: &mut Home, from: &str, xml: &str, now: u64) {
+    let step = home.home.handle(stanza(from, xml), None, now);
+    home.steps.push(step);
+}
+
+fn enters(home: &mut Home, name: &str, now: u64) {
     let join = format!(
         "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
     comes(home, &format!("{name}@users.example/x"), &join, now);
 }
 
-fn says(home: &mut RoomHome, name: &str, now: u64) {
+fn says(home: &mut Home, name: &str, now: u64) {
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
     comes(home, &format!("{name}@users.example/x"), &message, now);
 }
 
-fn new_home() -> RoomHome {
+fn new_home() -> Home {
     let rules = Rules {
         config: Settings::new(Config {
             most_occupants: 100,
@@ -48,16 +51,14 @@ fn new_home() -> RoomHome {
         secret: vec![7; 32],
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
-    RoomHome::new(room, true, 1)
+    let (home, steps) = (RoomHome::new(room, true, 1), Vec::new());
+    Home { home, steps }
 }
 
 /// Everything that waits is written, and leaves: who gets a message or a presence.
-fn heard(home: &mut RoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
-    while home.write().is_some() {
-        home.written(rows);
-    }
+fn heard(home: &mut Home, rows: &[RowId]) -> Vec<(Kind, String)> {
     let mut heard = Vec::new();
-    for out in home.ready(2_000) {
+    for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
             Out::One(stanza) => {
                 let to = stanza.to.as_ref().map(ToString::to_string);
@@ -73,14 +74,15 @@ fn heard(home: &mut RoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
 }
 
 /// The room as the next home has it.
-fn reopened(home: RoomHome, repeated: Vec<Past>, newest: u64, after: u64) -> RoomHome {
+fn reopened(home: Home, repeated: Vec<Past>, newest: u64, after: u64) -> Home {
     let stored = Stored {
-        room: home.room,
+        room: home.home.room,
         unsettled_after: after,
         repeated,
         newest: Some(RowId::from_halves(newest, 1)),
     };
-    RoomHome::reopened(stored, &[], 2)
+    let (home, steps) = RoomHome::reopened(stored, &[], 2);
+    Home { home, steps }
 }
 
 #[test]
@@ -88,7 +90,7 @@ fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again
     let mut home = new_home();
     enters(&mut home, "romeo", 1_000);
     says(&mut home, "romeo", 1_000);
-    let said = home.next.messages[0].received;
+    let said = home.steps[1].write.messages[0].received;
     enters(&mut home, "juliet", 1_000);
     heard(&mut home, &[RowId::from_halves(5, 1)]);
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
@@ -139,13 +141,16 @@ fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
     enters(&mut home, "romeo", 1_000);
     heard(&mut home, &[]);
     says(&mut home, "romeo", 2_000);
-    home.write().unwrap();
-    home.written(&[RowId::from_halves(5, 1)]);
-    let in_flight = home.ready(2_000);
+    let Home {
+        mut home,
+        mut steps,
+    } = home;
+    home.write(steps.iter_mut().collect());
+    home.written(steps.iter_mut().collect(), &[RowId::from_halves(5, 1)]);
+    let in_flight = home.perform(steps.remove(0), 2_000).1.clone();
     home.checkpoint(false);
     assert!(home.room.checkpoint.settled_until < 2_000 && home.needs_checkpoint());
     drop(in_flight);
-    home.checkpoint(true);
+    assert!(home.checkpoint(true).has_writes());
     assert!(home.room.checkpoint.settled_until == 2_000 && !home.is_held());
-    assert!(!home.is_idle() && home.write().is_some());
 }

@@ -7,7 +7,7 @@ use rookery_xml::{Limits, StreamNamespaces};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{Cause, Out, RoomHome};
+use crate::home::{Out, RoomHome};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -47,6 +47,7 @@ pub(super) struct Stage {
     /// For each client, the nicknames that it takes to be in the room; nothing for those who are not there.
     seen: BTreeMap<String, BTreeSet<String>>,
     rows: u64,
+    is_destroyed: bool,
 }
 
 impl Stage {
@@ -64,6 +65,7 @@ impl Stage {
             home: RoomHome::new(room, true, 1),
             seen: BTreeMap::new(),
             rows: 0,
+            is_destroyed: false,
         }
     }
 
@@ -86,27 +88,18 @@ impl Stage {
         let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
         let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
         let stanza = stanza.with_from(Jid::parse(from).unwrap());
-        let cause = Cause {
-            stanza: Some(stanza),
-            ..Cause::default()
-        };
-        self.home.handle(cause, 1_000);
-        while let Some(write) = self.home.write() {
-            let rows = write.messages.iter().map(|_| {
-                self.rows += 1;
-                rookery_stanza::RowId::from_halves(self.rows, 1)
-            });
-            let rows: Vec<_> = rows.collect();
-            self.home.written(&rows);
-        }
+        let step = self.home.handle(stanza, None, 1_000);
+        self.is_destroyed |= step.ends_room;
+        self.rows += 1;
+        let row = rookery_stanza::RowId::from_halves(self.rows, 1);
         let mut sent = Vec::new();
-        for out in self.home.ready(1_000) {
+        for out in self.home.run(vec![step], &[row], 1_000) {
             match out {
                 Out::One(stanza) => sent.push(stanza),
                 Out::Many(stanza, to) => {
                     sent.extend(to.into_iter().map(|to| stanza.clone().with_to(to)));
                 }
-                Out::Archive(..) | Out::Retract(_) | Out::Erase(_) | Out::Done(..) => {}
+                Out::Archive(..) | Out::Retract(_) | Out::Erase(_) => {}
             }
         }
         for stanza in &sent {
@@ -415,7 +408,7 @@ fn a_room_that_nobody_wants_ends_s10_1_3() {
     );
     let sent = stage.says(0, &cancel);
     assert!(String::from_utf8_lossy(sent[0].payload()).contains("<destroy/>"));
-    assert!(stage.home.is_destroyed());
+    assert!(stage.is_destroyed);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{Created, Credentials, DataUpdate, DataWritten, Store, StoreError};
+use rookery_storage::{Created, Credentials, DataUpdate, DataWritten, Fence, Store, StoreError};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
@@ -48,7 +48,8 @@ pub enum NotDone {
 
 impl Rooms {
     fn world(&self) -> Result<&World, NotDone> {
-        self.shared.running.get().ok_or(NotDone::Closed)
+        let running = self.running.get().ok_or(NotDone::Closed)?;
+        Ok(&running.world)
     }
 
     /// Up to `limit` rooms in order, those after `after`.
@@ -118,7 +119,7 @@ impl Rooms {
             writes: step.records,
             limit: u64::MAX,
         };
-        match store.update_data(update).await? {
+        match store.update_data(update, Fence::NONE).await? {
             DataWritten::Done => Ok(()),
             _ => Err(NotDone::NoRoom(room.clone())),
         }
@@ -209,7 +210,7 @@ impl Rooms {
             content: Stanzas::One(request, None),
             permit: None,
         };
-        if let Some(passed) = self.shared.pass(vec![routed]) {
+        if let Some(passed) = world.inlet.pass(vec![routed]) {
             world.run("request of an operator", passed);
         }
         Ok(())

@@ -1,7 +1,5 @@
 //! XEP-0313 §5.1.2: the archive of a room.
 
-use std::sync::Arc;
-
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::{Answer, Context, Limits, Next, Question, Results, metadata};
 use rookery_delivery::{Routed, Stanzas};
@@ -11,21 +9,18 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{End, Page, Paged, Row};
 use rookery_xml::Element;
 
-use super::{Shared, World};
+use super::World;
 use crate::{MAX_ANSWER_BYTES, ns};
 
-impl Shared {
+impl World {
     /// The answer to a request, with the messages before it.
     pub(super) async fn ask_archive(
-        self: &Arc<Self>,
+        &self,
         room: &BareJid,
         request: Stanza,
         sees_jids: bool,
     ) -> Vec<Routed> {
-        let answered = match self.running.get() {
-            Some(world) => answer(world, room, &request, sees_jids).await,
-            None => Err(Condition::ResourceConstraint.into()),
-        };
+        let answered = answer(self, room, &request, sees_jids).await;
         let (messages, reply) = match answered {
             Ok((messages, finish)) => (messages, Some(request.result_reply(finish))),
             Err(error) => (Vec::new(), request.error_reply(&error)),

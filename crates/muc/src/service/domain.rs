@@ -12,7 +12,7 @@ use rookery_storage::Term;
 use rookery_storage::record::Record;
 use rookery_xml::Element;
 
-use super::{Shared, World};
+use super::{Running, World};
 use crate::ns;
 use crate::room::record::{OccupiedRecord, RoomRecord};
 
@@ -36,33 +36,13 @@ const FEATURES: [&str; 8] = [
     names::PING,
 ];
 
-impl Shared {
-    /// Has the home of a room read it, wherever it is: a room takes nothing else for this (§17.2).
-    pub(super) fn wake(&self, room: &BareJid) {
-        let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
-        let domain = Jid::from_parts(None, room.domain(), None).ok();
-        let routed = domain.map(|domain| Routed {
-            content: Stanzas::One(wake.with_from(domain), None),
-            permit: None,
-        });
-        if let (Some(passed), Some(world)) =
-            (self.pass(routed.into_iter().collect()), self.running.get())
-        {
-            world.run("wake a room", passed);
-        }
-    }
-
-    /// Rooms go on whose node is gone: those with occupants whose homes are here now are read, so that everybody sees who is gone.
-    pub(super) fn wake_rooms(self: &Arc<Self>) {
-        let shared = Arc::clone(self);
-        let Some(world) = self.running.get() else {
-            return;
-        };
+impl Running {
+    /// Opens the occupied rooms whose homes are here now, so that their occupants see who is gone.
+    pub(super) fn wake_rooms(&self) {
+        let (world, homes) = (Arc::clone(&self.world), Arc::clone(&self.homes));
         let wake = async move {
-            let Some(World { store, nodes, .. }) = shared.running.get() else {
-                return;
-            };
-            for domain in &shared.domains {
+            let World { store, nodes, .. } = &*world;
+            for domain in &world.shared.domains {
                 let kind = OccupiedRecord::KIND;
                 let found = store.store.find_data(domain, kind, Vec::new(), usize::MAX);
                 let found = match found.await {
@@ -74,25 +54,36 @@ impl Shared {
                 };
                 let is_here =
                     |room: &BareJid| nodes.as_ref().is_none_or(|it| it.home(room).is_none());
-                let is_asleep = |room: &BareJid| !shared.rooms.lock().contains_key(room);
                 let rooms = found.into_iter().map(|(room, _)| room);
-                for room in rooms.filter(is_here).filter(is_asleep) {
-                    shared.wake(&room);
+                for room in rooms.filter(is_here).filter(|room| !homes.contains(room)) {
+                    world.wake(&room);
                 }
             }
         };
-        world.run("wake rooms", wake.boxed());
+        self.world.run("wake rooms", wake.boxed());
+    }
+}
+
+impl World {
+    /// Has the home of a room open it, wherever that is. A room ignores probes otherwise (§17.2).
+    pub(super) fn wake(&self, room: &BareJid) {
+        let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
+        let domain = Jid::from_parts(None, room.domain(), None).ok();
+        let routed = domain.map(|domain| Routed {
+            content: Stanzas::One(wake.with_from(domain), None),
+            permit: None,
+        });
+        if let Some(passed) = self.inlet.pass(routed.into_iter().collect()) {
+            self.run("wake a room", passed);
+        }
     }
 
     /// Answers a stanza to the service itself.
-    pub(super) fn answer_for_domain(self: &Arc<Self>, world: &World, arrived: ForService) {
-        let shared = Arc::clone(self);
+    pub(super) fn answer_for_domain(self: &Arc<Self>, arrived: ForService) {
+        let world = Arc::clone(self);
         let answer = async move {
-            let Some(world) = shared.running.get() else {
-                return;
-            };
             let ForService { stanza, permit, .. } = arrived;
-            let reply = match answer(world, &stanza).await {
+            let reply = match answer(&world, &stanza).await {
                 Ok(payload) => payload.map(|payload| stanza.result_reply(payload)),
                 Err(error) => stanza.error_reply(&error),
             };
@@ -100,12 +91,12 @@ impl Shared {
                 content: Stanzas::One(reply, None),
                 permit,
             });
-            if let Some(passed) = shared.pass(routed.into_iter().collect()) {
+            if let Some(passed) = world.inlet.pass(routed.into_iter().collect()) {
                 passed.await;
             }
             world.inlet.written(stanza.kind);
         };
-        world.run("answer of rooms", answer.boxed());
+        self.run("answer of rooms", answer.boxed());
     }
 }
 

@@ -1,103 +1,61 @@
 //! Messages that are taken out of the archive (XEP-0424 §5.1): a tombstone stands in the place of each.
 
-use std::sync::Arc;
-
-use actix::fut::wrap_future;
-use actix::{ActorFutureExt, AsyncContext, Context};
 use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{PageQuery, Paged};
 use rookery_xml::Element;
 
-use super::Shared;
-use super::actor::{RoomActor, State};
 use super::store::RoomStore;
-use crate::home::Cause;
+use crate::home::{RoomHome, RoomStep};
 use crate::ns;
-use crate::room::{Effect, Erasure, Moderation, Retraction, Step};
+use crate::room::{Erasure, Moderation, Retraction};
 
 /// How many messages are read at once.
 const PAGE: usize = 500;
 
 /// What came of taking a message back; else the request to answer, and why not.
-type Retracted = Result<(RowId, Option<Moderation>), Option<(Stanza, Condition)>>;
+pub(super) type Retracted = Result<(RowId, Option<Moderation>), Option<(Stanza, Condition)>>;
 
-// === impl RoomActor ===
-
-impl RoomActor {
-    /// Takes a message out of the archive, and tells everybody if a moderator wants it.
-    pub(super) fn retract(&self, retraction: Retraction, context: &mut Context<Self>) {
-        let (shared, jid) = (Arc::clone(&self.shared), self.jid.clone());
-        let retract = async move { shared.retract(&jid, retraction).await };
-        let retracted = wrap_future(retract).map(|retracted, actor: &mut Self, context| {
-            let State::Open(home) = &mut actor.state else {
-                return;
-            };
-            match retracted {
-                Ok((row, Some(moderation))) => {
-                    let step = home.room.moderated(row, moderation);
-                    home.take(Cause::default(), step);
-                }
-                Ok((row, None)) => home.room.retracted(row),
-                Err(Some((request, condition))) => {
-                    let reply = request.error_reply(&condition.into());
-                    let mut step = Step::default();
-                    step.then.extend(reply.map(Effect::Send));
-                    home.take(Cause::default(), step);
-                }
-                Err(None) => {}
-            }
-            actor.go_on(context);
-        });
-        context.spawn(retracted);
-    }
-
-    /// Takes all that somebody has said out of the archive.
-    pub(super) fn erase(&self, erasure: Erasure, context: &mut Context<Self>) {
-        let (shared, jid) = (Arc::clone(&self.shared), self.jid.clone());
-        let erase = async move {
-            let none = || StoreError::Unavailable("the node ends".to_owned());
-            let world = shared.running.get().ok_or_else(none);
-            let erased = match world {
-                Ok(world) => {
-                    let Erasure {
-                        occupant,
-                        tombstone,
-                        ..
-                    } = &erasure;
-                    world.store.erase(&jid, occupant, tombstone).await
-                }
-                Err(error) => Err(error),
-            };
-            (erased, erasure)
-        };
-        let erased = wrap_future(erase).map(|(erased, erasure), actor: &mut Self, context| {
-            let State::Open(home) = &mut actor.state else {
-                return;
-            };
-            let steps = match erased {
-                Ok(rows) => home.room.erased(&rows, erasure),
-                Err(error) => {
-                    tracing::warn!(room = %actor.jid, %error, "messages could not be erased");
-                    let mut step = Step::default();
-                    let refusal = Condition::ResourceConstraint.into();
-                    let reply = erasure.request.error_reply(&refusal);
-                    step.then.extend(reply.map(Effect::Send));
-                    vec![step]
-                }
-            };
-            for step in steps {
-                home.take(Cause::default(), step);
-            }
-            actor.go_on(context);
-        });
-        context.spawn(erased);
+/// A message was taken out of the archive, or not. Everybody is told if a moderator asked for it.
+pub(super) fn retracted(home: &mut RoomHome, retracted: Retracted) -> Vec<RoomStep> {
+    match retracted {
+        Ok((row, Some(moderation))) => {
+            let step = home.room.moderated(row, moderation);
+            vec![home.take(step)]
+        }
+        Ok((row, None)) => {
+            home.room.retracted(row);
+            Vec::new()
+        }
+        Err(Some((request, condition))) => {
+            vec![RoomStep::reply(request.error_reply(&condition.into()))]
+        }
+        Err(None) => Vec::new(),
     }
 }
 
-// === impl Shared ===
+/// All messages of an occupant were taken out of the archive, or not.
+pub(super) fn erased(
+    home: &mut RoomHome,
+    rows: Result<Vec<RowId>, StoreError>,
+    erasure: Erasure,
+) -> Vec<RoomStep> {
+    match rows {
+        Ok(rows) => {
+            let steps = home.room.erased(&rows, erasure).into_iter();
+            steps.map(|step| home.take(step)).collect()
+        }
+        Err(error) => {
+            tracing::warn!(room = %home.room.jid(), %error, "messages could not be erased");
+            let refusal = Condition::ResourceConstraint.into();
+            vec![RoomStep::reply(erasure.request.error_reply(&refusal))]
+        }
+    }
+}
 
-impl Shared {
+// === impl RoomStore ===
+
+impl RoomStore {
     /// Puts a tombstone in the place of a message.
     pub(super) async fn retract(&self, room: &BareJid, retraction: Retraction) -> Retracted {
         let Retraction {
@@ -111,24 +69,13 @@ impl Shared {
             let request = moderation.and_then(|moderation| moderation.request);
             Err(request.map(|request| (request, condition)))
         };
-        let Some(world) = self.running.get() else {
-            return refused(moderation, Condition::ResourceConstraint);
-        };
-        match world
-            .store
-            .bury(room, row, sender.as_deref(), tombstone)
-            .await
-        {
+        match self.bury(room, row, sender.as_deref(), tombstone).await {
             Ok(true) => Ok((row, moderation)),
             Ok(false) => refused(moderation, Condition::ItemNotFound),
             Err(_) => refused(moderation, Condition::ResourceConstraint),
         }
     }
-}
 
-// === impl RoomStore ===
-
-impl RoomStore {
     /// Puts a tombstone in the place of a message, if this occupant has sent it; whether there was one.
     pub(super) async fn bury(
         &self,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
 use rookery_storage::message_log::{
-    Appended, End, MessageLog, NewMessage, NewRow, Opened, PageQuery, Paged, Purpose, Row,
+    End, MessageLog, NewMessage, NewRow, PageQuery, Paged, Purpose, Row,
 };
 use rookery_storage::record::Record as _;
-use rookery_storage::{Credentials, DataUpdate, DataWrite, DataWritten, Store, StoreError};
+use rookery_storage::{DataWritten, Handle, Store, StoreError};
 
 use crate::home::{Said, Stored, Write};
 use crate::ns;
 use crate::room::record::OccupiedRecord;
-use crate::room::{Past, Room, Rules, record};
+use crate::room::{Past, Room};
 
 /// The most bytes of the records of a room.
 const MOST_BYTES: u64 = 64 << 20;
@@ -60,24 +60,13 @@ impl RoomStore {
         })
     }
 
-    /// Reads a room, and the messages since its checkpoint. This node is its home from now on.
-    pub(super) async fn load(
+    /// Reads the history of a room, and the messages since its checkpoint.
+    pub(super) async fn load_history(
         &self,
-        room: BareJid,
-        (epoch, now): (u64, u64),
-        rules: Arc<Rules>,
-    ) -> Result<Option<Stored>, StoreError> {
-        if epoch > 0
-            && let Opened::Fenced { epoch } = self.log.open(&room, epoch).await?
-        {
-            return Err(StoreError::Unavailable(format!(
-                "a home of epoch {epoch} has the room"
-            )));
-        }
-        let Some(state) = self.store.load_account(&room, record::KINDS).await? else {
-            return Ok(None);
-        };
-        let mut loaded = Room::load(room.clone(), rules, &state.data)?;
+        mut loaded: Room,
+        now: u64,
+    ) -> Result<Stored, StoreError> {
+        let room = loaded.jid().clone();
         let checkpoint = &loaded.checkpoint;
         let (unsettled_after, max_replay) = if checkpoint.holder == 0 {
             (
@@ -116,98 +105,72 @@ impl RoomStore {
                 repeated.push(Past { stanza, received });
             }
         }
-        Ok(Some(Stored {
+        Ok(Stored {
             room: loaded,
             unsettled_after,
             repeated,
             newest,
-        }))
-    }
-
-    /// Makes a write: the ids of its messages. These come first: where they fail, nothing has changed.
-    pub(super) async fn write(
-        &self,
-        room: &BareJid,
-        epoch: u64,
-        write: Write,
-        ingress: impl Fn(usize) -> IngressId,
-    ) -> Result<Vec<RowId>, StoreError> {
-        if write.creates && !write.destroys {
-            let credentials = Credentials::default();
-            let rooms = vec![(room.clone(), credentials)];
-            self.store.create_accounts(rooms).await?;
-        }
-        if write.destroys {
-            self.log.erase(room).await?;
-            self.store.delete_account(room).await?;
-            return Ok(Vec::new());
-        }
-        let rows = self.append(room, epoch, write.messages, ingress).await?;
-        if !write.records.is_empty() {
-            let mut records = write.records;
-            records.extend((epoch > 0).then_some(DataWrite::Fence(epoch)));
-            self.update(room, records).await?;
-        }
-        Ok(rows)
-    }
-
-    async fn append(
-        &self,
-        room: &BareJid,
-        epoch: u64,
-        messages: Vec<Said>,
-        ingress: impl Fn(usize) -> IngressId,
-    ) -> Result<Vec<RowId>, StoreError> {
-        if messages.is_empty() {
-            return Ok(Vec::new());
-        }
-        let messages = messages.into_iter().enumerate();
-        let messages = messages.map(|(at, said)| {
-            let ingress = said.ingress.unwrap_or_else(|| ingress(at));
-            new_message(room, epoch, ingress, said)
-        });
-        let messages: Vec<NewMessage> = messages.collect();
-        let from_others = messages.iter().map(|message| {
-            let is_from_others = message.ingress.is_of_content();
-            is_from_others.then(|| message.clone())
-        });
-        let from_others: Vec<_> = from_others.collect();
-        let mut rows = Vec::with_capacity(messages.len());
-        let appended = self
-            .log
-            .append(messages)
-            .await?
-            .into_iter()
-            .zip(from_others);
-        for (at, (appended, message)) in appended.enumerate() {
-            let row = match (appended, message) {
-                (Appended::Repeat(earlier), Some(message)) if !message.is_repeat_of(earlier) => {
-                    let ingress = ingress(at);
-                    let anew = self.log.append(vec![NewMessage { ingress, ..message }]);
-                    anew.await?.into_iter().next().unwrap_or(appended)
-                }
-                (appended, _) => appended,
-            };
-            rows.push(row_of(row)?);
-        }
-        Ok(rows)
-    }
-
-    async fn update(&self, room: &BareJid, writes: Vec<DataWrite>) -> Result<(), StoreError> {
-        let update = DataUpdate {
-            account: room.clone(),
-            writes,
-            limit: MOST_BYTES,
-        };
-        match self.store.update_data(update).await? {
-            DataWritten::Done => Ok(()),
-            DataWritten::NoSuchAccount => Err(gone()),
-            DataWritten::Full => Err(StoreError::Unavailable("the room is full".to_owned())),
-        }
+        })
     }
 }
 
-fn new_message(room: &BareJid, epoch: u64, ingress: IngressId, said: Said) -> NewMessage {
+/// Makes a write, and returns the ids of its messages. These come first: if they fail, nothing has changed.
+///
+/// The messages that have no ingress id get `ingress` and those after it.
+pub(super) async fn write(
+    handle: &Handle,
+    write: Write,
+    ingress: IngressId,
+) -> Result<Vec<RowId>, StoreError> {
+    if write.destroys {
+        return handle.destroy().await.map(|()| Vec::new());
+    }
+    if write.creates {
+        handle.create().await?;
+    }
+    let rows = append(handle, write.messages, ingress).await?;
+    if write.records.is_empty() {
+        return Ok(rows);
+    }
+    match handle.update(write.records, MOST_BYTES).await? {
+        DataWritten::Done => Ok(rows),
+        DataWritten::NoSuchAccount => {
+            Err(StoreError::Unavailable("the room was removed".to_owned()))
+        }
+        DataWritten::Full => Err(StoreError::Unavailable("the room is full".to_owned())),
+    }
+}
+
+async fn append(
+    handle: &Handle,
+    messages: Vec<Said>,
+    first: IngressId,
+) -> Result<Vec<RowId>, StoreError> {
+    if messages.is_empty() {
+        return Ok(Vec::new());
+    }
+    let own_ids = (first.count..).map(|count| IngressId { count, ..first });
+    let messages = messages.into_iter().zip(own_ids.clone());
+    let messages: Vec<NewMessage> = messages
+        .map(|(said, own)| new_message(handle.entity(), said.ingress.unwrap_or(own), said))
+        .collect();
+    // Messages from other servers are recognised by their content, which a new one may have too.
+    let by_content = messages.iter();
+    let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
+    let by_content: Vec<_> = by_content.zip(own_ids).collect();
+    let mut rows = Vec::with_capacity(messages.len());
+    let appended = handle.append(messages).await?.into_iter();
+    for ((mut row, is_duplicate), (message, ingress)) in appended.zip(by_content) {
+        if let Some(message) = message.filter(|it| is_duplicate && !it.is_repeat_of(row)) {
+            let anew = handle.append(vec![NewMessage { ingress, ..message }]);
+            row = anew.await?.first().map_or(row, |(row, _)| *row);
+        }
+        rows.push(row);
+    }
+    Ok(rows)
+}
+
+fn new_message(room: &BareJid, ingress: IngressId, said: Said) -> NewMessage {
     let Said {
         append, received, ..
     } = said;
@@ -220,24 +183,11 @@ fn new_message(room: &BareJid, epoch: u64, ingress: IngressId, said: Said) -> Ne
         payload: payload.into(),
         rows: vec![NewRow {
             account: room.clone(),
-            epoch,
+            epoch: 0,
             with: append.with,
             purpose: Purpose::Archive,
         }],
     }
-}
-
-fn row_of(appended: Appended) -> Result<RowId, StoreError> {
-    match appended {
-        Appended::At(row) | Appended::Repeat(row) => Ok(row),
-        Appended::Fenced { epoch } => Err(StoreError::Unavailable(format!(
-            "a home of epoch {epoch} has the room"
-        ))),
-    }
-}
-
-fn gone() -> StoreError {
-    StoreError::Unavailable("the room was removed".to_owned())
 }
 
 fn is_subject(message: &Stanza) -> bool {

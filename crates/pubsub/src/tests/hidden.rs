@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::records::AccountRecords;
-use rookery_storage::{AccountStore as _, Credentials};
+use rookery_storage::{AccountStore as _, Credentials, Fence};
 use rookery_xml::Element;
 
 use crate::{
@@ -206,7 +206,9 @@ impl Stage {
             Work::Change(change) => {
                 let prepared = change.prepare(&self.records).now_or_never().unwrap();
                 let (writes, changed) = prepared.ok()?;
-                let written = self.records.write(self.address.clone(), writes);
+                let written = self
+                    .records
+                    .write(self.address.clone(), Fence::NONE, writes);
                 written.now_or_never().unwrap().unwrap();
                 self.nodes.put(&changed.name, changed.node);
                 Some(changed.notices)

@@ -9,11 +9,13 @@ use rookery_delivery::{Service, Services};
 use rookery_extension::{Features, Hosts};
 use rookery_features::archive::retention;
 use rookery_files::Files;
+use rookery_homes::Environment;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, Settings};
 use rookery_muc::Rooms;
-use rookery_pubsub::Pubsub;
+use rookery_pubsub_service::Pubsub;
 use rookery_relay::RelayService;
 use rookery_s2s::Servers;
+use rookery_storage::Entities;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
 use rookery_telemetry::{Registry, Tracer};
@@ -343,22 +345,19 @@ impl NodeContext {
         cluster: Option<&Cluster>,
     ) -> Result<(), StartError> {
         federation::open(self, certificates, router, cluster)?;
-        self.rooms.open(rookery_muc::Running {
-            store: stores.store(),
-            log: stores.log(),
+        let environment = Environment {
+            entities: Entities {
+                store: stores.store(),
+                log: stores.log(),
+            },
             arbiters: arbiters.handles(),
             inlet: Arc::new(router.clone()),
             nodes: cluster.map(Cluster::nodes),
-            scope: self.scopes.accounts.clone(),
-            secret: self.directory.secret()?.to_vec(),
-        });
-        self.pubsub.open(rookery_pubsub::Running {
-            store: stores.store(),
-            log: stores.log(),
-            inlet: Arc::new(router.clone()),
-            nodes: cluster.map(Cluster::nodes),
-            scope: self.scopes.pubsub.clone(),
-        });
+            clock: self.clock.clone(),
+        };
+        let (scope, secret) = (self.scopes.accounts.clone(), self.directory.secret()?);
+        self.rooms.open(environment.clone(), scope, secret.to_vec());
+        self.pubsub.open(environment);
         let (rooms, pubsub) = (self.rooms.clone(), self.pubsub.clone());
         let relay = self.relay.relay().clone();
         self.settings.tell(move |config| {

@@ -1,7 +1,7 @@
 //! The nodes that many share (XEP-0060), and under which domains.
 
 use rookery_lifecycle::Clock;
-use rookery_pubsub::{Parts, Pubsub};
+use rookery_pubsub_service::{Parts, Pubsub};
 use rookery_telemetry::Registry;
 
 use super::{accounts, beside};

@@ -11,8 +11,6 @@ const LISTENERS: usize = 256;
 const SERVER_TASKS: usize = 65_536;
 /// Tasks that wait for the store or a feature on behalf of accounts.
 const ACCOUNT_TASKS: usize = 65_536;
-/// One for each pubsub domain whose home is here.
-const PUBSUB_TASKS: usize = 65_536;
 /// Operations of administration at one time.
 const ADMINISTRATORS: usize = 16;
 /// What a node does for its cluster: the listener, who votes, proposals; and two for each other node, of which there may be
@@ -26,7 +24,6 @@ pub(super) struct Scopes {
     pub(super) listeners: TaskScope,
     pub(super) servers: TaskScope,
     pub(super) accounts: TaskScope,
-    pub(super) pubsub: TaskScope,
     pub(super) admin: TaskScope,
     pub(super) cluster: TaskScope,
 }
@@ -41,7 +38,6 @@ impl Scopes {
             listeners: scope("listeners", LISTENERS),
             servers: scope("servers", SERVER_TASKS),
             accounts: scope("accounts", ACCOUNT_TASKS),
-            pubsub: scope("pubsub", PUBSUB_TASKS),
             admin: scope("admin", ADMINISTRATORS),
             cluster: scope("cluster", CLUSTER_TASKS),
         }

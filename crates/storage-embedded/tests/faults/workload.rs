@@ -6,8 +6,8 @@ use std::path::Path;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, RosterItem,
-    RosterStore, RosterUpdate, RosterWrite, ScramKeys, StoreError, Subscription,
+    AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence,
+    RosterItem, RosterStore, RosterUpdate, RosterWrite, ScramKeys, StoreError, Subscription,
 };
 use rookery_storage_embedded::EmbeddedStore;
 use rookery_telemetry::Registry;
@@ -76,7 +76,7 @@ async fn change(
         writes,
         limit: u64::MAX,
     };
-    let written = store.update_data(update).await?;
+    let written = store.update_data(update, Fence::NONE).await?;
     assert_eq!(written, DataWritten::Done);
     Ok(())
 }
@@ -179,7 +179,7 @@ async fn update_roster(store: &EmbeddedStore, account: &BareJid) {
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update).await.unwrap());
+    assert!(store.update_roster(update, Fence::NONE).await.unwrap());
     println!("roster {account} {version}");
 }
 

@@ -1,7 +1,7 @@
 //! An operation on one record does not read the others.
 
 use redis::Value;
-use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, Term};
+use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, Fence, Term};
 
 use crate::messages::{account, credentials};
 use crate::servers::{Lodging, Server};
@@ -41,11 +41,14 @@ async fn cost(records: usize) -> [u64; 2] {
         .await
         .unwrap();
     let update = |writes| {
-        lodging.update_data(DataUpdate {
-            account: room.clone(),
-            writes,
-            limit: u64::MAX,
-        })
+        lodging.update_data(
+            DataUpdate {
+                account: room.clone(),
+                writes,
+                limit: u64::MAX,
+            },
+            Fence::NONE,
+        )
     };
     let names = (0..records).map(|number| number.to_string());
     update(names.map(|name| put(&name, &name)).collect())

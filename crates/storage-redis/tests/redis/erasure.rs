@@ -2,7 +2,7 @@
 
 use redis::Value;
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Term};
+use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Fence, Term};
 
 use crate::messages::{account, append, credentials, message};
 use crate::servers::{Lodging, Server};
@@ -55,10 +55,14 @@ async fn an_account_leaves_nothing_anywhere() {
     lodging.create_accounts(new(juliet)).await.unwrap();
     lodging.create_accounts(new(romeo.clone())).await.unwrap();
     append(&*lodging.store, message(&romeo, 1)).await.unwrap();
-    let written = lodging.update_data(update("montecchi", u64::MAX)).await;
+    let written = lodging
+        .update_data(update("montecchi", u64::MAX), Fence::NONE)
+        .await;
     assert_eq!(written, Ok(DataWritten::Done));
     // What it was to be found by, although there was no room.
-    let refused = lodging.update_data(update("montecchi-verona", 1)).await;
+    let refused = lodging
+        .update_data(update("montecchi-verona", 1), Fence::NONE)
+        .await;
     assert_eq!(refused, Ok(DataWritten::Full));
     let server = &lodging.servers[0];
     assert!(!everything(server).contains("verona"));
@@ -79,7 +83,9 @@ async fn a_removal_that_was_cut_short_is_finished_by_the_next_one() {
     let romeo = account("romeo@montague.example");
     let new = vec![(romeo.clone(), credentials())];
     lodging.create_accounts(new).await.unwrap();
-    let written = lodging.update_data(update("montecchi", u64::MAX)).await;
+    let written = lodging
+        .update_data(update("montecchi", u64::MAX), Fence::NONE)
+        .await;
     assert_eq!(written, Ok(DataWritten::Done));
     // As far as it comes in one step.
     let server = &lodging.servers[0];

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use rookery_storage::message_log::{MessageLog, Opened};
-use rookery_storage::records::{AccountRecords, as_home};
+use rookery_storage::records::AccountRecords;
 use rookery_storage::{
-    AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, RosterStore, RosterUpdate,
-    RosterWrite, StoreError,
+    AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Fence, RosterStore, RosterUpdate,
+    StoreError,
 };
 
 use rookery_storage_redis::RedisStore;
@@ -26,40 +26,31 @@ async fn an_earlier_home_changes_neither_records_nor_the_roster() {
         store.open(&romeo, 20).await.unwrap(),
         Opened::Home(_)
     ));
-    let records = |epoch: Option<u64>| DataUpdate {
+    let records = || DataUpdate {
         account: romeo.clone(),
-        writes: [DataWrite::Clear { kind: "card" }]
-            .into_iter()
-            .chain(epoch.map(DataWrite::Fence))
-            .collect(),
+        writes: vec![DataWrite::Clear { kind: "card" }],
         limit: 1000,
     };
-    let roster = |epoch: Option<u64>| RosterUpdate {
+    let roster = || RosterUpdate {
         account: romeo.clone(),
         version: 1,
         floor: 0,
-        writes: epoch.map(RosterWrite::Fence).into_iter().collect(),
+        writes: Vec::new(),
     };
-    for epoch in [None, Some(20), Some(21)] {
+    for fence in [Fence::NONE, Fence::at(20), Fence::at(21)] {
         assert_eq!(
-            store.update_data(records(epoch)).await,
+            store.update_data(records(), fence).await,
             Ok(DataWritten::Done)
         );
-        assert_eq!(store.update_roster(roster(epoch)).await, Ok(true));
+        assert_eq!(store.update_roster(roster(), fence).await, Ok(true));
     }
-    let refused = store.update_data(records(Some(19))).await;
-    assert!(
-        matches!(refused, Err(StoreError::Unavailable(_))),
-        "{refused:?}"
-    );
+    let earlier = Fence::at(19);
+    let refused = store.update_data(records(), earlier).await;
+    assert_eq!(refused, Err(StoreError::Fenced));
+    let refused = store.update_roster(roster(), earlier).await;
+    assert_eq!(refused, Err(StoreError::Fenced));
     let kept = AccountRecords::new(Arc::<RedisStore>::clone(&store.store), 1000);
-    let clear = || kept.write(romeo.clone(), vec![DataWrite::Clear { kind: "card" }]);
-    assert_eq!(as_home(romeo.clone(), 20, clear()).await, Ok(()));
-    let refused = as_home(romeo.clone(), 19, clear()).await;
-    assert!(refused.is_err(), "what a feature writes for it");
-    let refused = store.update_roster(roster(Some(19))).await;
-    assert!(
-        matches!(refused, Err(StoreError::Unavailable(_))),
-        "{refused:?}"
-    );
+    let clear = |fence| kept.write(romeo.clone(), fence, records().writes);
+    assert_eq!(clear(Fence::at(20)).await, Ok(()));
+    assert!(clear(earlier).await.is_err(), "a feature's write");
 }

@@ -2,7 +2,9 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{Filter, MessageLog, PageQuery, Paged, Purpose};
-use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
+use rookery_storage::{
+    AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, Term,
+};
 
 use crate::messages::{account, append, credentials, message};
 use crate::servers::Lodging;
@@ -102,17 +104,8 @@ async fn names_and_terms_of_records_may_be_anything() {
         .create_accounts(vec![(romeo.clone(), credentials())])
         .await
         .unwrap();
-    for name in [
-        "",
-        "1 2",
-        "\0",
-        "a\0b\0c\0d",
-        "\u{ffff}",
-        "(",
-        "[",
-        "-",
-        "+",
-    ] {
+    let odd = ["", "1 2", "\0", "a\0b\0c\0d", "\u{ffff}"];
+    for name in odd.into_iter().chain(["(", "[", "-", "+"]) {
         let text = format!("{name}text");
         let update = DataUpdate {
             account: romeo.clone(),
@@ -127,7 +120,10 @@ async fn names_and_terms_of_records_may_be_anything() {
             }],
             limit: u64::MAX,
         };
-        assert_eq!(lodging.update_data(update).await, Ok(DataWritten::Done));
+        assert_eq!(
+            lodging.update_data(update, Fence::NONE).await,
+            Ok(DataWritten::Done)
+        );
         let datum = Datum {
             kind: "note".to_owned(),
             name: name.to_owned(),

@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
+use crate::Fence;
 use crate::account::{AccountStore, Created};
 use crate::claims::ClaimStore;
 use crate::credentials::Credentials;
@@ -204,7 +205,7 @@ impl AccountStore for MemoryStore {
 
 #[async_trait]
 impl RosterStore for MemoryStore {
-    async fn update_roster(&self, update: RosterUpdate) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, _: Fence) -> Result<bool, StoreError> {
         let mut state = self.state()?;
         let account = state.accounts.get_mut(&Key::of(&update.account));
         Ok(account
@@ -249,7 +250,7 @@ impl DataStore for MemoryStore {
             .collect())
     }
 
-    async fn update_data(&self, update: DataUpdate) -> Result<DataWritten, StoreError> {
+    async fn update_data(&self, update: DataUpdate, _: Fence) -> Result<DataWritten, StoreError> {
         let mut state = self.state()?;
         let Some(account) = state.accounts.get_mut(&Key::of(&update.account)) else {
             return Ok(DataWritten::NoSuchAccount);
@@ -352,7 +353,6 @@ impl Account {
                     self.items.remove(&jid);
                     self.tombstones.insert(jid, removed);
                 }
-                RosterWrite::Fence(_) => {}
             }
         }
         self.version = update.version;
@@ -378,7 +378,6 @@ impl Account {
                     data.remove(&(kind, name));
                 }
                 DataWrite::Clear { kind } => data.retain(|(of, _), _| *of != kind),
-                DataWrite::Fence(_) => {}
             }
         }
         let after = size(&data);

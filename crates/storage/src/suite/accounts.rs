@@ -1,11 +1,11 @@
 //! The rules for accounts.
 
 use super::{account, credentials, jid, roster};
-use crate::Store;
 use crate::account::Created;
 use crate::data::{DataUpdate, DataWrite, DataWritten};
 use crate::error::StoreError;
 use crate::roster::{Roster, RosterUpdate, RosterWrite, Tombstone};
+use crate::{Fence, Store};
 
 /// An account that was created exists and has its credentials; one that was not does not.
 pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(), StoreError> {
@@ -104,7 +104,10 @@ pub async fn a_deleted_account_leaves_nothing(store: &impl Store) -> Result<(), 
             writes: vec![note],
             limit: u64::MAX,
         };
-        assert_eq!(store.update_data(update).await?, DataWritten::Done);
+        assert_eq!(
+            store.update_data(update, Fence::NONE).await?,
+            DataWritten::Done
+        );
     }
     let gone = Tombstone {
         jid: juliet.clone(),
@@ -117,7 +120,7 @@ pub async fn a_deleted_account_leaves_nothing(store: &impl Store) -> Result<(), 
         floor: 2,
         writes,
     };
-    assert!(store.update_roster(update).await?);
+    assert!(store.update_roster(update, Fence::NONE).await?);
 
     assert!(store.delete_account(&romeo).await?);
     account(store, "romeo@montague.example").await?;

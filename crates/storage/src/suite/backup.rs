@@ -3,7 +3,6 @@
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
-use crate::Store;
 use crate::account::Created;
 use crate::backup::{
     AccountCopy, ExportAccounts, ExportLogs, ImportAccounts, ImportLogs, LogPart, RowCopy,
@@ -16,6 +15,7 @@ use crate::message_log::{
     PageQuery, Purpose, RowId, Tail,
 };
 use crate::roster::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use crate::{Fence, Store};
 
 /// When the first message of each rule is received.
 const START: u64 = 1_700_000_000_000;
@@ -149,7 +149,7 @@ async fn furnish(store: &dyn Store) -> Result<(), StoreError> {
             RosterWrite::Remove(gone),
         ],
     };
-    assert!(store.update_roster(update).await?);
+    assert!(store.update_roster(update, Fence::NONE).await?);
     let term = |field, text: &str| Term {
         field,
         text: text.to_owned(),
@@ -169,7 +169,10 @@ async fn furnish(store: &dyn Store) -> Result<(), StoreError> {
         ],
         limit: u64::MAX,
     };
-    assert_eq!(store.update_data(update).await?, DataWritten::Done);
+    assert_eq!(
+        store.update_data(update, Fence::NONE).await?,
+        DataWritten::Done
+    );
     Ok(())
 }
 
@@ -215,7 +218,10 @@ pub async fn an_account_is_put_back_as_it_was(
         }],
         limit: 14,
     };
-    assert_eq!(into.store.update_data(full).await?, DataWritten::Full);
+    assert_eq!(
+        into.store.update_data(full, Fence::NONE).await?,
+        DataWritten::Full
+    );
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use rookery_stanza::BareJid;
 use super::{account, credentials, jid};
 use crate::data::{DataUpdate, DataWrite, DataWritten, Datum, Term};
 use crate::error::StoreError;
-use crate::{DataStore, Store};
+use crate::{DataStore, Fence, Store};
 
 const CARD: &str = "card";
 const NOTE: &str = "note";
@@ -59,7 +59,7 @@ async fn update(
         writes,
         limit,
     };
-    store.update_data(update).await
+    store.update_data(update, Fence::NONE).await
 }
 
 /// Makes changes that there is room for.

@@ -3,9 +3,9 @@
 use rookery_stanza::BareJid;
 
 use super::{account, jid, roster};
-use crate::Store;
 use crate::error::StoreError;
 use crate::roster::{Roster, RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use crate::{Fence, Store};
 
 fn item(contact: &str, changed: u64) -> RosterItem {
     RosterItem {
@@ -45,7 +45,10 @@ async fn update(
         floor: 0,
         writes,
     };
-    assert!(store.update_roster(update).await?, "{account} exists");
+    assert!(
+        store.update_roster(update, Fence::NONE).await?,
+        "{account} exists"
+    );
     Ok(roster(store, account).await?.unwrap_or_default())
 }
 
@@ -59,7 +62,7 @@ pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result
         floor: 0,
         writes,
     };
-    assert!(!store.update_roster(update).await?);
+    assert!(!store.update_roster(update, Fence::NONE).await?);
     assert_eq!(roster(store, &nobody).await?, None);
     account(store, "nobody@montague.example").await?;
     assert_eq!(roster(store, &nobody).await?, Some(Roster::default()));
@@ -194,7 +197,7 @@ pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Resul
         floor: 3,
         writes,
     };
-    assert!(store.update_roster(update).await?);
+    assert!(store.update_roster(update, Fence::NONE).await?);
     let left = vec![
         tombstone("3@a.example", 3),
         tombstone("4@a.example", 4),

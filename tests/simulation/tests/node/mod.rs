@@ -148,6 +148,7 @@ impl Node {
         let joined = cluster.map(|cluster| cluster.join(node, &life, &metrics, &scope));
         let services = NodeServices::new(history, &life, &clock, &metrics);
         let running = Running {
+            clock: clock.clone(),
             store: Arc::new(Store::new(history, &life, stores)),
             log: Arc::new(Log::new(history, &life, &stores.disk)),
             arbiters: vec![Arbiter::current(); shards],

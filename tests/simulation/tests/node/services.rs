@@ -5,11 +5,12 @@ use std::sync::Arc;
 use actix_rt::ArbiterHandle;
 use rookery_accounts::Router;
 use rookery_delivery::{Nodes, Service, ServiceInlet, Services};
+use rookery_homes::Environment;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::Rooms;
-use rookery_pubsub::Pubsub;
-use rookery_storage::Store;
+use rookery_pubsub_service::Pubsub;
 use rookery_storage::message_log::MessageLog;
+use rookery_storage::{Entities, Store};
 use rookery_telemetry::Registry;
 
 use super::outside::Socket;
@@ -32,6 +33,7 @@ pub(super) struct Running {
     pub(super) arbiters: Vec<ArbiterHandle>,
     pub(super) nodes: Option<Arc<dyn Nodes>>,
     pub(super) scope: TaskScope,
+    pub(super) clock: Clock,
 }
 
 impl NodeServices {
@@ -48,7 +50,7 @@ impl NodeServices {
             clock: clock.clone(),
             registry: registry.clone(),
         });
-        let pubsub = Pubsub::new(rookery_pubsub::Parts {
+        let pubsub = Pubsub::new(rookery_pubsub_service::Parts {
             config: rookery_pubsub::Config::default(),
             domains: vec![PUBSUB.to_owned()],
             hosts: vec![HOST.to_owned()],
@@ -77,21 +79,15 @@ impl NodeServices {
             let write = Arc::clone(socket).write(Arc::clone(&inlet));
             running.scope.spawn("socket", write).unwrap();
         }
-        self.pubsub.open(rookery_pubsub::Running {
-            store: Arc::clone(&running.store),
-            log: Arc::clone(&running.log),
-            inlet: Arc::clone(&inlet),
-            nodes: running.nodes.clone(),
-            scope: running.scope.clone(),
-        });
-        self.rooms.open(rookery_muc::Running {
-            store: running.store,
-            log: running.log,
+        let (store, log) = (running.store, running.log);
+        let environment = Environment {
+            entities: Entities { store, log },
             arbiters: running.arbiters,
             inlet,
             nodes: running.nodes,
-            scope: running.scope,
-            secret: b"simulated".to_vec(),
-        });
+            clock: running.clock,
+        };
+        self.pubsub.open(environment.clone());
+        (self.rooms).open(environment, running.scope, b"simulated".to_vec());
     }
 }

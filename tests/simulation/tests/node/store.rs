@@ -7,8 +7,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MessageLog as _, Opened};
 use rookery_storage::{
-    AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite,
-    DataWritten, Datum, RosterStore, RosterUpdate, RosterWrite, StoreError, Term,
+    AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
+    Fence, RosterStore, RosterUpdate, StoreError, Term,
 };
 
 use super::log::{Fault, pause};
@@ -39,15 +39,15 @@ impl Store {
     }
 
     /// A home writes that had an account in this epoch.
-    async fn pass_fence(&self, account: &BareJid, epoch: Option<u64>) -> Answer<()> {
-        let Some(epoch) = epoch else {
+    async fn pass_fence(&self, account: &BareJid, fence: Fence) -> Answer<()> {
+        let Some(epoch) = fence.epoch() else {
             return Ok(());
         };
         match self.disk.log().open(account, epoch).await? {
             Opened::Home(_) => Ok(()),
             Opened::Fenced { .. } => {
                 self.history.met(Hazard::WriteFencedOff);
-                Err(Fault::error())
+                Err(StoreError::Fenced)
             }
         }
     }
@@ -89,14 +89,10 @@ impl DataStore for Store {
         self.memory.read_data(account, kind, name).await
     }
 
-    async fn update_data(&self, update: DataUpdate) -> Answer<DataWritten> {
+    async fn update_data(&self, update: DataUpdate, fence: Fence) -> Answer<DataWritten> {
         self.life.goes_on().await;
-        let epoch = update.writes.iter().find_map(|write| match write {
-            DataWrite::Fence(epoch) => Some(*epoch),
-            _ => None,
-        });
-        self.pass_fence(&update.account, epoch).await?;
-        self.memory.update_data(update).await
+        self.pass_fence(&update.account, fence).await?;
+        self.memory.update_data(update, Fence::NONE).await
     }
 
     async fn find_data(
@@ -112,14 +108,10 @@ impl DataStore for Store {
 
 #[async_trait]
 impl RosterStore for Store {
-    async fn update_roster(&self, update: RosterUpdate) -> Answer<bool> {
+    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Answer<bool> {
         self.life.goes_on().await;
-        let epoch = update.writes.iter().find_map(|write| match write {
-            RosterWrite::Fence(epoch) => Some(*epoch),
-            _ => None,
-        });
-        self.pass_fence(&update.account, epoch).await?;
-        self.memory.update_roster(update).await
+        self.pass_fence(&update.account, fence).await?;
+        self.memory.update_roster(update, Fence::NONE).await
     }
 }
 

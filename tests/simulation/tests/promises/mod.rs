@@ -318,11 +318,8 @@ impl Promises {
             return hazards;
         };
         self.trace(number ^ to.0 << 32);
-        if let Some(asked) = self
-            .requests
-            .get_mut(&number)
-            .filter(|_| stanza.is_request())
-        {
+        let asked = self.requests.get_mut(&number);
+        if let Some(asked) = asked.filter(|_| stanza.is_request()) {
             asked.handed = Some(to);
         }
         if let Some(row) = reading::row(stanza, &account) {

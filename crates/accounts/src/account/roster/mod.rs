@@ -228,7 +228,6 @@ impl Roster {
                     self.tombstones.retain(|other| other.jid != tombstone.jid);
                     self.tombstones.push(tombstone);
                 }
-                RosterWrite::Fence(_) => {}
             }
         }
         let floor = self.floor;

@@ -3,7 +3,8 @@
 use futures_util::FutureExt;
 use rookery_auth::Accounts;
 use rookery_storage::{
-    AccountState, AccountStore, DataStore, DataUpdate, DataWrite, RosterItem, Subscription, removal,
+    AccountState, AccountStore, DataStore, DataUpdate, DataWrite, Fence, RosterItem, Subscription,
+    removal,
 };
 
 use super::super::{Input, notice};
@@ -34,7 +35,7 @@ fn remove_romeo(world: &mut World) {
     };
     world
         .store
-        .update_data(note)
+        .update_data(note, Fence::NONE)
         .now_or_never()
         .unwrap()
         .unwrap();

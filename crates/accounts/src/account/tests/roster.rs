@@ -279,7 +279,7 @@ fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
 #[test]
 fn a_roster_whose_changes_were_counted_is_told_whole_once() {
     use futures_util::FutureExt;
-    use rookery_storage::{RosterStore, RosterUpdate, RosterWrite};
+    use rookery_storage::{Fence, RosterStore, RosterUpdate, RosterWrite};
     let mut world = World::new(&["juliet", "romeo"]);
     for (account, name) in [("juliet", "nurse"), ("romeo", "tybalt")] {
         let item = rookery_storage::RosterItem {
@@ -293,7 +293,10 @@ fn a_roster_whose_changes_were_counted_is_told_whole_once() {
             floor: 0,
             writes: vec![RosterWrite::Put(item)],
         };
-        let updated = world.store.update_roster(update).now_or_never();
+        let updated = world
+            .store
+            .update_roster(update, Fence::NONE)
+            .now_or_never();
         assert_eq!(updated, Some(Ok(true)));
     }
     world.connect(JULIET);

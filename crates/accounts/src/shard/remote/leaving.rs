@@ -107,7 +107,7 @@ impl HomeShard {
         if let Some(slot) = self.slots.of(account)
             && remote.nodes.home(account).is_some()
         {
-            slot.shared().is_leaving = true;
+            slot.home.scheduler.is_leaving = true;
             remote.leaving.insert(account.clone());
         }
     }
@@ -146,7 +146,7 @@ impl HomeShard {
             self.part_with(account);
             return true;
         }
-        slot.shared().is_leaving = true;
+        slot.home.scheduler.is_leaving = true;
         let had = slot.home.account.take_had();
         if !had.is_empty() {
             self.confirm(account, had);

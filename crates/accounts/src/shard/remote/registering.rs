@@ -272,7 +272,7 @@ impl HomeShard {
             && self
                 .slots
                 .get(place)
-                .is_some_and(|slot| !slot.home.is_busy())
+                .is_some_and(|slot| !slot.home.scheduler.is_busy())
         {
             self.work(place, None, PendingSteps::new());
         }

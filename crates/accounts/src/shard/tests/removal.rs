@@ -2,7 +2,7 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::{
-    AccountStore, DataStore, DataUpdate, DataWrite, RosterItem, RosterStore, RosterUpdate,
+    AccountStore, DataStore, DataUpdate, DataWrite, Fence, RosterItem, RosterStore, RosterUpdate,
     RosterWrite, Subscription, removal,
 };
 
@@ -28,7 +28,13 @@ pub(super) async fn befriend(net: &Net, account: &BareJid, contact: &BareJid) {
         floor: 0,
         writes: vec![RosterWrite::Put(item)],
     };
-    assert!(net.store.memory.update_roster(update).await.unwrap());
+    assert!(
+        net.store
+            .memory
+            .update_roster(update, Fence::NONE)
+            .await
+            .unwrap()
+    );
 }
 
 /// The account is removed, as it is where all accounts are managed.
@@ -44,7 +50,11 @@ pub(super) async fn remove(net: &Net, account: &BareJid, contacts: &[&BareJid]) 
             }],
             limit: u64::MAX,
         };
-        net.store.memory.update_data(note).await.unwrap();
+        net.store
+            .memory
+            .update_data(note, Fence::NONE)
+            .await
+            .unwrap();
     }
     assert!(net.store.memory.delete_account(account).await.unwrap());
 }

@@ -5,7 +5,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
     AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
-    RosterStore, RosterUpdate, StoreError, Term,
+    Fence, RosterStore, RosterUpdate, StoreError, Term,
 };
 use tokio::sync::watch;
 
@@ -89,9 +89,9 @@ impl AccountStore for SlowStore {
 
 #[async_trait]
 impl RosterStore for SlowStore {
-    async fn update_roster(&self, update: RosterUpdate) -> Result<bool, StoreError> {
+    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError> {
         self.opened().await;
-        self.memory.update_roster(update).await
+        self.memory.update_roster(update, fence).await
     }
 }
 
@@ -116,9 +116,13 @@ impl DataStore for SlowStore {
         self.memory.read_data(account, kind, name).await
     }
 
-    async fn update_data(&self, update: DataUpdate) -> Result<DataWritten, StoreError> {
+    async fn update_data(
+        &self,
+        update: DataUpdate,
+        fence: Fence,
+    ) -> Result<DataWritten, StoreError> {
         self.opened().await;
-        self.memory.update_data(update).await
+        self.memory.update_data(update, fence).await
     }
 
     async fn find_data(

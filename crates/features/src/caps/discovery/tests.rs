@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Condition};
+use rookery_storage::Fence;
 
 use super::super::of_session;
 use super::super::own::verification_string;
@@ -31,6 +32,7 @@ impl<'a> Home<'a> {
     fn view(&self) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
+            fence: Fence::NONE,
             kept: &self.kept,
             roster: &EmptyRoster,
             sessions: &NoSessions,

@@ -9,8 +9,8 @@ use rookery_extension::{
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{Condition, Jid, Stanza};
-use rookery_storage::Subscription;
 use rookery_storage::memory::MemoryStore;
+use rookery_storage::{Fence, Subscription};
 use rookery_xml::Element;
 
 use crate::fixture::{juliet, montague, parts_on, stanza, store};
@@ -148,6 +148,7 @@ impl Play {
     pub(super) fn view<'a>(&'a self, account: &'a rookery_stanza::BareJid) -> AccountView<'a> {
         AccountView {
             jid: account,
+            fence: Fence::NONE,
             kept: &self.kept,
             roster: &self.contacts,
             sessions: &self.bound,

@@ -134,7 +134,6 @@ impl Node {
             self.wait().begin("the sessions to be saved");
             self.hibernate(asleep, within).await;
         }
-        self.context.scopes.pubsub.close(Duration::ZERO).await;
         self.context.scopes.accounts.close(TASK_GRACE).await;
     }
 

@@ -4,6 +4,7 @@ mod parts;
 mod serving;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
@@ -18,8 +19,10 @@ use rookery_stanza::payload::archive::Metadata;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, Kind, RowId, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Opened, Row};
-use rookery_storage::{AccountStore, Credentials, DataStore, ScramKeys, StoreError};
+use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Row};
+use rookery_storage::{
+    AccountStore, Credentials, DataStore, Entities, Fence, Opening, ScramKeys, StoreError,
+};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use super::super::{
@@ -28,7 +31,7 @@ use super::super::{
 };
 use crate::config::Config;
 use crate::metrics::Outcome;
-use crate::shard::store::{Job, StoredAccount, read_account};
+use crate::shard::store::{Job, open_account};
 use parts::{credentials, features, hosts};
 
 /// Messages accepted, settled, and lost.
@@ -50,8 +53,8 @@ struct Client {
 
 pub(super) struct World {
     pub(super) rules: Rules,
-    pub(super) store: MemoryStore,
-    pub(super) log: MemoryLog,
+    pub(super) store: Arc<MemoryStore>,
+    pub(super) log: Arc<MemoryLog>,
     pub(super) ledger: Ledger,
     pub(super) accounts: BTreeMap<BareJid, Home>,
     clients: BTreeMap<Jid, Client>,
@@ -133,8 +136,8 @@ impl World {
                 features: features([]),
                 services: rookery_delivery::Services::default(),
             },
-            store,
-            log: MemoryLog::new(),
+            store: Arc::new(store),
+            log: Arc::default(),
             ledger: Ledger::default(),
             accounts: BTreeMap::new(),
             clients: BTreeMap::new(),

@@ -26,18 +26,22 @@ impl World {
         }
     }
 
+    fn entities(&self) -> Entities {
+        Entities {
+            store: Arc::<MemoryStore>::clone(&self.store),
+            log: Arc::<MemoryLog>::clone(&self.log),
+        }
+    }
+
     /// Whether the store has what there is of the account.
     fn load(&mut self, jid: &BareJid) -> bool {
         let kinds = self.rules.features.data_kinds();
-        let found = read_account(&self.store, &self.log, (jid, None), kinds);
+        let entities = self.entities();
+        let found = open_account(&entities, jid, Fence::NONE, kinds);
         let (stored, debt) = match found.now_or_never().unwrap() {
-            Ok(StoredAccount::Account {
-                state,
-                opened: Opened::Home(tail),
-                debt,
-            }) => {
+            Ok((Opening::Found(state, tail), debt)) => {
                 let kept = self.rules.features.keep(&state.data).unwrap();
-                (Some((*state, kept, tail)), debt)
+                (Some((state, kept, tail)), debt)
             }
             Ok(_) => (None, Debt::default()),
             Err(_) => return false,
@@ -48,7 +52,10 @@ impl World {
 
     pub(super) fn work(&mut self, jid: &BareJid, mut first: Option<Waiting>, steps: PendingSteps) {
         let home = self.accounts.get_mut(jid).unwrap();
-        let mut turn = home.begin(steps, true).expect("the store answers at once");
+        let mut turn = home
+            .scheduler
+            .begin(steps, false)
+            .expect("the store answers at once");
         while let Some((home, cx)) = self.home(jid)
             && let Some((input, cause)) = home.next(&turn, &mut first)
         {
@@ -69,9 +76,9 @@ impl World {
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
             Then::Write(steps) => self.write(jid, steps),
-            Then::Load if self.load(jid) => self.work(jid, None, PendingSteps::new()),
-            Then::Load => self.not_loaded(jid),
-            Then::Wait | Then::Rest => {}
+            Then::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
+            Then::Open => self.not_loaded(jid),
+            Then::Wait | Then::Leave | Then::Rest => {}
         }
     }
 
@@ -114,16 +121,20 @@ impl World {
             }
             job.add(&mut write.change);
         }
-        let answers = job.run(&self.store, &self.log, None).now_or_never();
+        let answers = job.run(&self.entities(), None).now_or_never();
         let (home, _) = self.home(jid).unwrap();
-        home.write(1, steps, true);
-        home.answered(1, answers.expect("nothing here has to wait"));
+        home.scheduler.start_job(1, steps, true);
+        home.scheduler
+            .answered(1, answers.expect("nothing here has to wait"));
         while let Some((home, cx)) = self.home(jid)
-            && let Some(done) = home.take_done()
+            && let Some(done) = home.scheduler.take_done()
         {
             let count =
                 |steps: &PendingSteps| steps.iter().map(|(step, _)| step.messages()).sum::<i64>();
-            let (messages, fenced) = (count(&done.steps) + count(&done.last), done.answers.fenced);
+            let (messages, fenced) = (
+                count(&done.steps) + count(&done.unblocked),
+                done.answer.fenced,
+            );
             let Next {
                 steps,
                 mut turn,
@@ -144,7 +155,7 @@ impl World {
                 // It is the next home from now on.
                 let (home, _) = self.home(jid).unwrap();
                 home.account.begin_epoch(epoch);
-                home.fenced = false;
+                home.scheduler.is_fenced = false;
             }
             self.work(jid, None, turn.steps);
         }

@@ -50,11 +50,10 @@ const FEATURES: &[&str] = &[
 
 impl Service<'_> {
     /// What the service, or one of its nodes, is.
-    pub(super) fn describe(
-        &self,
-        node: Option<&str>,
-        asker: &Asker<'_>,
-    ) -> Result<Work, StanzaError> {
+    ///
+    /// # Errors
+    /// The node does not exist, or the requester may not see it.
+    pub fn describe(&self, node: Option<&str>, asker: &Asker<'_>) -> Result<Work, StanzaError> {
         if let Some(node) = node.filter(|node| !node.is_empty()) {
             return Ok(Work::Answer(Some(self.node_info(node, asker)?)));
         }
@@ -80,7 +79,10 @@ impl Service<'_> {
     }
 
     /// The nodes of the service, by pages (XEP-0059) if there are many, or the items of a node.
-    pub(super) fn list(&self, query: &Element, asker: &Asker<'_>) -> Result<Work, StanzaError> {
+    ///
+    /// # Errors
+    /// The request is malformed, or names a node that the requester may not see.
+    pub fn list(&self, query: &Element, asker: &Asker<'_>) -> Result<Work, StanzaError> {
         if let Some(node) = query.attribute("node").filter(|node| !node.is_empty()) {
             return self.item_names(node, asker);
         }

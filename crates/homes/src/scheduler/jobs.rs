@@ -1,0 +1,121 @@
+//! The jobs that the store is running for one home, and the steps that wait for them.
+//!
+//! Jobs that only append run side by side: the log takes them in order, and one sync may cover several. Any other job starts when
+//! all of those are done, so a read sees every earlier write.
+
+use std::collections::VecDeque;
+
+use super::{Done, Step};
+
+/// Jobs of one home that may run at once. Later inputs wait, and then form one job together.
+const MAX_JOBS: usize = 4;
+
+/// The running jobs, oldest first.
+#[derive(Debug)]
+pub(super) struct Jobs<S, A> {
+    running: VecDeque<Job<S, A>>,
+    /// Steps of finished jobs that need the store again, once all jobs are done.
+    retries: Vec<S>,
+    /// Later steps that need more than an append.
+    blocked: Vec<S>,
+}
+
+#[derive(Debug)]
+struct Job<S, A> {
+    number: u64,
+    steps: Vec<S>,
+    /// Whether any of the steps sends a stanza.
+    sends: bool,
+    /// Whether other appending jobs may start beside it.
+    is_shared: bool,
+    /// The store's answer, if it came before that of an earlier job.
+    answer: Option<A>,
+}
+
+impl<S: Step, A> Jobs<S, A> {
+    pub(super) fn new() -> Self {
+        Self {
+            running: VecDeque::new(),
+            retries: Vec::new(),
+            blocked: Vec::new(),
+        }
+    }
+
+    /// Whether one more job may start.
+    pub(super) fn has_room(&self) -> bool {
+        self.running.len() < MAX_JOBS
+            && self.retries.is_empty()
+            && self.blocked.is_empty()
+            && self.running.iter().all(|job| job.is_shared)
+    }
+
+    pub(super) fn start(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
+        self.running.push_back(Job {
+            number,
+            sends: steps.iter().any(S::sends),
+            is_shared: !is_exclusive && steps.iter().all(S::only_appends),
+            steps,
+            answer: None,
+        });
+    }
+
+    /// Queues steps behind the running jobs. Returns them instead if they may start as a job of their own.
+    pub(super) fn join(&mut self, mut steps: Vec<S>) -> Option<Vec<S>> {
+        let Some(job) = self.running.back_mut() else {
+            return Some(steps);
+        };
+        if !steps.iter().all(S::only_appends) {
+            self.blocked = steps;
+            return None;
+        }
+        if steps.iter().any(S::has_writes) {
+            return Some(steps);
+        }
+        job.sends |= steps.iter().any(S::sends);
+        job.steps.append(&mut steps);
+        None
+    }
+
+    /// Keeps steps that need the store again until all jobs are done.
+    pub(super) fn retry_later(&mut self, steps: Vec<S>) {
+        if !steps.is_empty() {
+            self.retries = steps;
+        }
+    }
+
+    pub(super) fn answered(&mut self, number: u64, answer: A) {
+        if let Some(job) = self.running.iter_mut().find(|job| job.number == number) {
+            job.answer = Some(answer);
+        }
+    }
+
+    /// Removes the oldest job if it is done.
+    pub(super) fn take_done(&mut self) -> Option<Done<S, A>> {
+        let answer = self.running.front_mut()?.answer.take()?;
+        let steps = self.running.pop_front()?.steps;
+        let unblocked = if self.is_empty() {
+            std::mem::take(&mut self.blocked)
+        } else {
+            Vec::new()
+        };
+        Some(Done {
+            steps,
+            answer,
+            retries: std::mem::take(&mut self.retries),
+            unblocked,
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    pub(super) fn sends(&self) -> bool {
+        self.running.iter().any(|job| job.sends)
+    }
+
+    pub(super) fn steps(&self) -> impl Iterator<Item = &S> {
+        let running = self.running.iter().flat_map(|job| &job.steps);
+        running.chain(&self.retries).chain(&self.blocked)
+    }
+}

@@ -1,0 +1,270 @@
+//! The lifecycle of a home and the order of its writes and effects, for every kind of entity. No I/O.
+//!
+//! A home is *opening*, *open* with or without running store jobs, or *leaving*. Its shell works in turns:
+//!
+//! 1. [`Scheduler::begin`] a turn.
+//! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the step at once if it
+//!    has no writes and nothing [waits](Turn::is_waiting) before it. Otherwise [`Turn::hold`] it.
+//! 3. [`Scheduler::end`] the turn, and do what [`Then`] says.
+//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`Scheduler::take_done`], and begin the next turn.
+
+mod jobs;
+#[cfg(test)]
+mod tests;
+
+use jobs::Jobs;
+
+/// Steps that one turn may hold for the store.
+const MAX_BATCH: usize = 256;
+
+/// The writes and effects that result from one input.
+pub trait Step {
+    /// Whether it needs the store.
+    fn has_writes(&self) -> bool;
+
+    /// Whether it needs the store for nothing but appends, which may run beside others.
+    fn only_appends(&self) -> bool;
+
+    /// Whether later inputs depend on the store's answer.
+    fn ends_batch(&self) -> bool;
+
+    /// Whether it sends a stanza, which later stanzas must not overtake.
+    fn sends(&self) -> bool;
+}
+
+/// The state of one home. `S` is its steps, `A` the store's answer to a job.
+#[derive(Debug)]
+pub struct Scheduler<S, A> {
+    phase: Phase<S, A>,
+    /// The entity must be opened before the next input: it never was, or memory may differ from the store.
+    pub is_stale: bool,
+    /// A later home has opened the entity. This one starts nothing more.
+    pub is_fenced: bool,
+    /// The routing table names another owner. This home finishes its jobs and starts nothing more.
+    pub is_leaving: bool,
+}
+
+#[derive(Debug)]
+enum Phase<S, A> {
+    Idle,
+    Opening,
+    Writing(Jobs<S, A>),
+}
+
+/// Inputs that are handled in one go.
+#[derive(Debug)]
+pub struct Turn<S> {
+    /// The steps that wait for the store.
+    pub steps: Vec<S>,
+    /// Whether jobs of earlier turns are running.
+    is_writing: bool,
+    /// Whether a held step or a running job sends a stanza.
+    sends: bool,
+    /// No further input may be handled until the store has answered.
+    is_closed: bool,
+}
+
+/// What the shell does after a turn.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Then<S> {
+    /// Start a store job for these steps, and pass them to [`Scheduler::start_job`].
+    Write(Vec<S>),
+    /// Wait for the store.
+    Wait,
+    /// Open the entity.
+    Open,
+    /// No job is running, and the queued inputs belong to another home.
+    Leave,
+    /// There is nothing to do.
+    Rest,
+}
+
+/// A job that the store has finished.
+#[derive(Debug)]
+pub struct Done<S, A> {
+    /// Its steps.
+    pub steps: Vec<S>,
+    /// The store's answer.
+    pub answer: A,
+    /// Earlier steps that need the store again.
+    pub retries: Vec<S>,
+    /// Later steps that could not start beside it.
+    pub unblocked: Vec<S>,
+}
+
+impl<S: Step, C> Step for (S, C) {
+    fn has_writes(&self) -> bool {
+        self.0.has_writes()
+    }
+
+    fn only_appends(&self) -> bool {
+        self.0.only_appends()
+    }
+
+    fn ends_batch(&self) -> bool {
+        self.0.ends_batch()
+    }
+
+    fn sends(&self) -> bool {
+        self.0.sends()
+    }
+}
+
+// === impl Scheduler ===
+
+impl<S: Step, A> Default for Scheduler<S, A> {
+    fn default() -> Self {
+        Self {
+            phase: Phase::Idle,
+            is_stale: true,
+            is_fenced: false,
+            is_leaving: false,
+        }
+    }
+}
+
+impl<S: Step, A> Scheduler<S, A> {
+    /// The store is opening the entity.
+    pub fn begin_opening(&mut self) {
+        self.phase = Phase::Opening;
+    }
+
+    /// The store has opened the entity, or has failed to. It stays stale until the shell says otherwise.
+    pub fn end_opening(&mut self) {
+        self.phase = Phase::Idle;
+    }
+
+    /// Begins a turn behind `steps`, which already wait for the store. Returns `None` if the store must answer first.
+    ///
+    /// With `is_paused`, the turn admits no input.
+    pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<Turn<S>> {
+        let is_closed = is_paused || self.is_fenced || self.is_leaving;
+        let takes_more = steps.is_empty() && !is_paused && self.takes_more();
+        match &mut self.phase {
+            Phase::Writing(jobs) if takes_more => Some(Turn {
+                steps,
+                is_writing: true,
+                sends: jobs.sends(),
+                is_closed,
+            }),
+            Phase::Writing(jobs) => {
+                jobs.retry_later(steps);
+                None
+            }
+            Phase::Idle | Phase::Opening => Some(Turn {
+                is_closed: is_closed || steps.iter().any(S::ends_batch),
+                ..Turn::closed(steps)
+            }),
+        }
+    }
+
+    /// Whether the entity may handle another input in this turn.
+    pub fn admits(&self, turn: &Turn<S>) -> bool {
+        !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
+    }
+
+    /// Ends a turn.
+    pub fn end(&mut self, turn: Turn<S>) -> Then<S> {
+        if !turn.steps.is_empty() {
+            let steps = match &mut self.phase {
+                Phase::Writing(jobs) => jobs.join(turn.steps),
+                Phase::Idle | Phase::Opening => Some(turn.steps),
+            };
+            return steps.map_or(Then::Wait, Then::Write);
+        }
+        if turn.is_writing {
+            Then::Wait
+        } else if self.is_fenced || self.is_leaving {
+            Then::Leave
+        } else if self.is_stale {
+            Then::Open
+        } else {
+            Then::Rest
+        }
+    }
+
+    /// The store has been given a job for these steps. No other job starts beside an exclusive one.
+    pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
+        if !matches!(self.phase, Phase::Writing(_)) {
+            self.phase = Phase::Writing(Jobs::new());
+        }
+        if let Phase::Writing(jobs) = &mut self.phase {
+            jobs.start(number, steps, is_exclusive);
+        }
+    }
+
+    /// The store has finished a job.
+    pub fn answered(&mut self, number: u64, answer: A) {
+        if let Phase::Writing(jobs) = &mut self.phase {
+            jobs.answered(number, answer);
+        }
+    }
+
+    /// Removes the oldest job if it is done.
+    pub fn take_done(&mut self) -> Option<Done<S, A>> {
+        let Phase::Writing(jobs) = &mut self.phase else {
+            return None;
+        };
+        let done = jobs.take_done();
+        if jobs.is_empty() {
+            self.phase = Phase::Idle;
+        }
+        done
+    }
+
+    /// Whether inputs may be handled beside the running jobs.
+    pub fn takes_more(&self) -> bool {
+        let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
+        is_serving && matches!(&self.phase, Phase::Writing(jobs) if jobs.has_room())
+    }
+
+    /// Whether the store is opening the entity or running a job.
+    pub fn is_busy(&self) -> bool {
+        !matches!(self.phase, Phase::Idle)
+    }
+
+    /// Whether the store is opening the entity.
+    pub fn is_opening(&self) -> bool {
+        matches!(self.phase, Phase::Opening)
+    }
+
+    /// The steps that wait for the store.
+    pub fn steps(&self) -> impl Iterator<Item = &S> {
+        let jobs = match &self.phase {
+            Phase::Writing(jobs) => Some(jobs),
+            Phase::Idle | Phase::Opening => None,
+        };
+        jobs.into_iter().flat_map(Jobs::steps)
+    }
+}
+
+// === impl Turn ===
+
+impl<S: Step> Turn<S> {
+    /// A turn behind `steps` that admits no input: for the steps of a finished job.
+    pub fn closed(steps: Vec<S>) -> Self {
+        Self {
+            sends: steps.iter().any(S::sends),
+            steps,
+            is_writing: false,
+            is_closed: true,
+        }
+    }
+
+    /// Whether an earlier step waits for the store.
+    pub fn is_waiting(&self) -> bool {
+        self.is_writing || !self.steps.is_empty()
+    }
+
+    /// Whether such a step sends a stanza.
+    pub fn sends(&self) -> bool {
+        self.sends
+    }
+
+    /// Holds a step until the store has made its writes and all earlier ones.
+    pub fn hold(&mut self, step: S) {
+        self.sends = self.sends || step.sends();
+        self.is_closed |= step.ends_batch();
+        self.steps.push(step);
+    }
+}

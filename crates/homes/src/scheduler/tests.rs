@@ -1,0 +1,162 @@
+//! The order of effects, whatever the order of the store's answers.
+
+use std::collections::VecDeque;
+
+use proptest::prelude::*;
+
+use super::*;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Need {
+    Nothing,
+    Append,
+    Update,
+    Read,
+}
+
+impl Step for Need {
+    fn has_writes(&self) -> bool {
+        *self != Self::Nothing
+    }
+
+    fn only_appends(&self) -> bool {
+        matches!(self, Self::Nothing | Self::Append)
+    }
+
+    fn ends_batch(&self) -> bool {
+        *self == Self::Read
+    }
+
+    fn sends(&self) -> bool {
+        true
+    }
+}
+
+/// A shell whose inputs are numbered steps.
+#[derive(Default)]
+struct Shell {
+    scheduler: Scheduler<(Need, usize), ()>,
+    queue: VecDeque<(Need, usize)>,
+    /// The running jobs, each with whether it only appends.
+    jobs: Vec<(u64, bool)>,
+    started: u64,
+    performed: Vec<usize>,
+}
+
+impl Shell {
+    fn open() -> Self {
+        let mut shell = Self::default();
+        shell.scheduler.is_stale = false;
+        shell
+    }
+
+    fn arrive(&mut self, need: Need, number: usize) -> Option<Then<(Need, usize)>> {
+        self.queue.push_back((need, number));
+        self.work(Vec::new())
+    }
+
+    /// Runs a turn, and returns its result unless that starts a job.
+    fn work(&mut self, steps: Vec<(Need, usize)>) -> Option<Then<(Need, usize)>> {
+        let mut turn = self.scheduler.begin(steps, false)?;
+        while self.scheduler.admits(&turn)
+            && let Some(step) = self.queue.pop_front()
+        {
+            self.take(&mut turn, step);
+        }
+        let steps = match self.scheduler.end(turn) {
+            Then::Write(steps) => steps,
+            then => return Some(then),
+        };
+        self.started += 1;
+        let only_appends = steps.iter().all(Step::only_appends);
+        self.jobs.push((self.started, only_appends));
+        self.scheduler.start_job(self.started, steps, false);
+        None
+    }
+
+    fn take(&mut self, turn: &mut Turn<(Need, usize)>, step: (Need, usize)) {
+        if step.has_writes() || turn.is_waiting() {
+            turn.hold(step);
+        } else {
+            self.performed.push(step.1);
+        }
+    }
+
+    fn answer(&mut self, nth: usize) -> Option<Then<(Need, usize)>> {
+        let (number, _) = self.jobs.remove(nth);
+        self.scheduler.answered(number, ());
+        let mut then = None;
+        while let Some(done) = self.scheduler.take_done() {
+            self.performed.extend(done.steps.iter().map(|it| it.1));
+            let mut turn = Turn::closed(done.retries);
+            for step in done.unblocked {
+                self.take(&mut turn, step);
+            }
+            then = self.work(turn.steps);
+        }
+        then
+    }
+}
+
+proptest! {
+    #[test]
+    fn effects_keep_the_order_of_inputs_and_only_appends_run_side_by_side(
+        events in prop::collection::vec((0..6_usize, any::<usize>()), 0..200)
+    ) {
+        let (mut shell, mut count) = (Shell::open(), 0);
+        let needs = [Need::Nothing, Need::Append, Need::Update, Need::Read];
+        for (event, nth) in events {
+            if let Some(need) = needs.get(event) {
+                shell.arrive(*need, count);
+                count += 1;
+            } else if !shell.jobs.is_empty() {
+                shell.answer(nth % shell.jobs.len());
+            }
+            prop_assert!(shell.jobs.len() <= 4);
+            prop_assert!(shell.jobs.len() < 2 || shell.jobs.iter().all(|job| job.1));
+        }
+        while !shell.jobs.is_empty() {
+            shell.answer(0);
+        }
+        prop_assert_eq!(shell.performed, (0..count).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_new_home_opens_before_its_first_input() {
+    let mut shell = Shell::default();
+    assert_eq!(shell.arrive(Need::Nothing, 0), Some(Then::Open));
+    assert_eq!(shell.queue.len(), 1);
+}
+
+#[test]
+fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
+    let mut shell = Shell::open();
+    shell.arrive(Need::Append, 0);
+    shell.scheduler.is_leaving = true;
+    assert_eq!(shell.arrive(Need::Append, 1), None);
+    assert_eq!(shell.answer(0), Some(Then::Leave));
+    assert_eq!((shell.performed, shell.queue.len()), (vec![0], 1));
+}
+
+#[test]
+fn nothing_starts_beside_an_exclusive_job() {
+    let mut scheduler = Shell::open().scheduler;
+    scheduler.start_job(1, vec![(Need::Append, 0)], false);
+    assert!(scheduler.takes_more());
+    scheduler.start_job(2, vec![(Need::Append, 1)], true);
+    scheduler.answered(1, ());
+    assert!(scheduler.take_done().is_some() && !scheduler.takes_more());
+}
+
+#[test]
+fn a_retry_waits_for_all_running_jobs() {
+    let mut shell = Shell::open();
+    shell.arrive(Need::Append, 0);
+    shell.arrive(Need::Append, 1);
+    shell.answer(0);
+    assert_eq!(shell.work(vec![(Need::Read, 0)]), None);
+    assert!(shell.jobs.len() == 1 && !shell.scheduler.takes_more());
+    shell.answer(0);
+    assert_eq!(shell.jobs, [(3, false)]);
+}

@@ -1,0 +1,436 @@
+//! The actor of one home: it runs an [`Entity`] on the [`Scheduler`], and does the I/O.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::{
+    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle,
+};
+use futures_util::FutureExt;
+use rookery_delivery::{ForService, Source, Unreachable};
+use rookery_stanza::BareJid;
+use rookery_storage::{Fence, Handle, StoreError};
+
+use super::{Closing, Entity, Opened, Output, ServiceHomes, Usage};
+use crate::{Scheduler, Step, Then, Turn};
+
+/// An unused home ends after one to two of these intervals without input.
+const IDLE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The delay before an entity that could not be opened is tried again.
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
+
+/// How often a closing entity is asked whether it is done.
+const CLOSE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Stanzas that may wait for a failed store. Further ones are dropped.
+const MAX_DEFERRED: usize = 10_000;
+
+/// How long such a stanza holds its sender's credit.
+const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Arrives(pub(super) ForService);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct NodesChanged;
+
+enum Input<V> {
+    Stanza(ForService),
+    Event(V),
+    NodesChanged,
+}
+
+/// A step, with the stanza that caused it.
+type Caused<E> = (<E as Entity>::Step, Option<ForService>);
+
+pub(super) struct HomeActor<E: Entity> {
+    homes: Arc<ServiceHomes<E>>,
+    service: Arc<E::Service>,
+    key: BareJid,
+    entity: Option<E>,
+    scheduler: Scheduler<Caused<E>, Result<E::Written, StoreError>>,
+    queue: VecDeque<Input<E::Event>>,
+    /// Stanzas that cannot be refused, and wait until the store works again.
+    deferred: Vec<ForService>,
+    output: Output<E>,
+    /// Messages received so far, and at the last idle check.
+    received: u64,
+    received_at_check: u64,
+    /// The last attempt to open failed, and only a stanza or the timer starts the next.
+    is_backing_off: bool,
+    /// The actor stops once its output is sent.
+    is_done: bool,
+    timer: Option<SpawnHandle>,
+}
+
+impl<E: Entity> HomeActor<E> {
+    pub(super) fn new(homes: Arc<ServiceHomes<E>>, service: Arc<E::Service>, key: BareJid) -> Self {
+        Self {
+            homes,
+            service,
+            key,
+            entity: None,
+            scheduler: Scheduler::default(),
+            queue: VecDeque::new(),
+            deferred: Vec::new(),
+            output: Output::default(),
+            received: 0,
+            received_at_check: 0,
+            is_backing_off: false,
+            is_done: false,
+            timer: None,
+        }
+    }
+
+    /// Takes these steps, handles as much of the queue as the store allows, and sends the output.
+    fn work(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
+        while !self.scheduler.is_busy() {
+            self.scheduler.is_leaving = self.homes.is_elsewhere(&self.key);
+            let Some(mut turn) = self.scheduler.begin(Vec::new(), false) else {
+                break;
+            };
+            for step in steps.drain(..) {
+                self.take(&mut turn, (step, None));
+            }
+            while self.scheduler.admits(&turn)
+                && let Some(input) = self.queue.pop_front()
+            {
+                self.handle_input(&mut turn, input);
+            }
+            match self.scheduler.end(turn) {
+                Then::Write(held) => self.write(held, context),
+                Then::Open => self.open(context),
+                Then::Leave => steps = self.leave(context),
+                Then::Rest => steps = self.rest(context),
+                Then::Wait => {}
+            }
+            if steps.is_empty() {
+                break;
+            }
+        }
+        self.flush(context);
+    }
+
+    fn handle_input(&mut self, turn: &mut Turn<Caused<E>>, input: Input<E::Event>) {
+        let Some(entity) = &mut self.entity else {
+            return;
+        };
+        match input {
+            Input::Stanza(arrived) => {
+                let step = entity.handle(&arrived);
+                self.take(turn, (step, Some(arrived)));
+            }
+            Input::Event(event) => {
+                for step in entity.handle_event(event) {
+                    self.take(turn, (step, None));
+                }
+            }
+            Input::NodesChanged if self.homes.is_stopping() => {}
+            Input::NodesChanged => entity.nodes_changed(&mut self.output),
+        }
+        self.scheduler.is_stale |= std::mem::take(&mut self.output.is_stale);
+    }
+
+    fn take(&mut self, turn: &mut Turn<Caused<E>>, step: Caused<E>) {
+        if step.has_writes() || turn.is_waiting() {
+            turn.hold(step);
+        } else {
+            self.perform(step);
+        }
+    }
+
+    fn perform(&mut self, (step, cause): Caused<E>) {
+        if let Some(entity) = &mut self.entity {
+            entity.perform(step, cause.as_ref(), &mut self.output);
+        }
+        if let Some(cause) = cause {
+            self.homes.environment.inlet.written(cause.stanza.kind);
+        }
+    }
+
+    /// Sends the entity's stanzas and starts its tasks.
+    fn flush(&mut self, context: &mut Context<Self>) {
+        for task in self.output.tasks.drain(..) {
+            context.spawn(wrap_future(task).map(|event, actor: &mut Self, context| {
+                if let Some(event) = event.filter(|_| actor.entity.is_some()) {
+                    actor.queue.push_back(Input::Event(event));
+                    actor.work(Vec::new(), context);
+                }
+            }));
+        }
+        let batch = std::mem::take(&mut self.output.stanzas);
+        if !batch.is_empty()
+            && let Some(mut passed) = self.homes.environment.inlet.pass(batch)
+            && (&mut passed).now_or_never().is_none()
+        {
+            // Backpressure: the entity sends nothing more until the recipients' homes have taken this.
+            context.wait(wrap_future(passed).map(|(), actor: &mut Self, cx| actor.flush(cx)));
+        } else if std::mem::take(&mut self.is_done) {
+            self.end(context);
+        }
+    }
+
+    fn open(&mut self, context: &mut Context<Self>) {
+        self.entity = None;
+        if !self.has_stanzas() {
+            if !self.is_backing_off || self.homes.is_stopping() {
+                self.is_done = true;
+                return;
+            }
+            return self.retry_after(REOPEN_DELAY, context);
+        }
+        self.reopen(context);
+    }
+
+    fn reopen(&mut self, context: &mut Context<Self>) {
+        for stanza in self.deferred.drain(..).rev() {
+            self.queue.push_front(Input::Stanza(stanza));
+        }
+        self.scheduler.begin_opening();
+        let (service, key) = (Arc::clone(&self.service), self.key.clone());
+        let environment = self.homes.environment.clone();
+        let opening = async move {
+            let began = environment.clock.now();
+            E::await_former_home(&service, &key).await?;
+            let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
+            let fence = match epoch {
+                None => Fence::NONE,
+                // Only the owner has an epoch.
+                Some(epoch) => Fence::at(epoch.ok_or(StoreError::Fenced)?),
+            };
+            let (handle, state) = Handle::open(environment.entities, key, fence, E::KINDS).await?;
+            let opened = Opened {
+                handle,
+                state,
+                began,
+            };
+            E::open(service, opened).await
+        };
+        context.spawn(wrap_future(opening).map(|it, actor: &mut Self, cx| actor.opened(it, cx)));
+    }
+
+    fn opened(&mut self, opened: Result<(E, Vec<E::Step>), StoreError>, cx: &mut Context<Self>) {
+        self.scheduler.end_opening();
+        let mut steps = Vec::new();
+        match opened {
+            Ok((entity, first)) => {
+                (self.entity, steps) = (Some(entity), first);
+                (self.scheduler.is_stale, self.is_backing_off) = (false, false);
+            }
+            Err(error) => {
+                let stanzas = self.take_stanzas();
+                self.failed(&error, stanzas);
+            }
+        }
+        self.work(steps, cx);
+    }
+
+    fn write(&mut self, mut steps: Vec<Caused<E>>, context: &mut Context<Self>) {
+        let Some(entity) = &mut self.entity else {
+            return;
+        };
+        let mut causes = steps.iter().filter_map(|(_, cause)| cause.as_ref());
+        let span = causes.find_map(|cause| cause.permit.as_ref()?.span());
+        let span = span.map(|span| span.child("store.write"));
+        let job = entity.write(steps.iter_mut().map(|(step, _)| step).collect());
+        // One job at a time: the failure of one must not be overtaken by the success of the next.
+        self.scheduler.start_job(0, steps, true);
+        context.spawn(wrap_future(job).map(|written, actor: &mut Self, context| {
+            drop(span);
+            actor.scheduler.answered(0, written);
+            actor.written(context);
+        }));
+    }
+
+    fn written(&mut self, context: &mut Context<Self>) {
+        let (Some(mut done), Some(entity)) = (self.scheduler.take_done(), &mut self.entity) else {
+            return;
+        };
+        match done.answer {
+            Ok(written) => {
+                entity.written(
+                    done.steps.iter_mut().map(|(step, _)| step).collect(),
+                    written,
+                );
+                done.steps.into_iter().for_each(|step| self.perform(step));
+            }
+            Err(error) => {
+                let causes = done.steps.into_iter().filter_map(|(_, cause)| cause);
+                self.failed(&error, causes.collect());
+                if !self.homes.is_elsewhere(&self.key) && !self.scheduler.is_fenced {
+                    self.reopen(context);
+                }
+            }
+        }
+        self.work(Vec::new(), context);
+    }
+
+    /// The store has failed, and nothing has come of these stanzas. Memory may be ahead of the store, so the entity is dropped.
+    fn failed(&mut self, error: &StoreError, stanzas: Vec<ForService>) {
+        (self.entity, self.scheduler.is_stale, self.is_backing_off) = (None, true, true);
+        self.scheduler.is_fenced = *error == StoreError::Fenced;
+        if self.scheduler.is_fenced || self.homes.is_elsewhere(&self.key) {
+            for stanza in stanzas.into_iter().rev() {
+                self.queue.push_front(Input::Stanza(stanza));
+            }
+            return;
+        }
+        tracing::warn!(entity = %self.key, %error, "the store failed; the entity is opened again");
+        let now = self.homes.environment.clock.now().into_std();
+        for stanza in stanzas {
+            let kind = stanza.stanza.kind;
+            let kept = E::refuse(&self.service, stanza, error, &mut self.output);
+            let Some(mut kept) = kept.filter(|_| self.deferred.len() < MAX_DEFERRED) else {
+                self.homes.environment.inlet.written(kind);
+                continue;
+            };
+            let permit = kept.permit.as_ref();
+            if permit.is_some_and(|it| it.since() + CREDIT_TIMEOUT < now) {
+                (kept.permit, kept.source) = (None, Source::Here);
+            }
+            self.deferred.push(kept);
+        }
+    }
+
+    /// Returns the queued stanzas to their outboxes. Returns the steps that the entity needs before it can close.
+    fn leave(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
+        let mut stanzas = std::mem::take(&mut self.deferred);
+        let mut steps = Vec::new();
+        for input in std::mem::take(&mut self.queue) {
+            match (input, &mut self.entity) {
+                (Input::Stanza(stanza), _) => stanzas.push(stanza),
+                (Input::Event(event), Some(entity)) => steps.extend(entity.handle_event(event)),
+                _ => {}
+            }
+        }
+        if !stanzas.is_empty() {
+            self.homes.environment.inlet.not_owner(stanzas);
+        }
+        // The routing table of this node may not show the move yet, or may place the home here again.
+        self.scheduler.is_fenced = false;
+        if !self.scheduler.is_leaving && !self.homes.is_stopping() {
+            self.retry_after(REOPEN_DELAY, context);
+        } else if steps.is_empty() {
+            return self.close(context);
+        }
+        steps
+    }
+
+    fn rest(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
+        if self.homes.is_stopping() {
+            return self.close(context);
+        }
+        if self.usage() == Usage::Missing {
+            (self.entity, self.scheduler.is_stale) = (None, true);
+            self.is_done = true;
+        }
+        Vec::new()
+    }
+
+    fn close(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
+        match self.entity.as_mut().map_or(Closing::Done, E::close) {
+            Closing::Steps(steps) => return steps,
+            Closing::Wait => self.retry_after(CLOSE_INTERVAL, context),
+            Closing::Done => {
+                if self.scheduler.is_leaving {
+                    self.scheduler.is_stale = true;
+                    self.entity.take().into_iter().for_each(E::moved);
+                }
+                self.is_done = true;
+            }
+        }
+        Vec::new()
+    }
+
+    /// Works again after a delay, and opens the entity then if that has failed. Replaces an earlier timer.
+    fn retry_after(&mut self, delay: Duration, context: &mut Context<Self>) {
+        let timer = context.run_later(delay, |actor, context| {
+            actor.timer = None;
+            if actor.entity.is_none() && !actor.scheduler.is_busy() {
+                actor.reopen(context);
+            }
+            actor.work(Vec::new(), context);
+        });
+        if let Some(earlier) = self.timer.replace(timer) {
+            context.cancel_future(earlier);
+        }
+    }
+
+    fn check_idle(&mut self, context: &mut Context<Self>) {
+        let is_quiet =
+            std::mem::replace(&mut self.received_at_check, self.received) == self.received;
+        let is_needed = self.scheduler.is_busy() || self.usage() == Usage::InUse;
+        if is_quiet && !is_needed && self.deferred.is_empty() {
+            self.end(context);
+        }
+    }
+
+    /// Stops the actor, unless its mailbox holds more.
+    fn end(&mut self, context: &mut Context<Self>) {
+        if self.homes.remove(&self.key, self.received) {
+            for dropped in self.deferred.drain(..) {
+                self.homes.environment.inlet.written(dropped.stanza.kind);
+            }
+            context.stop();
+        }
+    }
+
+    fn usage(&self) -> Usage {
+        self.entity.as_ref().map_or(Usage::Missing, E::usage)
+    }
+
+    fn has_stanzas(&self) -> bool {
+        self.queue.iter().any(|it| matches!(it, Input::Stanza(_)))
+    }
+
+    /// Empties the queue, and returns its stanzas.
+    fn take_stanzas(&mut self) -> Vec<ForService> {
+        let stanzas = self.queue.drain(..).filter_map(|input| match input {
+            Input::Stanza(stanza) => Some(stanza),
+            Input::Event(_) | Input::NodesChanged => None,
+        });
+        stanzas.collect()
+    }
+}
+
+impl<E: Entity> Actor for HomeActor<E> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        context.run_interval(IDLE_INTERVAL, Self::check_idle);
+    }
+}
+
+impl<E: Entity> Handler<Arrives> for HomeActor<E> {
+    type Result = ();
+
+    fn handle(&mut self, Arrives(stanza): Arrives, context: &mut Self::Context) {
+        self.received += 1;
+        if self.queue.len() >= E::MAX_QUEUED {
+            let inlet = &self.homes.environment.inlet;
+            context.wait(wrap_future(
+                inlet.returned(vec![stanza], Unreachable::Unread),
+            ));
+            return;
+        }
+        self.queue.push_back(Input::Stanza(stanza));
+        self.work(Vec::new(), context);
+    }
+}
+
+impl<E: Entity> Handler<NodesChanged> for HomeActor<E> {
+    type Result = ();
+
+    fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
+        self.received += 1;
+        if !matches!(self.queue.back(), Some(Input::NodesChanged)) {
+            self.queue.push_back(Input::NodesChanged);
+        }
+        self.work(Vec::new(), context);
+    }
+}

@@ -1,0 +1,163 @@
+//! The homes of a service's entities on this node: one actor for each room or pubsub domain in use.
+
+mod actor;
+mod entity;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix::dev::channel::channel;
+use actix::{Addr, ArbiterHandle, Context};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rookery_delivery::{ForService, Nodes, NotTaken, ServiceInlet, Unreachable};
+use rookery_lifecycle::Clock;
+use rookery_stanza::BareJid;
+use rookery_storage::Entities;
+use tokio::time::sleep;
+
+use actor::{Arrives, HomeActor, NodesChanged};
+pub use entity::{Closing, Entity, Opened, Output, Pending, Usage};
+
+/// How often a stopping node checks whether its homes have closed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// What a running node provides to a service.
+#[derive(Clone, Debug)]
+pub struct Environment {
+    /// Where entities are stored.
+    pub entities: Entities,
+    /// Where their actors run. Without any, on the caller's arbiter.
+    pub arbiters: Vec<ArbiterHandle>,
+    /// Where their stanzas go.
+    pub inlet: Arc<dyn ServiceInlet>,
+    /// The other nodes, in a cluster.
+    pub nodes: Option<Arc<dyn Nodes>>,
+    /// The clock.
+    pub clock: Clock,
+}
+
+/// The homes of one service on this node.
+pub struct ServiceHomes<E: Entity> {
+    environment: Environment,
+    homes: Mutex<BTreeMap<BareJid, Entry<E>>>,
+    is_stopping: AtomicBool,
+}
+
+struct Entry<E: Entity> {
+    address: Addr<HomeActor<E>>,
+    /// Messages sent to the actor. It does not end before it has received them all.
+    sent: u64,
+}
+
+impl<E: Entity> ServiceHomes<E> {
+    /// A service without homes.
+    pub fn new(environment: Environment) -> Arc<Self> {
+        Arc::new(Self {
+            environment,
+            homes: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+        })
+    }
+
+    /// Passes a stanza to the home of `key`, which starts if necessary.
+    ///
+    /// # Errors
+    /// The home's mailbox is full.
+    pub fn deliver(
+        self: &Arc<Self>,
+        service: &Arc<E::Service>,
+        key: BareJid,
+        stanza: ForService,
+    ) -> Result<(), Box<NotTaken>> {
+        let mut homes = self.homes.lock();
+        let entry = homes
+            .entry(key.clone())
+            .or_insert_with(|| self.start(service, &key));
+        if !entry.address.connected() {
+            // Its actor has panicked.
+            *entry = self.start(service, &key);
+        }
+        entry.address.try_send(Arrives(stanza)).map_err(|error| {
+            let (outward, why) = (error.into_inner().0, Unreachable::Unread);
+            Box::new(NotTaken { outward, why })
+        })?;
+        entry.sent += 1;
+        Ok(())
+    }
+
+    fn start(self: &Arc<Self>, service: &Arc<E::Service>, key: &BareJid) -> Entry<E> {
+        let mut hash = DefaultHasher::new();
+        key.hash(&mut hash);
+        let arbiters = &self.environment.arbiters;
+        let at = usize::try_from(hash.finish() % arbiters.len().max(1) as u64).unwrap_or(0);
+        // `start_in_arbiter` would begin with a mailbox of 16, and refuse what arrives before the actor runs.
+        let (address, mailbox) = channel(E::MAX_QUEUED);
+        let (homes, service, key) = (Arc::clone(self), Arc::clone(service), key.clone());
+        let run = move || {
+            Context::with_receiver(mailbox).run(HomeActor::new(homes, service, key));
+        };
+        match arbiters.get(at) {
+            Some(arbiter) => drop(arbiter.spawn_fn(run)),
+            None => run(),
+        }
+        let address = Addr::new(address);
+        Entry { address, sent: 0 }
+    }
+
+    /// Whether `key` has a home here.
+    pub fn contains(&self, key: &BareJid) -> bool {
+        self.homes.lock().contains_key(key)
+    }
+
+    /// Has every home check whether it is still the owner.
+    pub fn nodes_changed(&self) {
+        for entry in self.homes.lock().values_mut() {
+            entry.sent += u64::from(entry.address.try_send(NodesChanged).is_ok());
+        }
+    }
+
+    /// Whether [`Self::close`] was called.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Acquire)
+    }
+
+    /// Closes every home once it has handled its queue.
+    pub fn close(self: &Arc<Self>) -> BoxFuture<'static, ()> {
+        self.is_stopping.store(true, Ordering::Release);
+        self.nodes_changed();
+        let homes = Arc::clone(self);
+        let is_open = move || homes.homes.lock().values().any(|it| it.address.connected());
+        Box::pin(async move {
+            while is_open() {
+                sleep(POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Whether the routing table places `key` on another node.
+    fn is_elsewhere(&self, key: &BareJid) -> bool {
+        let nodes = self.environment.nodes.as_ref();
+        nodes.is_some_and(|nodes| nodes.home(key).is_some())
+    }
+
+    /// Removes a home, unless its mailbox holds more than the `received` messages.
+    fn remove(&self, key: &BareJid, received: u64) -> bool {
+        let mut homes = self.homes.lock();
+        let is_drained = homes.get(key).is_none_or(|entry| entry.sent == received);
+        if is_drained {
+            homes.remove(key);
+        }
+        is_drained
+    }
+}
+
+impl<E: Entity> fmt::Debug for ServiceHomes<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.homes.lock().keys()).finish()
+    }
+}

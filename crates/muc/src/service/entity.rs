@@ -1,0 +1,302 @@
+//! A room as an [`Entity`]: its home queues its inputs, and writes and sends for it.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use rookery_delivery::{Bound, ForService, Routed, Stanzas};
+use rookery_homes::{Closing, Entity, Opened, Output, Pending, Usage};
+use rookery_stanza::{
+    BareJid, Condition, IngressId, Jid, Kind, MessageType, PresenceType, RowId, Stanza, StanzaError,
+};
+use rookery_storage::{Handle, StoreError};
+use rookery_xml::Element;
+use tokio::time::Instant;
+
+use super::erasure::Retracted;
+use super::{World, erasure, opening, store};
+use crate::home::{Out, RoomHome, RoomStep};
+use crate::metrics::Share;
+use crate::ns;
+use crate::room::{Erasure, Room, record};
+
+/// How long after its fan-out a room stores a checkpoint. After a crash, the messages of about this time are resent.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a closing room waits for its fan-out. Less than its next home waits for it.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The address of a room, whose home is on this node.
+pub(super) struct RoomEntity {
+    world: Arc<World>,
+    handle: Handle,
+    /// `None` while there is no such room.
+    home: Option<Box<RoomHome>>,
+    /// Since when the room waits for its fan-out to settle before it closes.
+    closing_since: Option<Instant>,
+    has_checkpoint_timer: bool,
+    /// The next id for messages that came without one.
+    ingress: IngressId,
+    share: Share,
+}
+
+pub(super) enum Event {
+    CheckpointDue,
+    /// The sessions that the occupants' addresses have now.
+    Sessions(Vec<Jid>, Vec<Bound>),
+    Retracted(Box<Retracted>),
+    Erased(Result<Vec<RowId>, StoreError>, Box<Erasure>),
+}
+
+impl RoomEntity {
+    /// Creates the room for a stanza that enters it.
+    fn create(&self, stanza: &Stanza) -> Result<Box<RoomHome>, Condition> {
+        if !is_entering(stanza) {
+            return Err(Condition::ItemNotFound);
+        }
+        let from = stanza.from.as_ref();
+        if !from.is_some_and(|from| self.world.shared.may_create(from)) {
+            return Err(Condition::NotAllowed);
+        }
+        let room = Room::new(self.handle.entity().clone(), Arc::clone(&self.world.rules));
+        Ok(Box::new(RoomHome::new(room, true, self.world.holder())))
+    }
+
+    /// Starts the task of an effect, or returns its stanzas.
+    fn start(&self, out: Out, output: &mut Output<Self>) -> Option<Stanzas> {
+        let task = || (Arc::clone(&self.world), self.handle.entity().clone());
+        match out {
+            Out::One(stanza) => return Some(Stanzas::One(stanza, None)),
+            Out::Many(stanza, to) => {
+                if stanza.kind == Kind::Message(MessageType::Groupchat) {
+                    self.world.shared.metrics.recipients.observe(to.len());
+                }
+                return Some(Stanzas::Many(stanza, to));
+            }
+            Out::Archive(request, sees_jids) => {
+                let (world, room) = task();
+                output.spawn(async move {
+                    let batch = world.ask_archive(&room, request, sees_jids).await;
+                    world.inlet.pass(batch)?.await;
+                    None
+                });
+            }
+            Out::Retract(retraction) => {
+                let (world, room) = task();
+                output.spawn(async move {
+                    let retracted = world.store.retract(&room, retraction).await;
+                    Some(Event::Retracted(Box::new(retracted)))
+                });
+            }
+            Out::Erase(erasure) => {
+                let (world, room) = task();
+                output.spawn(async move {
+                    let erased = (world.store).erase(&room, &erasure.occupant, &erasure.tombstone);
+                    Some(Event::Erased(erased.await, erasure))
+                });
+            }
+        }
+        None
+    }
+}
+
+impl Entity for RoomEntity {
+    type Service = World;
+    type Event = Event;
+    type Step = RoomStep;
+    type Written = Vec<RowId>;
+
+    const KINDS: &'static [&'static str] = record::KINDS;
+    /// The senders' credit bounds the queue, too.
+    const MAX_QUEUED: usize = 65_536;
+
+    fn await_former_home(world: &Arc<World>, room: &BareJid) -> Pending<()> {
+        opening::await_former_home(Arc::clone(world), room.clone()).boxed()
+    }
+
+    fn open(world: Arc<World>, opened: Opened) -> Pending<(Self, Vec<RoomStep>)> {
+        Box::pin(async move {
+            let (home, steps) = opening::reopen(&world, &opened).await?.unzip();
+            let entity = Self {
+                share: world.shared.metrics.share(),
+                world,
+                handle: opened.handle,
+                home: home.map(Box::new),
+                closing_since: None,
+                has_checkpoint_timer: false,
+                ingress: IngressId {
+                    session: RandomState::new().hash_one(()),
+                    count: 0,
+                },
+            };
+            Ok((entity, steps.unwrap_or_default()))
+        })
+    }
+
+    fn handle(&mut self, arrived: &ForService) -> RoomStep {
+        let home = self.home.take();
+        match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
+            Ok(home) => {
+                let now = self.world.shared.clock.unix_millis();
+                let home = self.home.insert(home);
+                home.handle(arrived.stanza.clone(), arrived.ingress, now)
+            }
+            Err(condition) => RoomStep::reply(refusal(&arrived.stanza, condition)),
+        }
+    }
+
+    fn handle_event(&mut self, event: Event) -> Vec<RoomStep> {
+        if let Event::CheckpointDue = event {
+            self.has_checkpoint_timer = false;
+        }
+        let Some(home) = &mut self.home else {
+            return Vec::new();
+        };
+        match event {
+            Event::CheckpointDue => vec![home.checkpoint(false)],
+            Event::Sessions(clients, bound) => {
+                let lost = opening::lost(&home.room, clients, bound);
+                home.lose(&lost)
+            }
+            Event::Retracted(retracted) => erasure::retracted(home, *retracted),
+            Event::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
+        }
+    }
+
+    /// Occupants may be gone with their nodes.
+    fn nodes_changed(&mut self, output: &mut Output<Self>) {
+        self.closing_since = None;
+        if let Some(home) = &self.home {
+            let clients = home.room.clients();
+            let bound = self.world.inlet.bound(clients.clone());
+            output.spawn(bound.map(|bound| Some(Event::Sessions(clients, bound))));
+        }
+    }
+
+    fn write(&mut self, steps: Vec<&mut RoomStep>) -> Pending<Vec<RowId>> {
+        let write = self.home.as_mut().map(|home| home.write(steps));
+        let (write, ingress) = (write.unwrap_or_default(), self.ingress);
+        self.ingress.count += write.messages.len() as u64;
+        let (world, handle) = (Arc::clone(&self.world), self.handle.clone());
+        Box::pin(async move {
+            let written = store::write(&handle, write, ingress).await;
+            written.inspect_err(|_| world.shared.metrics.failed.increment())
+        })
+    }
+
+    fn written(&mut self, steps: Vec<&mut RoomStep>, rows: Vec<RowId>) {
+        if let Some(home) = &mut self.home {
+            home.written(steps, &rows);
+        }
+    }
+
+    fn perform(&mut self, step: RoomStep, cause: Option<&ForService>, output: &mut Output<Self>) {
+        let permit = cause.and_then(|cause| cause.permit.clone());
+        let Some(home) = &mut self.home else {
+            let replies = step.into_replies().map(|reply| Routed {
+                content: Stanzas::One(reply, None),
+                permit: permit.clone(),
+            });
+            return output.stanzas.extend(replies);
+        };
+        let ends_room = step.ends_room;
+        let (out, in_flight) = home.perform(step, self.world.shared.clock.unix_millis());
+        let in_flight = in_flight.clone();
+        if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
+            output.after(CHECKPOINT_INTERVAL, Event::CheckpointDue);
+        }
+        self.home.take_if(|_| ends_room);
+        let occupants = self.home.as_ref().map(|home| home.room.occupants());
+        self.share.set(occupants);
+        let stanzas = out.into_iter().filter_map(|out| self.start(out, output));
+        let permitless = stanzas.map(|content| Routed {
+            content,
+            permit: None,
+        });
+        let mut batch: Vec<Routed> = permitless.collect();
+        let recipients = || batch.iter().map(Routed::recipients).sum();
+        let traced = permit.as_ref();
+        let traced = traced.and_then(|it| it.fan_out("muc.fan_out", recipients));
+        let permit = traced
+            .or(permit)
+            .unwrap_or_else(|| self.world.shared.permit());
+        let permit = Some(permit.by(&in_flight));
+        for routed in &mut batch {
+            routed.permit.clone_from(&permit);
+        }
+        output.stanzas.append(&mut batch);
+    }
+
+    /// Departures and errors cannot be refused. If one is dropped, its occupant is removed with the next error.
+    fn refuse(
+        _: &World,
+        mut arrived: ForService,
+        _: &StoreError,
+        output: &mut Output<Self>,
+    ) -> Option<ForService> {
+        let kind = arrived.stanza.kind;
+        if kind.is_error() || kind == Kind::Presence(PresenceType::Unavailable) {
+            return Some(arrived);
+        }
+        let reply = refusal(&arrived.stanza, Condition::ResourceConstraint);
+        output.stanzas.extend(reply.map(|reply| Routed {
+            content: Stanzas::One(reply, None),
+            permit: arrived.permit.clone(),
+        }));
+        if !is_entering(&arrived.stanza) {
+            return None;
+        }
+        // The join may have been stored all the same.
+        let (from, to) = (arrived.stanza.from.take(), arrived.stanza.to.take());
+        arrived.stanza = Stanza::presence(PresenceType::Unavailable);
+        (arrived.stanza.from, arrived.stanza.to) = (from, to);
+        Some(arrived)
+    }
+
+    fn usage(&self) -> Usage {
+        match &self.home {
+            None => Usage::Missing,
+            Some(home) if home.room.occupants() == 0 => Usage::Idle,
+            Some(_) => Usage::InUse,
+        }
+    }
+
+    /// Waits for the fan-out, and stores that it is settled. The next home then resends nothing.
+    fn close(&mut self) -> Closing<RoomStep> {
+        let Some(home) = self.home.as_mut().filter(|home| home.is_held()) else {
+            return Closing::Done;
+        };
+        let now = self.world.shared.clock.now();
+        if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
+            Closing::Steps(vec![home.checkpoint(true)])
+        } else {
+            Closing::Wait
+        }
+    }
+
+    fn moved(self) {
+        if self.usage() == Usage::InUse {
+            self.world.wake(self.handle.entity());
+        }
+    }
+}
+
+/// The error for a stanza that a room did not handle, unless such a stanza gets none.
+fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
+    if matches!(stanza.kind, Kind::Presence(kind) if kind != PresenceType::Available) {
+        return None;
+    }
+    let room = stanza.to.as_ref()?.bare().to_jid();
+    let mut reply = stanza.error_reply(&StanzaError::from(condition).with_by(room))?;
+    if let Kind::Presence(_) = reply.kind {
+        reply.append(Element::new("x", ns::MUC));
+    }
+    Some(reply)
+}
+
+fn is_entering(stanza: &Stanza) -> bool {
+    stanza.kind == Kind::Presence(PresenceType::Available)
+        && stanza.has("x", ns::MUC)
+        && stanza.to.as_ref().is_some_and(Jid::is_full)
+}

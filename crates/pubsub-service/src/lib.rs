@@ -1,0 +1,141 @@
+//! The pubsub service beside the hosts (XEP-0060). Each of its domains has one home in the cluster, which handles one request
+//! after the other.
+
+mod domain;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
+use rookery_homes::{Environment, ServiceHomes};
+use rookery_lifecycle::{Clock, Settings};
+use rookery_pubsub::Config;
+use rookery_stanza::{BareJid, Jid};
+use rookery_storage::records::AccountRecords;
+use rookery_telemetry::{Counter, Registry};
+
+use domain::Domain;
+
+/// The most bytes that a domain may store.
+const MAX_BYTES: u64 = 16 << 30;
+
+/// What the service is made with that is there from the start.
+#[derive(Debug)]
+pub struct Parts {
+    /// The settings.
+    pub config: Config,
+    /// Its domains, prepared.
+    pub domains: Vec<String>,
+    /// The names of the hosts: whoever has an account there may create nodes.
+    pub hosts: Vec<String>,
+    /// The clock.
+    pub clock: Clock,
+    /// Where metrics go.
+    pub registry: Registry,
+}
+
+/// The service. Cheap to clone.
+#[derive(Clone)]
+pub struct Pubsub {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    domains: Vec<String>,
+    hosts: BTreeSet<String>,
+    config: Settings<Config>,
+    clock: Clock,
+    /// Requests that failed in the store.
+    failed: Counter,
+    running: OnceLock<Running>,
+}
+
+struct Running {
+    records: AccountRecords,
+    homes: Arc<ServiceHomes<Domain>>,
+}
+
+// === impl Pubsub ===
+
+impl Pubsub {
+    /// A service that does not answer yet.
+    pub fn new(parts: Parts) -> Self {
+        let Parts {
+            config,
+            domains,
+            hosts,
+            clock,
+            registry,
+        } = parts;
+        Self {
+            shared: Arc::new(Shared {
+                domains,
+                hosts: hosts.into_iter().collect(),
+                config: Settings::new(config),
+                clock,
+                failed: registry.counter(
+                    "pubsub_failed_requests_total",
+                    "How many requests to nodes that many share could the store not fulfil?",
+                ),
+                running: OnceLock::new(),
+            }),
+        }
+    }
+
+    /// From now on these settings hold, but for the domains.
+    pub fn configure(&self, config: Config) {
+        self.shared.config.set(config);
+    }
+
+    /// The node runs: the service answers from now on.
+    pub fn open(&self, environment: Environment) {
+        self.shared.running.get_or_init(|| Running {
+            records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
+            homes: ServiceHomes::new(environment),
+        });
+    }
+}
+
+impl Service for Pubsub {
+    fn domains(&self) -> Vec<String> {
+        self.shared.domains.clone()
+    }
+
+    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+        let domain = outward.stanza.to.as_ref().and_then(domain_of);
+        let (Some(running), Some(domain)) = (self.shared.running.get(), domain) else {
+            let why = Unreachable::Absent;
+            return Err(Box::new(NotTaken { outward, why }));
+        };
+        running.homes.deliver(&self.shared, domain, outward)
+    }
+
+    fn placement(&self, to: &Jid) -> Placement {
+        domain_of(to).map_or(Placement::AnyNode, Placement::Home)
+    }
+
+    fn nodes_changed(&self) {
+        if let Some(running) = self.shared.running.get() {
+            running.homes.nodes_changed();
+        }
+    }
+
+    fn close(&self) -> BoxFuture<'static, ()> {
+        match self.shared.running.get() {
+            Some(running) => running.homes.close(),
+            None => Box::pin(async {}),
+        }
+    }
+}
+
+impl fmt::Debug for Pubsub {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(&self.shared.domains).finish()
+    }
+}
+
+fn domain_of(jid: &Jid) -> Option<BareJid> {
+    BareJid::parse(jid.domain()).ok()
+}

@@ -1,0 +1,224 @@
+//! Opens an entity for its home, and fences the homes before it.
+//!
+//! Every write to the port names a [`Fence`]. A home gets its fence by opening the entity. The store refuses the write once a home
+//! with a later epoch has opened the entity, because that home has already read it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use rookery_stanza::BareJid;
+
+use crate::message_log::{Appended, MessageLog, NewMessage, Opened, RowId, Tail};
+use crate::{
+    AccountState, Created, Credentials, DataUpdate, DataWrite, DataWritten, Store, StoreError,
+};
+
+/// The condition under which the store accepts a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fence(u64);
+
+/// The accounts, rooms and pubsub services of a store. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Entities {
+    /// Credentials, rosters and records.
+    pub store: Arc<dyn Store>,
+    /// Message logs, which also keep the epochs.
+    pub log: Arc<dyn MessageLog>,
+}
+
+/// The result of opening an entity.
+#[derive(Debug)]
+pub enum Opening {
+    /// Its state and the end of its log. No earlier home can change them any more.
+    Found(AccountState, Tail),
+    /// It does not exist. Nothing was written.
+    Missing,
+    /// A later home has opened it.
+    Fenced {
+        /// The epoch of that home.
+        epoch: u64,
+    },
+}
+
+/// Writes one entity under the fence of its home. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Handle(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    entities: Entities,
+    entity: BareJid,
+    fence: Fence,
+    /// The epoch that appends name. A node without a cluster adopts the one that a former cluster left in the log.
+    log_epoch: AtomicU64,
+}
+
+// === impl Fence ===
+
+impl Fence {
+    /// No condition: for a node without a cluster, and for writers that are not the entity's home.
+    pub const NONE: Self = Self(0);
+
+    /// The fence of a home with this epoch. Epochs start at 1.
+    pub fn at(epoch: u64) -> Self {
+        Self(epoch)
+    }
+
+    /// The epoch of the home, unless this is [`Self::NONE`].
+    pub fn epoch(self) -> Option<u64> {
+        (self.0 > 0).then_some(self.0)
+    }
+}
+
+// === impl Entities ===
+
+impl Entities {
+    /// Fences earlier homes, then reads the roster and the records of these kinds.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn open(
+        &self,
+        entity: &BareJid,
+        fence: Fence,
+        kinds: &[&'static str],
+    ) -> Result<Opening, StoreError> {
+        let mut tail = None;
+        if let Some(epoch) = fence.epoch() {
+            // Opening a log creates it, and anybody can send to a name that does not exist.
+            if !self.store.account_exists(entity).await? {
+                return Ok(Opening::Missing);
+            }
+            match self.log.open(entity, epoch).await? {
+                Opened::Home(end) => tail = Some(end),
+                Opened::Fenced { epoch } => return Ok(Opening::Fenced { epoch }),
+            }
+        }
+        let Some(state) = self.store.load_account(entity, kinds).await? else {
+            return Ok(Opening::Missing);
+        };
+        let tail = match tail {
+            Some(tail) => tail,
+            None => self.log.tail(entity).await?,
+        };
+        Ok(Opening::Found(state, tail))
+    }
+}
+
+// === impl Handle ===
+
+impl Handle {
+    /// Opens an entity, and returns its state unless it does not exist.
+    ///
+    /// # Errors
+    /// The store fails, or a later home has opened the entity.
+    pub async fn open(
+        entities: Entities,
+        entity: BareJid,
+        fence: Fence,
+        kinds: &[&'static str],
+    ) -> Result<(Self, Option<AccountState>), StoreError> {
+        let state = match entities.open(&entity, fence, kinds).await? {
+            Opening::Found(state, _) => Some(state),
+            Opening::Missing => None,
+            Opening::Fenced { .. } => return Err(StoreError::Fenced),
+        };
+        let inner = Inner {
+            entities,
+            entity,
+            fence,
+            log_epoch: AtomicU64::new(fence.0),
+        };
+        Ok((Self(Arc::new(inner)), state))
+    }
+
+    /// The address of the entity.
+    pub fn entity(&self) -> &BareJid {
+        &self.0.entity
+    }
+
+    /// Creates the entity, which was missing when it was opened.
+    ///
+    /// # Errors
+    /// The store fails, this home is fenced, or somebody else has created the entity since.
+    pub async fn create(&self) -> Result<(), StoreError> {
+        self.renew_fence().await?;
+        let entity = vec![(self.0.entity.clone(), Credentials::default())];
+        match self.0.entities.store.create_accounts(entity).await?[..] {
+            [Created::New] => Ok(()),
+            _ => Err(unavailable("it was created by another writer")),
+        }
+    }
+
+    /// Removes the entity with its records and its log.
+    ///
+    /// # Errors
+    /// The store fails, or this home is fenced.
+    pub async fn destroy(&self) -> Result<(), StoreError> {
+        self.renew_fence().await?;
+        let Entities { store, log } = &self.0.entities;
+        log.erase(&self.0.entity).await?;
+        self.0.log_epoch.store(self.0.fence.0, Ordering::Relaxed);
+        store.delete_account(&self.0.entity).await.map(drop)
+    }
+
+    /// Changes records, all or none. Afterwards they may have at most `limit` bytes.
+    ///
+    /// # Errors
+    /// The store fails, or this home is fenced.
+    pub async fn update(
+        &self,
+        writes: Vec<DataWrite>,
+        limit: u64,
+    ) -> Result<DataWritten, StoreError> {
+        let update = DataUpdate {
+            account: self.0.entity.clone(),
+            writes,
+            limit,
+        };
+        let store = &self.0.entities.store;
+        store.update_data(update, self.0.fence).await
+    }
+
+    /// Appends messages to the log. Returns the row of each, and whether it is a duplicate.
+    ///
+    /// # Errors
+    /// The store fails, or this home is fenced. Any of the messages may have been appended.
+    pub async fn append(
+        &self,
+        mut messages: Vec<NewMessage>,
+    ) -> Result<Vec<(RowId, bool)>, StoreError> {
+        loop {
+            let own = self.0.log_epoch.load(Ordering::Relaxed);
+            let rows = messages.iter_mut().flat_map(|it| &mut it.rows);
+            rows.for_each(|row| row.epoch = own);
+            let appended = self.0.entities.log.append(messages.clone()).await?;
+            let rows = appended.into_iter().map(|row| match row {
+                Appended::At(id) => Ok((id, false)),
+                Appended::Repeat(id) => Ok((id, true)),
+                Appended::Fenced { epoch } => Err(epoch),
+            });
+            match rows.collect() {
+                Ok(rows) => return Ok(rows),
+                // After a failover the store may have an older epoch. Opening again restores it.
+                Err(epoch) if epoch <= own => return Err(unavailable("its epoch was lost")),
+                Err(_) if self.0.fence != Fence::NONE => return Err(StoreError::Fenced),
+                Err(epoch) => self.0.log_epoch.store(epoch, Ordering::Relaxed),
+            }
+        }
+    }
+
+    async fn renew_fence(&self) -> Result<(), StoreError> {
+        let Some(epoch) = self.0.fence.epoch() else {
+            return Ok(());
+        };
+        match self.0.entities.log.open(&self.0.entity, epoch).await? {
+            Opened::Home(_) => Ok(()),
+            Opened::Fenced { .. } => Err(StoreError::Fenced),
+        }
+    }
+}
+
+fn unavailable(why: &str) -> StoreError {
+    StoreError::Unavailable(why.to_owned())
+}
