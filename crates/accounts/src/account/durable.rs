@@ -95,6 +95,7 @@ impl Account {
         let mut step = Step {
             effects: asked.effects,
             writes: Vec::new(),
+            redo: None,
         };
         for (write, after) in asked.writes {
             self.stored(write, Stored::Failed, cx, &mut step);

@@ -142,6 +142,8 @@ pub(crate) struct Step {
     pub(crate) effects: Effects,
     /// After the store has answered, in order.
     pub(crate) writes: Vec<(Write, Effects)>,
+    /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in order.
+    pub(crate) redo: Option<Box<Input>>,
 }
 
 // === impl Effects ===

@@ -111,9 +111,7 @@ impl Home {
             return self.next_while_paused(turn, first);
         }
         let (input, _) = first.as_ref().or_else(|| self.waiting.front())?;
-        // The log may refuse what was begun, if another node is the home by now; and what a session is still to be handed goes
-        // another way along with the rest when it ends, in order (RFC 6120 §10.1).
-        if turn.is_waiting() && matches!(input, Input::Recall | Input::Unbound { .. }) {
+        if turn.is_waiting() && input.waits_for_writes() {
             return None;
         }
         let mut next = if first.is_some() {
@@ -151,7 +149,7 @@ impl Home {
             | Input::Recall => true,
             _ => false,
         })?;
-        if turn.is_waiting() && matches!(input, Input::Recall | Input::Unbound { .. }) {
+        if turn.is_waiting() && input.waits_for_writes() {
             return None;
         }
         self.waiting.remove(at)
@@ -165,19 +163,21 @@ impl Home {
         cx: &Context<'_>,
         step: &mut Step,
     ) -> Result<(), Broken> {
+        let may_be_fenced = !cx.alone && turn.is_waiting();
+        let redo = may_be_fenced.then(|| input.answerable()).flatten();
         if !contained(|| self.account.handle(input, cx, step)) {
             return Err(Broken);
         }
-        self.hold(turn, step, cause, cx.alone);
+        step.redo = redo.filter(|_| step.writes.is_empty()).map(Box::new);
+        self.hold(turn, step, cause);
         Ok(())
     }
 
     /// Leaves in a step what waits for nothing before it. The rest waits for the store.
-    pub(crate) fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause, alone: bool) {
-        let mut effects = Effects::default();
+    pub(crate) fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
+        let (mut effects, redo) = (Effects::default(), step.redo.take());
         if turn.is_waiting() {
-            // Where homes move, what is sent keeps its place behind whatever came before it.
-            let now = take_unordered(step, turn.sends() || !alone);
+            let now = take_unordered(step, turn.sends() || redo.is_some());
             effects.0 = std::mem::replace(&mut step.effects.0, now);
         } else if step.effects.0.iter().any(Effect::is_again) {
             for again in step.effects.0.extract_if(.., |effect| effect.is_again()) {
@@ -188,7 +188,12 @@ impl Home {
         }
         if !step.writes.is_empty() || !effects.0.is_empty() {
             let writes = std::mem::take(&mut step.writes);
-            turn.hold((Step { effects, writes }, cause.clone()));
+            let held = Step {
+                effects,
+                writes,
+                redo,
+            };
+            turn.hold((held, cause.clone()));
         }
     }
 
@@ -219,6 +224,7 @@ impl Home {
         for (step, cause) in steps {
             let mut then = Step::default();
             then.append(step.effects);
+            then.redo = step.redo;
             for (write, after) in step.writes {
                 let answer = answers.next(&write.change);
                 is_broken |= !contained(|| self.account.stored(write, answer, cx, &mut then));
@@ -227,6 +233,13 @@ impl Home {
             next.push((then, cause));
         }
         next.extend(unblocked);
+        if self.scheduler.is_fenced {
+            for (step, _) in &mut next {
+                if let Some(input) = step.redo.take() {
+                    step.effects.0 = vec![Effect::Again(input)];
+                }
+            }
+        }
         Next {
             steps: next,
             turn: Turn::closed(retries),

@@ -103,6 +103,20 @@ pub(crate) struct Bind {
 // === impl Input ===
 
 impl Input {
+    /// Whether it must not be handled while earlier writes are pending, because the log may still refuse those.
+    ///
+    /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be rerouted
+    /// together, in order (RFC 6120 §10.1).
+    pub(crate) fn waits_for_writes(&self) -> bool {
+        match self {
+            Self::Sent { stanza, .. } | Self::Received(stanza, _) => {
+                !matches!(stanza.kind, Kind::Message(_))
+            }
+            Self::Recall | Self::Unbound { .. } => true,
+            _ => false,
+        }
+    }
+
     /// Whether this means something to an account that has no session, so that its data must be read.
     pub(crate) fn concerns_absent(&self) -> bool {
         match self {

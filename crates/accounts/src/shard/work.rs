@@ -81,8 +81,7 @@ impl HomeShard {
             return self.refuse(input, Condition::ResourceConstraint, permit);
         }
         slot.home.waiting.push_back((input, cause));
-        // A home that may move to another node does one thing after the other.
-        if !slot.home.scheduler.is_busy() || self.remote.is_none() && slot.takes_more() {
+        if !slot.home.scheduler.is_busy() || slot.takes_more() {
             self.work(place, None, PendingSteps::new());
         }
     }
@@ -213,8 +212,7 @@ impl HomeShard {
         if confirming.is_some() {
             self.gathered.hurry();
         }
-        // A home that may move to another node waits for nobody else.
-        let joins = self.remote.is_none() && self.entities.log.syncs_together();
+        let joins = self.entities.log.syncs_together();
         let span = steps
             .iter()
             .find_map(|(_, cause)| cause.permit.as_ref()?.span())
@@ -303,8 +301,7 @@ impl HomeShard {
             let Some(slot) = self.slots.get_mut(place) else {
                 return;
             };
-            let alone = self.remote.is_none();
-            slot.home.hold(&mut turn, &mut step, &cause, alone);
+            slot.home.hold(&mut turn, &mut step, &cause);
             self.perform_all(&account, &mut step, &cause);
         }
         if let Some(epoch) = fenced {

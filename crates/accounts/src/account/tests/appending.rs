@@ -410,6 +410,27 @@ fn what_a_later_home_has_fenced_off_is_done_there_once() {
     assert_eq!(received.len(), 2);
 }
 
+#[test]
+fn nothing_overtakes_a_message_that_a_later_home_has_fenced_off() {
+    let mut world = world();
+    world.login(JULIET);
+    world.forget();
+    world.fence("romeo@example.com");
+    let typing = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
+    world.send_at_once(
+        ROMEO,
+        &[
+            &chat(JULIET, "1"),
+            &format!("<message to='{JULIET}' type='chat'>{typing}</message>"),
+            &format!("<presence to='{JULIET}'/>"),
+        ],
+    );
+    let received = world.received(JULIET);
+    let at = |part: &str| received.iter().position(|it| it.contains(part));
+    let order = ["<body>1<", "composing", "<presence"].map(at);
+    assert_eq!(order, [Some(0), Some(1), Some(2)], "{received:?}");
+}
+
 fn write_row(row: &Row) -> String {
     String::from_utf8(row.payload.to_vec()).unwrap()
 }

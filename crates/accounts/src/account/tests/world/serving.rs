@@ -147,8 +147,8 @@ impl World {
                 "none is lost, none is made: {steps:?}"
             );
             for (mut step, cause) in steps {
-                let (home, cx) = self.home(jid).unwrap();
-                home.hold(&mut turn, &mut step, &cause, cx.alone);
+                let (home, _) = self.home(jid).unwrap();
+                home.hold(&mut turn, &mut step, &cause);
                 self.perform_all(jid, step);
             }
             if let Some(epoch) = fenced {
