@@ -8,10 +8,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_delivery::{Limit, Routed, Stanzas};
+use rookery_delivery::{Routed, Stanzas};
+use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
-use super::{HomeShard, Hop};
+use super::Hop;
+use super::store_jobs::StoreJobs;
+use crate::account::Rules;
 use crate::removal::Removal;
 
 /// Accounts of which is remembered that they are there. With more, all are forgotten, and the store is asked again.
@@ -49,12 +52,12 @@ impl Known {
     }
 }
 
-// === impl HomeShard ===
+// === impl StoreJobs ===
 
-impl HomeShard {
+impl StoreJobs {
     /// Somebody wants to know the presence of an account that is not in memory.
-    pub(super) fn probed_in_vain(&mut self, account: &BareJid, from: Jid) {
-        let is_here = self.rules.hosts.get(account.domain()).is_some();
+    pub(super) fn probed_in_vain(&mut self, account: &BareJid, from: Jid, rules: &Rules) {
+        let is_here = rules.hosts.get(account.domain()).is_some();
         if is_here && account.local().is_some() && !self.absent.known.has(account) {
             self.absent.asked.push((account.clone(), from));
         }
@@ -66,7 +69,10 @@ impl HomeShard {
             return;
         }
         let asked = std::mem::take(&mut self.absent.asked);
-        let (store, shards) = (Arc::clone(&self.entities.store), Arc::clone(&self.shards));
+        let (store, shards) = (
+            Arc::clone(&self.entities.store),
+            Arc::clone(&self.tasks.shards),
+        );
         let known = Arc::clone(&self.absent.known);
         let task = async move {
             for (account, from) in asked {
@@ -81,28 +87,24 @@ impl HomeShard {
                 }
             }
         };
-        if self.scope.spawn_here("account-exists", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-        }
+        self.tasks.spawn_here("account-exists", task);
     }
 
     /// The sessions of an account were asked to end. If it is removed, its contacts lose it.
-    pub(super) fn tell_contacts(&self, account: BareJid) {
+    pub(super) fn tell_contacts(&self, account: BareJid, rules: &Rules, clock: &Clock) {
         let removal = Removal {
-            shards: Arc::clone(&self.shards),
+            shards: Arc::clone(&self.tasks.shards),
             store: Arc::clone(&self.entities.store),
-            hosts: self.rules.hosts.clone(),
-            clock: self.clock.clone(),
-            metrics: self.metrics.clone(),
+            hosts: rules.hosts.clone(),
+            clock: clock.clone(),
+            metrics: self.tasks.metrics.clone(),
         };
         let task = async move {
             if removal.is_removed(&account).await {
                 removal.tell_contacts(&account).await;
             }
         };
-        if self.scope.spawn_here("account-removed", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-        }
+        self.tasks.spawn_here("account-removed", task);
     }
 }
 

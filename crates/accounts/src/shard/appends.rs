@@ -8,15 +8,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_delivery::Limit;
 use rookery_storage::message_log::{Appended, NewMessage};
 use rookery_telemetry::Span;
 use tokio::time::timeout;
 
 use super::message::{Answered, Written};
 use super::slots::SlotIndex;
-use super::work::STORE_TIME;
-use super::{HomeShard, Todo};
+use super::store_jobs::{STORE_TIME, StoreJobs};
 use crate::account::Answers;
 
 /// How many bytes a small append has at most.
@@ -47,15 +45,15 @@ struct Part {
     _span: Option<Span>,
 }
 
-impl HomeShard {
-    /// Has the log append the messages of a job together with those of other accounts.
+impl StoreJobs {
+    /// Has the log append the messages of a job together with those of other accounts. Returns the failure if that cannot start.
     pub(super) fn append(
-        &mut self,
+        &self,
         place: SlotIndex,
         number: u64,
         messages: Vec<NewMessage>,
         span: Option<Span>,
-    ) {
+    ) -> Option<Written> {
         let part = Part {
             place,
             number,
@@ -63,13 +61,9 @@ impl HomeShard {
             _span: span,
         };
         if self.appends.add(part, messages) {
-            return;
+            return None;
         }
-        let (log, shards, index) = (
-            Arc::clone(&self.entities.log),
-            Arc::clone(&self.shards),
-            self.index,
-        );
+        let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let appends = Arc::clone(&self.appends);
         let task = async move {
             let Some(Batch {
@@ -82,12 +76,11 @@ impl HomeShard {
             let appended = appended.ok().and_then(Result::ok);
             shards.tell(index, written(parts, appended)).await;
         };
-        if self.scope.spawn_here("account-append", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-            let parts = self.appends.last().map(|batch| batch.parts);
-            let written = written(parts.unwrap_or_default(), None);
-            self.todo.push_back(Todo::Written(written));
+        if self.tasks.spawn_here("account-append", task) {
+            return None;
         }
+        let parts = self.appends.last().map(|batch| batch.parts);
+        Some(written(parts.unwrap_or_default(), None))
     }
 }
 

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rookery_delivery::Limit;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
 use super::HomeShard;
 use super::message::Noted;
+use super::slot::Slot;
+use super::store_jobs::StoreJobs;
+use super::todo::{Todo, Todos};
 
 /// How long it is gathered. After a crash, clients get once more what they had said in this time that they have.
 const MOMENT: Duration = Duration::from_millis(20);
@@ -55,74 +57,60 @@ impl Gathered {
     }
 }
 
-// === impl HomeShard ===
+// === impl StoreJobs ===
 
-impl HomeShard {
+impl StoreJobs {
     /// Has the log note what clients have.
-    pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<RowId>) {
-        if self.remote.is_some() {
-            return self.note(account, rows, false);
+    pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut Todos) {
+        if self.is_clustered {
+            return self.note(slot, rows, false);
         }
-        let gathered = Arc::clone(&self.gathered);
-        let mut accounts = gathered.accounts.lock();
-        if let Some(noting) = accounts.get_mut(account) {
+        let mut accounts = self.gathered.accounts.lock();
+        if let Some(noting) = accounts.get_mut(slot.home.account.jid()) {
             return noting.rows.extend(rows);
         }
-        let Some(noting) = self.noting(account, rows, false) else {
-            return;
-        };
         let is_first = accounts.is_empty();
-        accounts.insert(account.clone(), noting);
+        let noting = Noting::new(slot, rows, false);
+        accounts.insert(slot.home.account.jid().clone(), noting);
         drop(accounts);
         if !is_first {
             return;
         }
-        let (log, shards, index) = (
-            Arc::clone(&self.entities.log),
-            Arc::clone(&self.shards),
-            self.index,
-        );
-        let gathering = Arc::clone(&gathered);
+        let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
+        let gathered = Arc::clone(&self.gathered);
         let task = async move {
-            let accounts = gathering.next().await.into_iter();
+            let accounts = gathered.next().await.into_iter();
             let tell = |noted| shards.tell(index, noted);
             join_all(accounts.map(|(account, noting)| noting.note(account, &*log, tell))).await;
         };
-        if self.scope.spawn_here("log-confirm", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-            for (account, noting) in std::mem::take(&mut *gathered.accounts.lock()) {
-                self.noted(Noted::not(account, noting.rows));
+        if !self.tasks.spawn_here("log-confirm", task) {
+            for (account, noting) in std::mem::take(&mut *self.gathered.accounts.lock()) {
+                todo.push_back(Todo::Noted(Box::new(Noted::not(account, noting.rows))));
             }
         }
     }
 
     /// Has the log note what clients of one account have, at once.
-    fn note(&mut self, account: &BareJid, rows: Vec<RowId>, again: bool) {
-        let Some(noting) = self.noting(account, rows, again) else {
-            return;
-        };
-        let (log, shards, index) = (
-            Arc::clone(&self.entities.log),
-            Arc::clone(&self.shards),
-            self.index,
+    fn note(&self, slot: &mut Slot, rows: Vec<RowId>, again: bool) {
+        let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
+        let (account, noting) = (
+            slot.home.account.jid().clone(),
+            Noting::new(slot, rows, again),
         );
-        let account = account.clone();
-        let task = async move {
+        self.tasks.spawn_here("log-confirm", async move {
             let tell = |noted| shards.tell(index, noted);
             noting.note(account, &*log, tell).await;
-        };
-        if self.scope.spawn_here("log-confirm", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-        }
+        });
     }
+}
 
-    fn noting(&mut self, account: &BareJid, rows: Vec<RowId>, again: bool) -> Option<Noting> {
-        let confirming = self.slots.of(account)?.confirming().try_read_owned();
-        Some(Noting {
-            rows,
-            again,
-            _confirming: confirming.ok(),
-        })
+// === impl HomeShard ===
+
+impl HomeShard {
+    pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<RowId>) {
+        if let Some(slot) = self.slots.of(account) {
+            self.store.confirm(slot, rows, &mut self.dispatcher.todo);
+        }
     }
 
     /// The log has noted what clients have, at the second attempt, or has not.
@@ -149,7 +137,7 @@ impl HomeShard {
             }
             // Not while it is at it, nor while it reads: what it noted in between would be handed over again.
             if !slot.home.scheduler.is_busy() && !slot.confirms() {
-                self.note(&account, rows, true);
+                self.store.note(slot, rows, true);
             }
             self.unnoted.insert(account);
         }
@@ -159,6 +147,14 @@ impl HomeShard {
 // === impl Noting ===
 
 impl Noting {
+    fn new(slot: &mut Slot, rows: Vec<RowId>, again: bool) -> Self {
+        Self {
+            rows,
+            again,
+            _confirming: slot.confirming().try_read_owned().ok(),
+        }
+    }
+
     /// Has the log note it. The account hears of it when that fails, or works at last, before anybody reads what it is owed.
     async fn note<T: Future<Output = ()>>(
         self,

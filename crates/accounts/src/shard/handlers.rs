@@ -7,14 +7,14 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
 use rookery_delivery::{Sent, SessionId};
 use rookery_stanza::Condition;
-use tokio::runtime::Handle;
 use tokio::task::yield_now;
 
 use super::message::{Loaded, Noted, Replied, Written};
+use super::sessions::{Answer, Binding};
 use super::{
-    Answer, Arrives, Bind, Binding, CloseAccount, CloseAll, Confirmed, Connected, CountSessions,
-    Departed, Detached, FromNode, HomeMoved, HomeShard, Hop, Leaves, NodeFell, NodesChanged,
-    SessionAt, Submit, Suspend, TICK, Unbind, WaitsForNodes, Wake,
+    Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
+    FromNode, HomeMoved, HomeShard, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit,
+    Suspend, TICK, Unbind, WaitsForNodes, Wake,
 };
 use crate::account::{self, Cause, Input};
 use crate::metrics::Mailbox;
@@ -36,8 +36,6 @@ impl Actor for HomeShard {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        // What the store answers is handled on this thread.
-        self.scope = self.scope.on(Handle::current());
         context.run_interval(TICK, |shard, context| {
             shard.handle_with(context, |shard| {
                 shard.tick();
@@ -81,12 +79,12 @@ impl HomeShard {
     /// Sees to it that hops which a full mailbox refused are tried again.
     fn try_again(&mut self, context: &mut Context<Self>) {
         let is_waiting = || self.remote.as_ref().is_some_and(|it| it.is_waiting());
-        if self.outbox.has_timer || !(self.outbox.is_waiting || is_waiting()) {
+        if self.has_timer || !(self.dispatcher.is_waiting || is_waiting()) {
             return;
         }
-        self.outbox.has_timer = true;
+        self.has_timer = true;
         context.run_later(RETRY, |shard, context| {
-            shard.outbox.has_timer = false;
+            shard.has_timer = false;
             shard.handle_with(context, Self::look_after_remote);
         });
     }
@@ -147,7 +145,7 @@ impl Handler<Bind> for HomeShard {
                 early: Vec::new(),
                 state: Bytes::new(),
             };
-            shard.binding.insert(request.session, binding);
+            shard.sessions.binding.insert(request.session, binding);
             shard.input(&request.account, Input::Bind(bind), None);
         });
     }
@@ -183,7 +181,7 @@ impl Handler<Detached> for HomeShard {
             let Detached { session, waiting } = detached;
             let account = session.jid.bare();
             let session = session.id;
-            shard.wants_suspension(session, false);
+            shard.sessions.wants_suspension(session, false);
             shard.input(&account, Input::Detached { session, waiting }, None);
         });
     }
@@ -195,7 +193,7 @@ impl Handler<Connected> for HomeShard {
     fn handle(&mut self, connected: Connected, context: &mut Self::Context) {
         self.take(context, |shard| {
             let Connected(session, state) = connected;
-            shard.wants_suspension(session.id, false);
+            shard.sessions.wants_suspension(session.id, false);
             let input = Input::Connected(session.id, state);
             shard.input(&session.jid.bare(), input, None);
         });
@@ -245,7 +243,7 @@ impl Handler<Replied> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, replied: Replied, context: &mut Self::Context) {
-        self.take(context, |shard| shard.replied(replied));
+        self.take(context, |shard| shard.dispatcher.replied(replied));
     }
 }
 
@@ -253,12 +251,7 @@ impl Handler<CloseAll> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, close: CloseAll, _: &mut Self::Context) {
-        let waiting = self.binding.iter();
-        let waiting = waiting.filter(|(_, it)| matches!(it.answer, Answer::Here(_)));
-        let bound = self.ports.iter().filter(|(_, port)| port.far.is_none());
-        let sessions = bound.map(|(id, _)| *id).chain(waiting.map(|(id, _)| *id));
-        let sessions: Vec<SessionId> = sessions.collect();
-        for session in sessions {
+        for session in self.sessions.local() {
             self.close(session, close.0);
         }
     }
@@ -302,7 +295,9 @@ impl Handler<NodesChanged> for HomeShard {
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.take(context, |shard| {
-            shard.nodes_changed();
+            if let Some(remote) = &mut shard.remote {
+                remote.nodes_changed(&mut shard.slots);
+            }
             shard.look_after_remote();
         });
     }
@@ -326,7 +321,7 @@ impl Handler<Suspend> for HomeShard {
         self.take(context, |shard| {
             let Suspend(session) = suspend;
             let account = session.jid.bare();
-            shard.wants_suspension(session.id, true);
+            shard.sessions.wants_suspension(session.id, true);
             shard.input(&account, Input::Suspend(session.id), None);
         });
     }
@@ -370,7 +365,7 @@ impl Handler<Departed> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, departed: Departed, context: &mut Self::Context) {
-        self.take(context, |shard| shard.departed(departed.0));
+        self.take(context, |shard| shard.dispatcher.departed(departed.0));
     }
 }
 
@@ -380,10 +375,10 @@ impl Handler<CountSessions> for HomeShard {
     fn handle(&mut self, _: CountSessions, _: &mut Self::Context) -> usize {
         self.measure();
         if self.remote.is_none() {
-            return self.ports.len();
+            return self.sessions.ports.len();
         }
         // Each is counted where it lives.
-        let ports = self.ports.values();
+        let ports = self.sessions.ports.values();
         ports.filter(|port| port.far.is_none()).count()
     }
 }

@@ -1,59 +1,15 @@
 //! Reading the data of an account, and what becomes of what waits for it when they cannot be read.
 
-use std::sync::Arc;
-
-use rookery_delivery::Limit;
 use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
-use rookery_storage::{Fence, Opening, StoreError};
-use tokio::time::timeout;
+use rookery_storage::Opening;
 
+use super::HomeShard;
 use super::message::Loaded;
 use super::slots::SlotIndex;
-use super::store::open_account;
-use super::work::STORE_TIME;
-use super::{HomeShard, Todo};
 use crate::account::{Context, Input, PendingSteps};
 
 impl HomeShard {
-    /// Asks the store for an account's data.
-    pub(super) fn load(&mut self, place: SlotIndex) {
-        let Some(slot) = self.slots.get_mut(place) else {
-            return;
-        };
-        slot.home.scheduler.begin_opening();
-        let account = slot.home.account.jid().clone();
-        let entities = self.entities.clone();
-        let (index, shards) = (self.index, Arc::clone(&self.shards));
-        let (features, asked) = (self.rules.features.clone(), account.clone());
-        let span = slot.home.waiting.span();
-        let span = span.map(|span| span.child("store.read"));
-        let epoch = self.remote.as_ref().map(|_| slot.home.account.epoch());
-        let fence = epoch.map_or(Fence::NONE, Fence::at);
-        let task = async move {
-            let read = open_account(&entities, &asked, fence, features.data_kinds());
-            let state = timeout(STORE_TIME, read)
-                .await
-                .unwrap_or_else(|_| Err(StoreError::Unavailable("it takes too long".to_owned())));
-            drop(span);
-            shards
-                .tell(
-                    index,
-                    Loaded {
-                        account: asked,
-                        state,
-                    },
-                )
-                .await;
-        };
-        if let Err(error) = self.scope.spawn_here("account-load", task) {
-            self.metrics.shared.exceeded(Limit::Tasks);
-            let state = Err(StoreError::Unavailable(error.to_string()));
-            let loaded = Box::new(Loaded { account, state });
-            self.todo.push_back(Todo::Loaded(loaded));
-        }
-    }
-
     /// The store has an account's data, or has not.
     pub(super) fn loaded(&mut self, loaded: Loaded) {
         let Loaded { account, state } = loaded;

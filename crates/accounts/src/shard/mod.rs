@@ -1,110 +1,92 @@
 //! The home of one arbiter's part of the accounts: the actor around their state machines.
 //!
-//! A message is handled to its end before anything leaves: accounts are handled one input after the other
-//! (`work`), their effects fill the outbox (`perform`), and at last each session and each other shard gets
-//! one batch (`outbox`). While the store works for an account, its further inputs wait, bounded; the
-//! other accounts go on.
+//! A message is handled to its end before anything leaves: accounts take their inputs in turn (`work`), their effects are
+//! carried out (`perform`), and then each session and each other shard gets one batch. [`HomeShard`] coordinates five parts:
+//!
+//! * `Slots`: the accounts in memory;
+//! * `Sessions`: the ports and batches of sessions;
+//! * `Dispatcher`: routing to other accounts, shards and services;
+//! * `StoreJobs`: reads and writes in the background;
+//! * `Remote`: homes and sessions on other nodes.
 
 mod absent;
 mod appends;
 mod by_session;
 mod confirmations;
+mod dispatcher;
 mod failure;
 mod handlers;
 mod loading;
 mod message;
-mod outbox;
-mod outside;
 mod perform;
 mod remote;
 mod results;
 mod revoked;
+mod sessions;
 mod slot;
 mod slots;
 pub(crate) mod store;
+mod store_jobs;
+mod tasks;
 #[cfg(test)]
 mod tests;
+mod todo;
 mod tombstones;
 mod work;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use rookery_delivery::{
-    BindRefused, BoundResource, Close, Delivery, Nodes, Permit, Routed, SessionId, SessionPort,
-    Stanzas,
-};
+use rookery_delivery::{Close, Nodes, Routed};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{Entities, Store};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::runtime::Handle;
 
-use crate::account::{Input, Rules, Step};
+use crate::account::{Rules, Step};
 use crate::homes::Shards;
 use crate::metrics::{Actor, Mailbox, Metrics};
 
-use absent::Absent;
-use appends::Appends;
-use by_session::BySession;
-use confirmations::Gathered;
+use dispatcher::Dispatcher;
 pub(crate) use message::{
     Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
     FromNode, HomeMoved, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit, Suspend, Unbind,
     WaitsForNodes, Wake,
 };
-use message::{Loaded, Replied, Written};
-use outbox::{Outbox, Port};
-use remote::{FarSession, Remote};
+use remote::Remote;
 use revoked::Revoked;
+use sessions::Sessions;
 use slots::Slots;
+use store_jobs::StoreJobs;
+use tasks::Tasks;
+use todo::Todo;
 
 /// How often the shard looks after sessions that do not unbind, and idle accounts.
 const TICK: Duration = Duration::from_secs(1);
-
-/// Time that a session has to unbind after it was asked to end or was found gone. Whoever waits for its
-/// resource has half a minute for all of the negotiation, and must not lose it over this.
-const UNBIND_TIME: Duration = Duration::from_secs(10);
 
 /// How long an account without a session is kept in memory.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// The home of the accounts of one arbiter.
 pub(crate) struct HomeShard {
-    index: usize,
     rules: Arc<Rules>,
-    entities: Entities,
-    numbers: Numbers,
-    /// How many jobs the store was given.
-    jobs: u64,
     shards: Arc<Shards>,
-    scope: TaskScope,
     clock: Clock,
     metrics: Metrics,
+    numbers: Numbers,
     slots: Slots,
-    ports: BySession<Port>,
-    binding: BySession<Binding>,
-    outbox: Outbox,
-    /// What is still to be done before the message in hand is handled.
-    todo: VecDeque<Todo>,
-    /// Sessions that were asked to end and have not ended yet.
-    closing: BySession<Close>,
+    sessions: Sessions,
+    dispatcher: Dispatcher,
+    store: StoreJobs,
     revoked: Revoked,
     /// Accounts whose sessions end when everything in hand has been handed over.
     ending: Vec<(BareJid, Close)>,
-    /// Sessions that have until then to unbind, in that order.
-    expiring: VecDeque<(Instant, BareJid, SessionId)>,
-    /// Who was probed and is not in memory.
-    absent: Absent,
-    /// What the log gets when the thread has handled what is in the mailbox.
-    appends: Arc<Appends>,
-    /// What clients have, and the log is to note in a moment.
-    gathered: Arc<Gathered>,
+    /// A timer is set to retry what waits for another shard or node.
+    has_timer: bool,
     /// Accounts of which the log could not note what clients have.
     unnoted: BTreeSet<BareJid>,
     /// Accounts that could not be read, and for which something waits.
@@ -138,60 +120,12 @@ struct Measured {
     messages: i64,
 }
 
-/// A session that waits for its resource.
-struct Binding {
-    port: Arc<dyn SessionPort>,
-    answer: Answer,
-    /// What its account has handed it before it hears that it has its resource: what other clients were sent, and
-    /// became durable while it bound.
-    early: Vec<Delivery>,
-    /// What its home has said of it, if that is elsewhere.
-    state: Bytes,
-}
-
-/// Who waits for the answer to a request to bind.
-enum Answer {
-    /// A session of this node.
-    Here(oneshot::Sender<Result<BoundResource, BindRefused>>),
-    /// A session that lives on another node.
-    There(Arc<FarSession>),
-}
-
-/// What is to be done next. What is rare is boxed: everything that is passed on is moved through here.
-#[derive(Debug)]
-enum Todo {
-    /// Hand a stanza to accounts of this shard.
-    Receive(Routed),
-    /// Hand an input to an account.
-    Input(BareJid, Input),
-    /// The store could not be asked.
-    Loaded(Box<Loaded>),
-    /// The store could not be asked.
-    Written(Written),
-    /// A feature has answered.
-    Replied(Box<Replied>),
-}
-
 // === impl Numbers ===
 
 impl Numbers {
     fn next(&mut self) -> u64 {
         self.count += 1;
         self.hasher.hash_one(self.count)
-    }
-}
-
-// === impl Binding ===
-
-impl Binding {
-    /// Of a session that lives on another node.
-    fn there(far: Arc<FarSession>) -> Self {
-        Self {
-            port: far.clone(),
-            answer: Answer::There(far),
-            early: Vec::new(),
-            state: Bytes::new(),
-        }
     }
 }
 
@@ -210,56 +144,45 @@ impl HomeShard {
         nodes: Option<Arc<dyn Nodes>>,
     ) -> Self {
         let mut numbers = Numbers::default();
-        let remote = nodes.map(|nodes| Box::new(Remote::new(nodes, numbers.next())));
-        Self {
+        let (services, is_clustered) = (shards.services.clone(), nodes.is_some());
+        let remote = nodes.map(|nodes| Remote::new(nodes, services, clock.clone(), numbers.next()));
+        let tasks = Tasks {
+            // The store's answers are handled on this thread.
+            scope: scope.on(Handle::current()),
+            shards: Arc::clone(&shards),
             index,
+            metrics: metrics.clone(),
+        };
+        Self {
+            slots: Slots::default(),
+            sessions: Sessions::new(metrics.clone()),
+            dispatcher: Dispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
+            store: StoreJobs::new(Entities { store, log }, tasks, is_clustered),
             rules,
-            entities: Entities { store, log },
-            numbers,
-            jobs: 0,
             shards,
-            scope,
             clock,
             metrics,
-            slots: Slots::default(),
-            ports: BySession::default(),
-            binding: BySession::default(),
-            outbox: Outbox::default(),
-            todo: VecDeque::new(),
-            closing: BySession::default(),
-            ending: Vec::new(),
-            expiring: VecDeque::new(),
+            numbers,
             revoked: Revoked::default(),
-            absent: Absent::default(),
-            appends: Arc::default(),
-            gathered: Arc::default(),
+            ending: Vec::new(),
+            has_timer: false,
             unnoted: BTreeSet::new(),
             unread: BTreeSet::new(),
             now: 0,
             scratch: Step::default(),
             handled: 0,
             measured: Measured::default(),
-            remote,
+            remote: remote.map(Box::new),
         }
     }
 
     /// Lets sessions go that had their time to unbind, asks those again that shall end, and lets accounts go
     /// that nobody needs.
     fn tick(&mut self) {
-        self.closing.retain(|session, _| {
-            self.ports.contains_key(session) || self.binding.contains_key(session)
-        });
-        for (session, reason) in std::mem::take(&mut self.closing) {
+        for (session, reason) in self.sessions.take_closing() {
             self.close(session, reason);
         }
-        let now = self.clock.now();
-        while let Some((until, ..)) = self.expiring.front()
-            && *until <= now
-            && let Some((_, account, session)) = self.expiring.pop_front()
-        {
-            self.todo
-                .push_back(Todo::Input(account, Input::Expired(session)));
-        }
+        (self.sessions).sweep(self.clock.now(), &mut self.dispatcher.todo);
         self.revoked.forget(self.now);
         self.confirm_again();
         for account in std::mem::take(&mut self.unread) {
@@ -269,8 +192,6 @@ impl HomeShard {
         self.refuse_overdue();
         let idle = u64::try_from(IDLE_TIME.as_millis()).unwrap_or(u64::MAX);
         self.slots.sweep(self.now.saturating_sub(idle));
-        give_back(&mut self.ports);
-        give_back(&mut self.binding);
         self.measure();
     }
 
@@ -301,36 +222,41 @@ impl HomeShard {
     fn messages(&self) -> i64 {
         let slots: i64 = self.slots.watched().map(|slot| slot.home.messages()).sum();
         let posted = self.remote.as_ref().map_or(0, |it| it.messages());
-        slots + self.outbox.messages() + posted
+        slots + self.dispatcher.messages() + posted
     }
 
     /// Does everything that is to be done, and hands over what came of it.
     fn finish(&mut self) {
         loop {
-            while let Some(todo) = self.todo.pop_front() {
+            while let Some(todo) = self.dispatcher.todo.pop_front() {
                 match todo {
                     Todo::Receive(routed) => self.receive(routed),
                     Todo::Input(account, input) => self.input(&account, input, None),
                     Todo::Loaded(loaded) => self.loaded(*loaded),
                     Todo::Written(written) => self.written(written),
-                    Todo::Replied(replied) => self.replied(*replied),
+                    Todo::Noted(noted) => self.noted(*noted),
+                    Todo::Replied(replied) => self.dispatcher.replied(*replied),
                 }
             }
             self.hand_over();
-            self.send_hops();
-            self.send_back();
+            self.dispatcher.send_hops();
+            if let Some(remote) = &mut self.remote {
+                remote.send_back();
+            }
             // Whatever is still on its way to a session that is to end comes first.
-            if !self.todo.is_empty() || !self.outbox.touched.is_empty() {
+            if !self.dispatcher.todo.is_empty() || !self.sessions.touched.is_empty() {
                 continue;
             }
-            self.look_for_absent();
-            self.release();
+            self.store.look_for_absent();
+            if let Some(remote) = &mut self.remote {
+                remote.release(&mut self.slots, self.now);
+            }
             if self.ending.is_empty() {
                 return;
             }
             for (account, reason) in std::mem::take(&mut self.ending) {
                 self.close_account(&account, reason);
-                self.tell_contacts(account);
+                self.store.tell_contacts(account, &self.rules, &self.clock);
             }
         }
     }
@@ -338,33 +264,6 @@ impl HomeShard {
     /// Takes a stanza that came from here or from another shard.
     fn receive(&mut self, routed: Routed) {
         self.receive_by(routed.content, routed.permit.into());
-    }
-
-    /// Hands a feature's answer on.
-    fn replied(&mut self, replied: Replied) {
-        let Replied {
-            request,
-            answer,
-            permit,
-        } = replied;
-        let mut effects = crate::account::Effects::default();
-        effects.answer(request, answer);
-        for effect in effects.0 {
-            self.send(effect, permit.as_ref());
-        }
-    }
-
-    /// Whose credit `permit` is does not matter here: it is given back when the last clone is gone.
-    fn enqueue(&mut self, content: Stanzas, home: usize, permit: Option<&Permit>) {
-        let routed = Routed {
-            content,
-            permit: permit.cloned(),
-        };
-        if home == self.index {
-            self.todo.push_back(Todo::Receive(routed));
-        } else {
-            self.outbox.add(home, routed);
-        }
     }
 }
 
@@ -378,9 +277,9 @@ fn give_back<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
 impl fmt::Debug for HomeShard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HomeShard")
-            .field("index", &self.index)
+            .field("index", &self.store.tasks.index)
             .field("accounts", &self.slots.len())
-            .field("sessions", &self.ports.len())
+            .field("sessions", &self.sessions.ports.len())
             .finish_non_exhaustive()
     }
 }

@@ -65,9 +65,9 @@ impl HomeShard {
         let asker = slot
             .zip(request.from.as_ref())
             .and_then(|(slot, from)| slot.home.account.session_at(from));
-        let Some(port) = asker.and_then(|session| self.ports.get_mut(&session)) else {
+        let Some(port) = asker.and_then(|session| self.sessions.ports.get_mut(&session)) else {
             let error = Condition::ServiceUnavailable.into();
-            return self.bounce(&request, &error, permit);
+            return self.dispatcher.bounce(&request, &error, permit);
         };
         let turn = port
             .results
@@ -76,10 +76,10 @@ impl HomeShard {
         if Arc::strong_count(turn) > QUERIES {
             self.metrics.shared.exceeded(Limit::Tasks);
             let error = Condition::ResourceConstraint.into();
-            return self.bounce(&request, &error, permit);
+            return self.dispatcher.bounce(&request, &error, permit);
         }
         let (turn, reader) = (Arc::clone(turn), Reader::new(&port.port));
-        let (shards, index) = (Arc::clone(&self.shards), self.index);
+        let (shards, index) = self.store.tasks.address();
         let (asked, permit) = (request.clone(), permit.cloned());
         let task = async move {
             // One page at a time is in memory for a session.
@@ -92,13 +92,14 @@ impl HomeShard {
             };
             shards.tell(index, replied).await;
         };
-        if self.scope.spawn("results", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-            self.todo.push_back(Todo::Replied(Box::new(Replied {
-                request,
-                answer: Err(Condition::ResourceConstraint.into()),
-                permit: None,
-            })));
+        if !self.store.tasks.spawn("results", task) {
+            self.dispatcher
+                .todo
+                .push_back(Todo::Replied(Box::new(Replied {
+                    request,
+                    answer: Err(Condition::ResourceConstraint.into()),
+                    permit: None,
+                })));
         }
     }
 }

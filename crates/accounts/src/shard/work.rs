@@ -1,26 +1,18 @@
 //! Handling the inputs of an account one after the other, with the store in between.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{Limit, Permit, Source};
 use rookery_stanza::{BareJid, Condition, Kind};
-use rookery_telemetry::Span;
-use tokio::sync::RwLock;
-use tokio::time::timeout;
 
+use super::HomeShard;
 use super::message::{Answered, Written};
 use super::slot::Slot;
 use super::slots::SlotIndex;
-use super::store::Job;
-use super::{HomeShard, Todo};
 use crate::account::{
-    Answers, Broken, Cause, Context, Done, Effect, Input, Next, PendingSteps, Step, Then, Waiting,
+    Broken, Cause, Context, Done, Effect, Input, Next, PendingSteps, Step, Then, Waiting,
 };
 use crate::metrics::{Outcome, Queue};
-
-/// How long the store may take. Whatever waits for it then goes back to its sender with an error.
-pub(super) const STORE_TIME: Duration = Duration::from_secs(15);
 
 /// How long a stanza may wait before the store is asked about it. It goes back then, too: a home settles whatever comes
 /// to it within half a minute.
@@ -45,7 +37,7 @@ impl HomeShard {
         {
             return self.refuse(input, Condition::NotAuthorized, cause.permit.as_ref());
         }
-        if self.remote.is_some() && !self.admits(account, &input, cause.source) {
+        if (self.remote.as_ref()).is_some_and(|it| !it.admits(account, &input, cause.source)) {
             return;
         }
         if let Input::Bind(_) = input {
@@ -107,6 +99,7 @@ impl HomeShard {
     fn make_room(&mut self) {
         if self.slots.len()
             > self
+                .sessions
                 .ports
                 .len()
                 .saturating_add(self.rules.config.get().idle_accounts)
@@ -141,7 +134,7 @@ impl HomeShard {
                     session,
                     undelivered,
                 } => {
-                    if let Some(port) = self.ports.get_mut(&session.id) {
+                    if let Some(port) = self.sessions.ports.get_mut(&session.id) {
                         undelivered.append(&mut port.outgoing);
                     }
                 }
@@ -166,9 +159,10 @@ impl HomeShard {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
+        let todo = &mut self.dispatcher.todo;
         match slot.home.end(turn, first) {
-            Then::Write(steps) => self.write(place, steps),
-            Then::Open => self.load(place),
+            Then::Write(steps) => self.store.write(place, slot, steps, todo),
+            Then::Open => self.store.open(slot, self.rules.features.clone(), todo),
             Then::Rest => self.rest(place),
             Then::Wait | Then::Leave => {}
         }
@@ -193,60 +187,6 @@ impl HomeShard {
         if slot.has_changed() {
             let account = slot.home.account.jid().clone();
             self.tell_states(&account);
-        }
-    }
-
-    /// Has the store make the writes of these steps.
-    fn write(&mut self, place: SlotIndex, mut steps: PendingSteps) {
-        let Some(slot) = self.slots.get_mut(place) else {
-            return;
-        };
-        self.jobs += 1;
-        let number = self.jobs;
-        let account = slot.home.account.jid().clone();
-        let mut job = Job::new(account, slot.home.account.epoch());
-        for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
-            job.add(&mut write.change);
-        }
-        let confirming = job.reads().then(|| slot.confirming());
-        if confirming.is_some() {
-            self.gathered.hurry();
-        }
-        let joins = self.entities.log.syncs_together();
-        let span = steps
-            .iter()
-            .find_map(|(_, cause)| cause.permit.as_ref()?.span())
-            .map(|span| span.child("store.write"));
-        let small = if joins { job.take_small() } else { None };
-        let is_alone = joins && small.is_none();
-        slot.home.scheduler.start_job(number, steps, is_alone);
-        match small {
-            Some(messages) => self.append(place, number, messages, span),
-            None => self.run(place, number, (job, span), confirming),
-        }
-    }
-
-    /// Has the store do a job.
-    fn run(
-        &mut self,
-        place: SlotIndex,
-        number: u64,
-        (job, span): (Job, Option<Span>),
-        confirming: Option<Arc<RwLock<()>>>,
-    ) {
-        let entities = self.entities.clone();
-        let (index, shards) = (self.index, Arc::clone(&self.shards));
-        let task = async move {
-            let answers = timeout(STORE_TIME, job.run(&entities, confirming.as_deref())).await;
-            let answers = answers.unwrap_or_else(|_| Answers::none());
-            drop(span);
-            let written = Written::one(place, number, answers);
-            shards.tell(index, written).await;
-        };
-        if self.scope.spawn_here("account-write", task).is_err() {
-            self.metrics.shared.exceeded(Limit::Tasks);
-            let written = Written::one(place, number, Answers::none());
-            self.todo.push_back(Todo::Written(written));
         }
     }
 
@@ -322,8 +262,9 @@ impl HomeShard {
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
         let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIME > now + WAIT_TIME);
         let before = if has_failed_over { long_before } else { before };
-        self.take_back(before);
-        let remote = self.take_overdue_remote(long_before);
+        self.dispatcher.take_back(before);
+        let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
+        let remote = remote.unwrap_or_default();
         // Another node may resend before this one has learnt of the failure.
         let limit = |waits_for_nodes: bool, source: Source| {
             if waits_for_nodes || source != Source::Here {
@@ -352,7 +293,7 @@ impl HomeShard {
                 let returned = Effect::Return(session.id, stanza, Box::new(error()));
                 self.perform(&account, returned, permit);
             }
-            Input::Received(stanza, _) => self.bounce(&stanza, &error(), permit),
+            Input::Received(stanza, _) => self.dispatcher.bounce(&stanza, &error(), permit),
             Input::Bind(bind) => self.bound(None, bind.session, Err(Box::new(error())), permit),
             _ => {}
         }
@@ -362,9 +303,10 @@ impl HomeShard {
     fn neglect(&mut self, account: &BareJid, input: Input, permit: Option<&Permit>) {
         match input {
             Input::Received(stanza, _) => {
-                self.send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
+                self.dispatcher
+                    .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
             }
-            Input::Probed { from } => self.probed_in_vain(account, from),
+            Input::Probed { from } => self.store.probed_in_vain(account, from, &self.rules),
             // Its home may have fallen with another node: its resource is free for others all the same.
             Input::Unbound { session, .. } => {
                 self.perform(account, Effect::Forget(session.id), permit);

@@ -109,7 +109,7 @@ impl FarSession {
     }
 
     /// Tells its node what is known of it, if that has changed.
-    pub(super) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
+    pub(in crate::shard) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
         let mut told = self.state.lock();
         if *told != state {
             told.clone_from(&state);

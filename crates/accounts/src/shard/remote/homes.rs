@@ -9,7 +9,7 @@ use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::super::HomeShard;
-use super::{Behind, Location};
+use super::{Behind, Location, Remote};
 use crate::account::{Cause, Input, Waiting};
 use crate::metrics::{Queue, Stale};
 
@@ -48,34 +48,30 @@ impl RemoteHome {
     }
 }
 
-// === impl HomeShard ===
+// === impl Remote ===
 
-impl HomeShard {
+impl Remote {
     /// Where something from here goes, if a home on another node was written to before.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
-        let remote = self.remote.as_mut()?;
-        let home = remote.homes.get(account)?;
+        let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
             return Some(Location::Waits);
         }
-        let there = remote.nodes.home(account);
+        let there = self.nodes.home(account);
         if there == Some(home.outbox.owner()) {
             return there.map(Location::There);
         }
-        if home.is_needed(&*remote.nodes) {
+        if home.is_needed(&*self.nodes) {
             self.recall(account);
             return Some(Location::Waits);
         }
-        remote.homes.remove(account);
+        self.homes.remove(account);
         None
     }
 
     /// Asks a node that is not the home of an account any more for what it has not begun.
     fn recall(&mut self, account: &BareJid) {
-        let Some(remote) = &mut self.remote else {
-            return;
-        };
-        let Some(home) = remote.homes.get_mut(account) else {
+        let Some(home) = self.homes.get_mut(account) else {
             return;
         };
         if !home.outbox.recall() {
@@ -83,14 +79,32 @@ impl HomeShard {
         }
         let recall = Envelope::from(PeerMessage::Recall(account.clone()));
         // If that node is gone, everything comes back.
-        if let Ok(number) = remote.nodes.post(home.outbox.owner(), recall) {
+        if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
         }
     }
 
+    /// Refuses what has waited too long for other nodes.
+    pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<Waiting> {
+        let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
+        let moving = self.homes.iter_mut();
+        let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
+        let held = moving.into_values();
+        let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
+        let behind = self.behind.values_mut();
+        held.chain(behind.flat_map(|it| it.waiting.take_overdue(|_| before)))
+            .collect()
+    }
+}
+
+// === impl HomeShard ===
+
+impl HomeShard {
     /// The home of an account may be elsewhere now: its sessions here register there.
     pub(super) fn follow_home(&mut self, account: &BareJid) {
-        self.known_location(account);
+        if let Some(remote) = &mut self.remote {
+            remote.known_location(account);
+        }
     }
 
     /// Something waits until it is known what comes back from the former home.
@@ -119,8 +133,10 @@ impl HomeShard {
             self.metrics.stale.of(Stale::PassedOn).increment();
             self.came_back(from, envelope, Outbox::returned);
         }
-        let remote = self.remote.as_mut();
-        let home = remote.and_then(|remote| remote.homes.get_mut(&back.key));
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let home = remote.homes.get_mut(&back.key);
         let outbox = home.map(|home| &mut home.outbox);
         let Some(outbox) = outbox.filter(|it| it.owner() == from && it.is_moving()) else {
             return;
@@ -129,7 +145,7 @@ impl HomeShard {
         if outbox.is_recalled() {
             self.go_on(&back.key);
         } else {
-            self.recall(&back.key);
+            remote.recall(&back.key);
         }
     }
 
@@ -182,7 +198,7 @@ impl HomeShard {
         }
         for id in &sessions {
             let is_its = |(input, _): &&Waiting| matches!(input, Input::Suspend(it) if it == id);
-            if let Some(port) = self.ports.get_mut(id) {
+            if let Some(port) = self.sessions.ports.get_mut(id) {
                 // The former home answers nothing more.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
@@ -253,24 +269,6 @@ impl HomeShard {
         }
         self.let_go_of_fallen(node);
         self.look_after_gathering();
-    }
-
-    /// Refuses what has waited too long for other nodes.
-    pub(in crate::shard) fn take_overdue_remote(
-        &mut self,
-        before: std::time::Instant,
-    ) -> Vec<Waiting> {
-        let Some(remote) = &mut self.remote else {
-            return Vec::new();
-        };
-        let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
-        let moving = remote.homes.iter_mut();
-        let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
-        let held = moving.into_values();
-        let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
-        let behind = remote.behind.values_mut();
-        held.chain(behind.flat_map(|it| it.waiting.take_overdue(|_| before)))
-            .collect()
     }
 }
 

@@ -7,11 +7,46 @@ use rookery_delivery::{Delivery, Permit, SessionId, Source};
 use rookery_stanza::{BareJid, Kind};
 
 use super::super::HomeShard;
+use super::super::slots::Slots;
+use super::Remote;
 use crate::account::{Cause, Input, Waiting};
 use crate::metrics::{HomeMove, Outcome};
 
 /// What a session was not handed any more, and who sent it: it is not settled before the next home has it.
 type Late = (Vec<Delivery>, Vec<Permit>);
+
+// === impl Remote ===
+
+impl Remote {
+    pub(super) fn see_whether_it_leaves(&mut self, account: &BareJid, slots: &mut Slots) {
+        if let Some(slot) = slots.of(account)
+            && self.nodes.home(account).is_some()
+        {
+            slot.home.scheduler.is_leaving = true;
+            self.leaving.insert(account.clone());
+        }
+    }
+
+    /// The nodes are others now: accounts without a session may belong elsewhere.
+    pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut Slots) {
+        let mut leaving = Vec::new();
+        for slot in slots.watched() {
+            let account = slot.home.account.jid();
+            let is_idle = slot.home.account.is_idle() && account.local().is_some();
+            if is_idle && self.nodes.home(account).is_some() {
+                leaving.push(account.clone());
+            }
+        }
+        for account in leaving {
+            self.see_whether_it_leaves(&account, slots);
+        }
+    }
+
+    /// Tells other nodes what they get back.
+    pub(in crate::shard) fn send_back(&mut self) {
+        self.returns.post(&*self.nodes);
+    }
+}
 
 // === impl HomeShard ===
 
@@ -25,7 +60,9 @@ impl HomeShard {
 
     /// A node wants back what has not begun of its peer messages about an account.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
-        self.see_whether_it_leaves(account);
+        if let Some(remote) = &mut self.remote {
+            remote.see_whether_it_leaves(account, &mut self.slots);
+        }
         // A home that gathers may wait for that node to register its sessions, which that node does after the answer.
         if self.slots.of(account).is_some_and(|it| !it.is_gathering()) {
             return self.enter(account, Input::Recall, cause);
@@ -48,7 +85,7 @@ impl HomeShard {
     /// What waited for a home here goes back.
     pub(super) fn give_back_unbegun(&mut self, account: &BareJid, input: &Input, cause: &Cause) {
         if let Input::Bind(bind) = input {
-            self.binding.remove(&bind.session);
+            self.sessions.binding.remove(&bind.session);
         }
         if let Input::Received(stanza, _) = input
             && let Kind::Message(_) = stanza.kind
@@ -58,36 +95,13 @@ impl HomeShard {
         self.give_back(account, cause);
     }
 
-    /// Tells other nodes what they get back.
-    pub(in crate::shard) fn send_back(&mut self) {
-        if let Some(remote) = &mut self.remote {
-            remote.returns.post(&*remote.nodes);
-        }
-    }
-
     /// The home of an account has moved, as the routing table says.
     pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
-        self.see_whether_it_leaves(account);
+        if let Some(remote) = &mut self.remote {
+            remote.see_whether_it_leaves(account, &mut self.slots);
+        }
         self.follow_home(account);
         self.look_after_leaving();
-    }
-
-    /// The nodes are others now: accounts without a session may belong elsewhere.
-    pub(in crate::shard) fn nodes_changed(&mut self) {
-        let Some(remote) = &mut self.remote else {
-            return;
-        };
-        let mut leaving = Vec::new();
-        for slot in self.slots.watched() {
-            let account = slot.home.account.jid();
-            let is_idle = slot.home.account.is_idle() && account.local().is_some();
-            if is_idle && remote.nodes.home(account).is_some() {
-                leaving.push(account.clone());
-            }
-        }
-        for account in leaving {
-            self.see_whether_it_leaves(&account);
-        }
     }
 
     /// A later home has opened the log of an account.
@@ -96,18 +110,6 @@ impl HomeShard {
             slot.shared().fenced_by = epoch;
         }
         if let Some(remote) = &mut self.remote {
-            remote.leaving.insert(account.clone());
-        }
-    }
-
-    pub(super) fn see_whether_it_leaves(&mut self, account: &BareJid) {
-        let Some(remote) = &mut self.remote else {
-            return;
-        };
-        if let Some(slot) = self.slots.of(account)
-            && remote.nodes.home(account).is_some()
-        {
-            slot.home.scheduler.is_leaving = true;
             remote.leaving.insert(account.clone());
         }
     }
@@ -179,12 +181,13 @@ impl HomeShard {
             self.metrics.online(account.domain(), -1);
         }
         self.metrics.moves.of(HomeMove::Left).increment();
-        let here = self.sessions_here(account);
+        let here = self.remote.as_ref().map(|it| it.sessions_here(account));
+        let here = here.unwrap_or_default();
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
             self.hand_over_to(id);
             if here.contains(&id) {
-                self.keep_state(id, state, rows, &unnoted);
+                self.sessions.keep_state(id, state, rows, &unnoted);
                 sessions.push(id);
             } else {
                 late.push(self.part_with_one_elsewhere(account, id, &state));
@@ -198,13 +201,13 @@ impl HomeShard {
         own.extend(self.give_back_all(account, waiting));
         self.register_and_send(account, (sessions, Vec::new()), sent, own);
         for (session, batch) in held {
-            self.give_back_to_home(account, session, batch);
+            self.dispatcher.todo.undelivered(account, session, batch);
         }
     }
 
     /// A session that lives on another node, or does so by now: what it was not handed any more.
     fn part_with_one_elsewhere(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> Late {
-        let Some(port) = self.ports.get_mut(&id) else {
+        let Some(port) = self.sessions.ports.get_mut(&id) else {
             return Late::default();
         };
         let permits = std::mem::take(&mut port.permits);
@@ -216,7 +219,7 @@ impl HomeShard {
             far.tell_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
-        self.ports.remove(&id);
+        self.sessions.ports.remove(&id);
         (rest, permits)
     }
 
@@ -240,7 +243,8 @@ impl HomeShard {
                     late.push(self.part_with_one_elsewhere(account, id, &session.state));
                 } else if !sessions.contains(&id) {
                     let (state, rows) = (session.state.clone(), session.unconfirmed.clone());
-                    self.keep_state(id, state, rows, &session.confirmed);
+                    self.sessions
+                        .keep_state(id, state, rows, &session.confirmed);
                     sessions.push(id);
                 }
             }

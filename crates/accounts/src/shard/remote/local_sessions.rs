@@ -1,37 +1,20 @@
 //! Sessions that live here and have their homes elsewhere, and those that come here or leave.
 
-use std::collections::VecDeque;
-
-use bytes::Bytes;
 use rookery_delivery::{
-    Custody, Delivery, FromSession, NodeId, PeerMessage, Permit, ReceivedSession, Refusal,
-    Registration, SessionId, SessionKey, Source, ToSession,
+    Custody, Delivery, FromSession, NodeId, PeerMessage, Permit, ReceivedSession, Registration,
+    SessionId, SessionKey, Source, ToSession,
 };
-use rookery_stanza::{BareJid, Kind, RowId};
+use rookery_stanza::{BareJid, Kind};
 
-use super::super::outbox::Port;
-use super::super::{HomeShard, Todo};
+use super::super::HomeShard;
+use super::super::sessions::Port;
 use super::Location;
 use super::homes::RemoteHome;
-use crate::account::{Cause, Home, Input, Unconfirmed, Waiting};
-use crate::metrics::{SessionState, Stale};
-
-/// Rows that a session has confirmed of late: of so many is remembered that they need not come again.
-const CONFIRMED: usize = 200;
+use crate::account::{Cause, Home, Input, Waiting};
+use crate::metrics::Stale;
 
 /// Bytes that wait for the client of a session before its home, elsewhere, hears of it.
 const MUCH: usize = 64 * 1024;
-
-/// What is known of a session here whose home is elsewhere: its node says so to the next home.
-#[derive(Debug, Default)]
-pub(in crate::shard) struct Known {
-    /// What its home has said of it.
-    pub(super) state: Bytes,
-    /// Rows that it was handed, and that its client has not confirmed.
-    pub(super) unconfirmed: Unconfirmed,
-    /// The last ones that it has confirmed: its home may fall or leave before the log has noted that.
-    pub(super) confirmed: VecDeque<RowId>,
-}
 
 // === impl HomeShard: sessions here, with their homes elsewhere ===
 
@@ -48,18 +31,21 @@ impl HomeShard {
                     self.follow_home(&account);
                 }
             }
-            ToSession::Deliver(batch) => self.deliver_all(&account, key.id, batch),
+            ToSession::Deliver(batch) => {
+                let todo = &mut self.dispatcher.todo;
+                self.sessions.deliver_all(&account, key.id, batch, todo);
+            }
             ToSession::Close(reason) => self.close(key.id, reason),
             ToSession::State(state) => {
-                if let Some(port) = self.ports.get_mut(&key.id) {
+                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
                     port.known.get_or_insert_default().state = state;
-                } else if let Some(binding) = self.binding.get_mut(&key.id) {
+                } else if let Some(binding) = self.sessions.binding.get_mut(&key.id) {
                     binding.state = state;
                 }
             }
             ToSession::Suspended => {
                 self.hand_over_to(key.id);
-                if let Some(port) = self.ports.get_mut(&key.id) {
+                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
                     let known = port.known.as_deref();
                     let state = known.map(|known| known.state.clone());
                     port.suspended(state.unwrap_or_default());
@@ -68,7 +54,7 @@ impl HomeShard {
             ToSession::Released => {
                 let rest = self.part_with_session(&account, key.id);
                 if !rest.is_empty() {
-                    self.give_back_to_home(&account, key.id, rest);
+                    self.dispatcher.todo.undelivered(&account, key.id, rest);
                 }
                 if let Some(remote) = &mut self.remote {
                     if let Some(home) = remote.homes.get_mut(&account) {
@@ -83,7 +69,7 @@ impl HomeShard {
     /// A session lives here whose home is, or was of late, on that node.
     fn lives_here(&mut self, account: &BareJid, session: SessionId, node: NodeId) {
         if let Some(remote) = &mut self.remote
-            && let Some(port) = self.ports.get_mut(&session)
+            && let Some(port) = self.sessions.ports.get_mut(&session)
         {
             port.known.get_or_insert_default();
             let home = remote.homes.entry(account.clone());
@@ -96,7 +82,8 @@ impl HomeShard {
 
     /// Keeps the state of a session that has ended until its home confirms that.
     pub(super) fn keep_ended(&mut self, account: &BareJid, session: SessionId) {
-        if let (Some(mut ended), Some(remote)) = (self.registration(session), &mut self.remote)
+        if let (Some(mut ended), Some(remote)) =
+            (self.sessions.registration(session), &mut self.remote)
             && let Some(home) = remote.homes.get_mut(account)
         {
             ended.is_suspended = false;
@@ -110,66 +97,17 @@ impl HomeShard {
         account: &BareJid,
         session: SessionId,
     ) -> Vec<Delivery> {
-        if !self.ports.get(&session).is_some_and(Port::is_here) {
+        if !self.sessions.ports.get(&session).is_some_and(Port::is_here) {
             return Vec::new();
         }
-        let Some(port) = self.ports.remove(&session) else {
+        let Some(port) = self.sessions.remove(session) else {
             return Vec::new();
         };
-        self.metrics.session(port.jid.domain(), port.state, -1);
         let remote = self.remote.as_mut();
         if let Some(home) = remote.and_then(|remote| remote.homes.get_mut(account)) {
             home.sessions.retain(|it| *it != session);
         }
         port.outgoing
-    }
-
-    /// The client of a session here has these rows.
-    pub(super) fn note_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
-        let port = self.ports.get_mut(&session);
-        if let Some(known) = port.and_then(|port| port.known.as_mut()) {
-            for row in rows {
-                known.unconfirmed.remove(*row);
-                known.confirmed.push_back(*row);
-            }
-            let surplus = known.confirmed.len().saturating_sub(CONFIRMED);
-            known.confirmed.drain(..surplus);
-        }
-    }
-
-    /// Puts a batch from another node into the outgoing batch of a session.
-    fn deliver_all(&mut self, account: &BareJid, session: SessionId, batch: Vec<Delivery>) {
-        if let Some(port) = self.ports.get_mut(&session) {
-            let known = port.known.get_or_insert_default();
-            for row in batch.iter().filter_map(|delivery| delivery.custody.row()) {
-                known.unconfirmed.add(row);
-            }
-            if port.outgoing.is_empty() {
-                self.outbox.touched.push(session);
-            }
-            port.outgoing.extend(batch);
-        } else if let Some(binding) = self.binding.get_mut(&session) {
-            binding.early.extend(batch);
-        } else {
-            let stale = self.metrics.stale.of(Stale::GivenBack);
-            stale.add(batch.len() as u64);
-            self.give_back_to_home(account, session, batch);
-        }
-    }
-
-    /// Returns deliveries for a session that is gone to its home.
-    pub(in crate::shard) fn give_back_to_home(
-        &mut self,
-        account: &BareJid,
-        session: SessionId,
-        batch: Vec<Delivery>,
-    ) {
-        let refused = Input::Refused {
-            session,
-            why: Refusal::Gone,
-            batch,
-        };
-        self.todo.push_back(Todo::Input(account.clone(), refused));
     }
 
     /// What a session was not handed any more when it went to another node is sent to it there.
@@ -205,13 +143,13 @@ impl HomeShard {
         let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
         match arrived {
             Some(arrived) => self.register_arrived(key, arrived),
-            None => self.unbound(key),
+            None => self.dispatcher.todo.unbound(key),
         }
     }
 
     fn register_arrived(&mut self, key: SessionKey, arrived: ReceivedSession) {
         let account = key.jid.bare();
-        let registration = self.move_in(&key, arrived);
+        let registration = self.sessions.move_in(&key, arrived);
         let there = self.remote.as_ref().and_then(|it| it.nodes.home(&account));
         let own = self.remote.as_ref().map(|it| it.nodes.own());
         match (there, own) {
@@ -219,8 +157,9 @@ impl HomeShard {
                 self.lives_here(&account, key.id, node);
                 if self.location(&account, Source::Here) == Location::There(node) {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
-                    let permit = self.empty_permit().by(&self.shards.registering);
-                    self.post(node, [&account], message, Some(permit));
+                    let permit = self.remote.as_ref().map(|it| it.empty_permit());
+                    let permit = permit.map(|it| it.by(&self.shards.registering));
+                    self.post(node, [&account], message, permit);
                 }
             }
             (_, Some(own)) => self.register(own, &account, vec![registration]),
@@ -244,7 +183,7 @@ impl HomeShard {
         let local_sessions = self.shards.local_sessions.get();
         let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
         let Some(arrived) = arrived else {
-            return self.unbound(key);
+            return self.dispatcher.todo.unbound(key);
         };
         let Registration {
             state, unconfirmed, ..
@@ -255,36 +194,6 @@ impl HomeShard {
             ..arrived
         };
         self.register_arrived(key, arrived);
-    }
-
-    /// A session takes deliveries here, and waits for its client.
-    fn move_in(&mut self, key: &SessionKey, arrived: ReceivedSession) -> Registration {
-        let ReceivedSession {
-            port,
-            state,
-            unconfirmed,
-        } = arrived;
-        let outgoing = self.ports.remove(&key.id).map(|former| {
-            if former.is_here() {
-                let host = former.jid.domain();
-                self.metrics.session(host, former.state, -1);
-            }
-            former.outgoing
-        });
-        let detached = SessionState::Detached;
-        self.metrics.session(key.jid.domain(), detached, 1);
-        let mut port = Port::here(port, key.jid.clone(), detached);
-        port.outgoing = outgoing.unwrap_or_default();
-        self.ports.insert(key.id, port);
-        self.outbox.touched.push(key.id);
-        self.keep_state(key.id, state.clone(), unconfirmed.clone(), &[]);
-        Registration {
-            key: key.clone(),
-            state,
-            unconfirmed,
-            confirmed: Vec::new(),
-            is_suspended: false,
-        }
     }
 
     /// A session that lived here lives on another node from now on.
@@ -314,7 +223,11 @@ impl HomeShard {
         let Some(remote) = &mut self.remote else {
             return;
         };
-        let port = self.ports.get(&session).filter(|port| port.known.is_some());
+        let port = self
+            .sessions
+            .ports
+            .get(&session)
+            .filter(|port| port.known.is_some());
         if port.is_some_and(|port| port.port.queued() >= MUCH)
             && remote.crowded.iter().all(|(known, _)| *known != session)
         {
@@ -330,7 +243,7 @@ impl HomeShard {
             _ => return,
         };
         for (session, is_told) in crowded {
-            let Some(port) = self.ports.get(&session) else {
+            let Some(port) = self.sessions.ports.get(&session) else {
                 continue;
             };
             // What is read by nobody for now does not hold up what is still to come.

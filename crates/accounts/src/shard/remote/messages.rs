@@ -9,7 +9,8 @@ use rookery_delivery::{
 };
 use rookery_stanza::{BareJid, Condition, Jid, Kind};
 
-use super::super::{Binding, HomeShard};
+use super::super::HomeShard;
+use super::super::sessions::Binding;
 use super::Location;
 use super::homes::RemoteHome;
 use super::returned::input_of;
@@ -66,18 +67,18 @@ impl HomeShard {
                 (session, FromSession::Unbind(undelivered))
             }
             Input::Detached { session, waiting } => {
-                self.count_as(session, SessionState::Detached);
-                self.resume_port(session);
+                self.sessions.count_as(session, SessionState::Detached);
+                self.sessions.resume_port(session);
                 (by(session), FromSession::Detached(waiting))
             }
             Input::Connected(session, state) => {
-                self.count_as(session, state.into());
-                self.resume_port(session);
+                self.sessions.count_as(session, state.into());
+                self.sessions.resume_port(session);
                 (by(session), FromSession::Connected(state))
             }
             Input::Suspend(session) => (by(session), FromSession::Suspend),
             Input::Confirmed { session, rows } => {
-                self.note_confirmed(session, &rows);
+                self.sessions.note_confirmed(session, &rows);
                 (by(session), FromSession::Confirmed(rows))
             }
             Input::Refused {
@@ -160,7 +161,8 @@ impl HomeShard {
                 Input::Sent { stanza, .. } | Input::Received(stanza, _)
                     if !stanza.kind.is_answerable() =>
                 {
-                    self.drop_parcel(&Stanzas::One(stanza.clone(), None));
+                    self.dispatcher
+                        .drop_parcel(&Stanzas::One(stanza.clone(), None));
                 }
                 _ => self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref()),
             }
@@ -305,7 +307,11 @@ impl HomeShard {
         let account = key.jid.bare();
         match &said {
             FromSession::Queued(bytes) => {
-                let far = self.ports.get(&key.id).and_then(|port| port.far.as_ref());
+                let far = self
+                    .sessions
+                    .ports
+                    .get(&key.id)
+                    .and_then(|port| port.far.as_ref());
                 return far.into_iter().for_each(|far| far.reports(*bytes));
             }
             FromSession::Bind(_) if self.location(&account, cause.source) == Location::Here => {
@@ -326,11 +332,13 @@ impl HomeShard {
     /// A session that lives elsewhere waits for its resource.
     fn expect_binding(&mut self, key: &SessionKey, source: Source) {
         // One that is bound asks again when a node has fallen, and is not answered twice.
-        let is_known = self.binding.contains_key(&key.id) || self.ports.contains_key(&key.id);
+        let is_known = self.sessions.binding.contains_key(&key.id)
+            || self.sessions.ports.contains_key(&key.id);
         if let (Source::Node { node, .. }, false) = (source, is_known)
-            && let Some(far) = self.far_session(key, node)
+            && let Some(remote) = &self.remote
         {
-            self.binding.insert(key.id, Binding::there(far));
+            let far = remote.far_session(key, node);
+            self.sessions.binding.insert(key.id, Binding::there(far));
         }
     }
 }

@@ -20,6 +20,7 @@ mod leaving;
 mod local_sessions;
 mod messages;
 mod registering;
+mod releasing;
 mod returned;
 mod sessions;
 
@@ -28,22 +29,24 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rookery_delivery::{
-    Close, InFlight, NodeId, Nodes, PeerMessage, Permit, SessionId, SessionKey, Source,
-};
+use rookery_delivery::{Close, InFlight, NodeId, Nodes, PeerMessage, Services, SessionId, Source};
 use rookery_homes::Returns;
+use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
 use super::HomeShard;
+use super::slots::Slots;
 use crate::account::{Cause, Ingress, Input, Inputs};
 
 pub(super) use far_session::FarSession;
 use homes::RemoteHome;
-pub(super) use local_sessions::Known;
+use releasing::Released;
 
 /// What a shard knows of other nodes.
 pub(super) struct Remote {
     nodes: Arc<dyn Nodes>,
+    services: Services,
+    clock: Clock,
     /// What messages are recognised by that clients here send to homes elsewhere.
     ingress: Ingress,
     /// The homes on other nodes that were written to of late, or that have sessions here.
@@ -68,17 +71,6 @@ pub(super) struct Remote {
     closing: Vec<(BareJid, Close)>,
     /// Sessions whose homes are elsewhere and for whose clients much waits; whether their homes know.
     crowded: Vec<(SessionId, bool)>,
-}
-
-/// A session that its home has let go.
-struct Released {
-    session: SessionKey,
-    far: Option<Arc<FarSession>>,
-    /// The credit of whoever let it go.
-    permit: Option<Permit>,
-    /// Its departures from rooms, and until when they are waited for, in unix milliseconds.
-    departures: InFlight,
-    until: u64,
 }
 
 /// What the sessions of an account have sent after its home moved. Their credit bounds it.
@@ -106,9 +98,16 @@ enum Location {
 
 impl Remote {
     /// `ingress` is a number that nobody else has.
-    pub(super) fn new(nodes: Arc<dyn Nodes>, ingress: u64) -> Self {
+    pub(super) fn new(
+        nodes: Arc<dyn Nodes>,
+        services: Services,
+        clock: Clock,
+        ingress: u64,
+    ) -> Self {
         Self {
             nodes,
+            services,
+            clock,
             ingress: Ingress::new(ingress),
             homes: HashMap::new(),
             behind: BTreeMap::new(),
@@ -121,6 +120,33 @@ impl Remote {
             released: Vec::new(),
             closing: Vec::new(),
             crowded: Vec::new(),
+        }
+    }
+
+    /// Where an input for an account goes.
+    fn location(&mut self, account: &BareJid, source: Source, slots: &mut Slots) -> Location {
+        if source == Source::Here
+            && let Some(location) = self.known_location(account)
+        {
+            return location;
+        }
+        if let Source::Node { node, .. } = source
+            && self.returns.is_returning(node, account)
+        {
+            return Location::Back;
+        }
+        let there = self.nodes.home(account);
+        // What was for a home that has moved goes to the next one with the rest, in order.
+        if slots.find(account).is_some() {
+            if there.is_some() {
+                self.see_whether_it_leaves(account, slots);
+            }
+            return Location::Here;
+        }
+        match (there, source) {
+            (None, _) => Location::Here,
+            (Some(node), Source::Here) => Location::There(node),
+            (Some(_), Source::Node { .. }) => Location::Back,
         }
     }
 
@@ -172,34 +198,11 @@ impl HomeShard {
         }
     }
 
-    /// Where something about an account goes.
     fn location(&mut self, account: &BareJid, source: Source) -> Location {
         // A host is on every node.
-        if self.remote.is_none() || account.local().is_none() {
-            return Location::Here;
-        }
-        if source == Source::Here
-            && let Some(location) = self.known_location(account)
-        {
-            return location;
-        }
-        if let (Some(remote), Source::Node { node, .. }) = (&self.remote, source)
-            && remote.returns.is_returning(node, account)
-        {
-            return Location::Back;
-        }
-        let there = self.remote.as_ref().and_then(|it| it.nodes.home(account));
-        // What was for a home that has moved goes to the next one with the rest, in order.
-        if self.slots.find(account).is_some() {
-            if there.is_some() {
-                self.see_whether_it_leaves(account);
-            }
-            return Location::Here;
-        }
-        match (there, source) {
-            (None, _) => Location::Here,
-            (Some(node), Source::Here) => Location::There(node),
-            (Some(_), Source::Node { .. }) => Location::Back,
+        match self.remote.as_mut().filter(|_| account.local().is_some()) {
+            Some(remote) => remote.location(account, source, &mut self.slots),
+            None => Location::Here,
         }
     }
 

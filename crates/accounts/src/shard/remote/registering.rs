@@ -2,19 +2,56 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use bytes::Bytes;
-use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, SessionKey, Source};
-use rookery_stanza::{BareJid, RowId};
+use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, Source};
+use rookery_stanza::BareJid;
 
 use super::super::HomeShard;
 use super::super::slot::Gathering;
-use super::Location;
-use super::local_sessions::Known;
+use super::super::slots::Slots;
+use super::{Location, Remote};
 use crate::account::{Input, PendingSteps, Waiting};
 use crate::metrics::HomeMove;
 
 /// How long a home waits for a session that has moved to register, in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
+
+// === impl Remote ===
+
+impl Remote {
+    /// Ends the wait of the homes whose sessions have all registered, or have ended.
+    fn take_gathered(&mut self, slots: &mut Slots, now: u64) -> Vec<BareJid> {
+        let own = self.nodes.own();
+        let mut complete = Vec::new();
+        self.gathering.retain(|account| {
+            let Some(slot) = slots.of(account) else {
+                return false;
+            };
+            let there = self.nodes.sessions(account);
+            // A node that answers does not know of a session that is still on its way there.
+            let mut moved = self.nodes.moved_sessions(account);
+            moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
+            let Some(gathering) = &mut slot.shared().gathering else {
+                return false;
+            };
+            gathering.nodes.retain(|node| {
+                if *node == own {
+                    return self.homes.contains_key(account);
+                }
+                let is_there = there.iter().any(|(_, it)| it == node);
+                is_there && !self.fallen.contains(node)
+            });
+            let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
+                || gathering.since + ARRIVAL_TIMEOUT < now;
+            let is_complete = gathering.nodes.is_empty() && have_arrived;
+            if is_complete {
+                slot.shared().gathering = None;
+                complete.push(account.clone());
+            }
+            !is_complete
+        });
+        complete
+    }
+}
 
 // === impl HomeShard: the nodes of the sessions ===
 
@@ -34,7 +71,9 @@ impl HomeShard {
             });
             confirmed.flatten().copied()
         };
-        let living = sessions.iter().filter_map(|id| self.registration(*id));
+        let living = sessions
+            .iter()
+            .filter_map(|id| self.sessions.registration(*id));
         let mut registered: Vec<Registration> = living.chain(ended).collect();
         for session in &mut registered {
             session.confirmed.extend(confirmed(session.key.id));
@@ -61,19 +100,6 @@ impl HomeShard {
         }
     }
 
-    /// What this node knows of a session whose home is elsewhere.
-    pub(super) fn registration(&self, id: SessionId) -> Option<Registration> {
-        let port = self.ports.get(&id)?;
-        let (known, jid) = (port.known.as_deref()?, port.jid.clone());
-        Some(Registration {
-            key: SessionKey { jid, id },
-            state: known.state.clone(),
-            unconfirmed: known.unconfirmed.iter().collect(),
-            is_suspended: port.suspension.is_wanted,
-            confirmed: known.confirmed.iter().copied().collect(),
-        })
-    }
-
     /// A new home of an account wants to know of the sessions here.
     pub(super) fn asked_to_register(&mut self, account: &BareJid) {
         let Some(remote) = &mut self.remote else {
@@ -91,27 +117,6 @@ impl HomeShard {
         let home = remote.and_then(|remote| remote.homes.get(account));
         let sessions = home.map(|home| home.sessions.clone()).unwrap_or_default();
         self.register_own(account, sessions, Vec::new(), &VecDeque::new());
-    }
-
-    /// What the home of an account says of a session that lives here.
-    pub(in crate::shard) fn keep_state(
-        &mut self,
-        session: SessionId,
-        state: Bytes,
-        unconfirmed: Vec<RowId>,
-        confirmed: &[RowId],
-    ) {
-        if let Some(port) = self.ports.get_mut(&session) {
-            let mut known = Known {
-                state,
-                confirmed: confirmed.iter().copied().collect(),
-                ..Known::default()
-            };
-            for row in unconfirmed {
-                known.unconfirmed.add(row);
-            }
-            port.known = Some(Box::new(known));
-        }
     }
 }
 
@@ -169,7 +174,7 @@ impl HomeShard {
             };
             sessions.retain(|session| is_there(session.key.id));
         }
-        let is_elsewhere = |it: &super::Remote| it.nodes.home(account).is_some();
+        let is_elsewhere = |it: &Remote| it.nodes.home(account).is_some();
         if self.slots.find(account).is_none() {
             if self.remote.as_deref().is_some_and(is_elsewhere) {
                 // It registers there, when it sees that as well.
@@ -178,14 +183,15 @@ impl HomeShard {
             self.open(account);
         }
         for session in &sessions {
-            self.connect(&session.key, from);
-            if let Some(port) = self.ports.get_mut(&session.key.id) {
+            let remote = self.remote.as_ref().filter(|it| it.nodes.own() != from);
+            let far = remote.map(|it| it.far_session(&session.key, from));
+            self.sessions.connect(&session.key, far);
+            if let Some(port) = self.sessions.ports.get_mut(&session.key.id) {
                 port.is_suspended = session.is_suspended;
             }
         }
         // One that has just come here registers before those that wait for what comes back from the former home.
-        let is_first =
-            |it: &super::Remote| from == it.nodes.own() && it.homes.contains_key(account);
+        let is_first = |it: &Remote| from == it.nodes.own() && it.homes.contains_key(account);
         let is_first = self.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.slots.of(account) {
             if let Some(gathering) = &mut slot.shared().gathering {
@@ -202,65 +208,11 @@ impl HomeShard {
         self.go_on_with(account);
     }
 
-    /// Looks at an input for a home here. False if it is a report from a node that the session has left since.
-    pub(in crate::shard) fn admits(
-        &self,
-        account: &BareJid,
-        input: &Input,
-        source: Source,
-    ) -> bool {
-        let (session, remote) = match (input, &self.remote) {
-            (
-                Input::Connected(session, _)
-                | Input::Detached { session, .. }
-                | Input::Suspend(session),
-                Some(remote),
-            ) => (*session, remote),
-            _ => return true,
-        };
-        let from = match source {
-            Source::Here => remote.nodes.own(),
-            Source::Node { node, .. } => node,
-        };
-        let mut sessions = remote.nodes.sessions(account).into_iter();
-        !sessions.any(|(key, node)| key.id == session && node != from)
-    }
-
     /// Lets homes go on whose sessions have all registered, or have ended.
     pub(super) fn look_after_gathering(&mut self) {
-        let Some(remote) = &mut self.remote else {
-            return;
-        };
-        let own = remote.nodes.own();
-        let mut complete = Vec::new();
-        remote.gathering.retain(|account| {
-            let Some(slot) = self.slots.of(account) else {
-                return false;
-            };
-            let there = remote.nodes.sessions(account);
-            // A node that answers does not know of a session that is still on its way there.
-            let mut moved = remote.nodes.moved_sessions(account);
-            moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
-            let Some(gathering) = &mut slot.shared().gathering else {
-                return false;
-            };
-            gathering.nodes.retain(|node| {
-                if *node == own {
-                    return remote.homes.contains_key(account);
-                }
-                let is_there = there.iter().any(|(_, it)| it == node);
-                is_there && !remote.fallen.contains(node)
-            });
-            let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
-                || gathering.since + ARRIVAL_TIMEOUT < self.now;
-            let is_complete = gathering.nodes.is_empty() && have_arrived;
-            if is_complete {
-                slot.shared().gathering = None;
-                complete.push(account.clone());
-            }
-            !is_complete
-        });
-        for account in complete {
+        let remote = self.remote.as_mut();
+        let complete = remote.map(|it| it.take_gathered(&mut self.slots, self.now));
+        for account in complete.unwrap_or_default() {
             self.metrics.moves.of(HomeMove::Arrived).increment();
             self.go_on_with(&account);
         }

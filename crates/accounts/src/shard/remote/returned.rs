@@ -83,7 +83,8 @@ impl HomeShard {
         match &mut envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
                 self.metrics.stale.of(Stale::Bounced).increment();
-                self.bounce(stanza, &error.into(), permit.as_ref());
+                self.dispatcher
+                    .bounce(stanza, &error.into(), permit.as_ref());
                 None
             }
             PeerMessage::FromSession(session, FromSession::Submit(batch)) => {

@@ -5,10 +5,10 @@ use std::time::Instant;
 use rookery_delivery::{ForService, Permit, Stanzas, Unreachable};
 use rookery_stanza::{IngressId, PresenceType, Stanza};
 
-use super::HomeShard;
+use super::Dispatcher;
 use crate::account::messages;
 
-impl HomeShard {
+impl Dispatcher {
     /// Hands a stanza to the component that serves its domain, or returns it to its sender.
     pub(super) fn hand_out(
         &mut self,
@@ -17,19 +17,19 @@ impl HomeShard {
         permit: Option<&Permit>,
     ) {
         let outward = ForService::new(stanza, ingress, permit.cloned());
-        if let Err(untaken) = self.shards.hand_out(outward, &self.metrics) {
+        if let Err(untaken) = self.tasks.shards.hand_out(outward, &self.metrics) {
             let ForService { stanza, permit, .. } = untaken.outward;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref());
         }
     }
 
     /// Returns what components did not read in time.
-    pub(super) fn take_back(&mut self, before: Instant) {
+    pub(in crate::shard) fn take_back(&mut self, before: Instant) {
         // One shard is enough.
-        if self.index > 0 {
+        if self.tasks.index > 0 {
             return;
         }
-        for ForService { stanza, permit, .. } in self.shards.services.take_overdue(before) {
+        for ForService { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before) {
             self.metrics.in_flight.add(-messages(stanza.kind));
             self.bounce(&stanza, &Unreachable::Unread.error(), permit.as_ref());
         }

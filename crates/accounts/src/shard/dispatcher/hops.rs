@@ -1,0 +1,113 @@
+//! Sends each other shard one batch when a message has been handled.
+
+use std::sync::Arc;
+
+use rookery_delivery::{Limit, Permit, Routed, Stanzas};
+use rookery_stanza::{Condition, Kind};
+
+use super::Dispatcher;
+use crate::metrics::{Lost, Mailbox, Outcome, Queue};
+use crate::shard::message::Hop;
+use crate::shard::todo::Todo;
+
+/// Parcels that wait for a shard whose mailbox is full.
+const WAITING_PARCELS: usize = 65_536;
+
+/// Parcels that there is room for in a batch at once.
+const BATCH: usize = 8;
+
+impl Dispatcher {
+    /// How many messages wait for other shards.
+    pub(in crate::shard) fn messages(&self) -> i64 {
+        self.hops.iter().flatten().map(Routed::messages).sum()
+    }
+
+    /// Whose credit `permit` is does not matter here: it is given back when the last clone is gone.
+    pub(super) fn enqueue(&mut self, content: Stanzas, home: usize, permit: Option<&Permit>) {
+        let routed = Routed {
+            content,
+            permit: permit.cloned(),
+        };
+        if home == self.tasks.index {
+            self.todo.push_back(Todo::Receive(routed));
+        } else {
+            self.add(home, routed);
+        }
+    }
+
+    /// Adds a parcel for another shard.
+    fn add(&mut self, shard: usize, routed: Routed) {
+        if self.hops.len() <= shard {
+            self.hops.resize_with(shard + 1, Vec::new);
+        }
+        if let Some(hop) = self.hops.get_mut(shard) {
+            if hop.is_empty() {
+                hop.reserve(BATCH);
+            }
+            hop.push(routed);
+        }
+    }
+
+    /// Sends every other shard its batch. When a mailbox is full, what can be answered with an error goes
+    /// back to its sender, and the rest waits.
+    pub(in crate::shard) fn send_hops(&mut self) {
+        let shards = Arc::clone(&self.tasks.shards);
+        self.is_waiting = false;
+        for (index, shard) in shards.all().iter().enumerate() {
+            let Some(hop) = self.hops.get_mut(index) else {
+                break;
+            };
+            if hop.is_empty() {
+                continue;
+            }
+            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            waiting.add(1);
+            let hop = Hop(std::mem::take(hop));
+            let messages = hop.messages();
+            self.metrics.in_flight.add(messages);
+            if let Err(error) = shard.try_send(hop) {
+                waiting.add(-1);
+                self.metrics.in_flight.add(-messages);
+                self.metrics.rejected.of(Queue::Shard).increment();
+                self.hop_refused(index, error.into_inner().0);
+            }
+        }
+    }
+
+    fn hop_refused(&mut self, index: usize, routed: Vec<Routed>) {
+        self.is_waiting = true;
+        let limit = self.rules.config.get().waiting_parcel_bytes;
+        let (mut waiting, mut bytes) = (Vec::new(), 0_usize);
+        for routed in routed {
+            match routed.content {
+                Stanzas::One(stanza, _) if stanza.kind.is_answerable() => {
+                    let error = Condition::ResourceConstraint.into();
+                    self.bounce(&stanza, &error, routed.permit.as_ref());
+                }
+                _ if waiting.len() < WAITING_PARCELS && bytes < limit => {
+                    bytes = bytes.saturating_add(routed.content.size());
+                    waiting.push(routed);
+                }
+                content => self.drop_parcel(&content),
+            }
+        }
+        if let Some(hop) = self.hops.get_mut(index) {
+            // What was bounced to the same shard a moment ago comes after what waited.
+            waiting.append(hop);
+            *hop = waiting;
+        }
+    }
+
+    /// What waits for another shard is beyond its limit.
+    pub(in crate::shard) fn drop_parcel(&self, content: &Stanzas) {
+        self.metrics.shared.exceeded(Limit::Parcels);
+        match content {
+            Stanzas::One(stanza, _) => match stanza.kind {
+                Kind::Message(_) => self.metrics.lose(Lost::Overflow),
+                kind => self.metrics.settle(kind, Outcome::Dropped),
+            },
+            Stanzas::Many(stanza, _) => self.metrics.settle(stanza.kind, Outcome::Dropped),
+            Stanzas::Probe(..) => {}
+        }
+    }
+}

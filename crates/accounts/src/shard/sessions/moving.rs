@@ -1,0 +1,176 @@
+//! Sessions that move between nodes, or whose homes do.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_delivery::{
+    Close, Delivery, Permit, ReceivedSession, Registration, SessionId, SessionKey,
+};
+use rookery_stanza::{BareJid, RowId};
+
+use super::Sessions;
+use super::port::{Known, Port};
+use crate::metrics::{SessionState, Stale};
+use crate::shard::remote::FarSession;
+use crate::shard::todo::Todos;
+
+/// Rows that a session has confirmed of late: of so many is remembered that they need not come again.
+const CONFIRMED: usize = 200;
+
+impl Sessions {
+    /// A session that lives here asks to be suspended, or says that it stays.
+    pub(in crate::shard) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
+        if let Some(Port { suspension, .. }) = self.ports.get_mut(&session) {
+            suspension.unanswered += usize::from(is_wanted);
+            suspension.is_wanted = is_wanted;
+        }
+    }
+
+    /// A session is handed what it gets from now on.
+    pub(in crate::shard) fn resume_port(&mut self, session: SessionId) {
+        if let Some(port) = self.ports.get_mut(&session) {
+            port.is_suspended = false;
+            self.touched.push(session);
+        }
+    }
+
+    /// A session goes to another node: it is handed nothing more, and what its home knows of it.
+    pub(in crate::shard) fn suspend(
+        &mut self,
+        session: SessionId,
+        state: Bytes,
+        permit: Option<&Permit>,
+    ) {
+        let Some(port) = self.ports.get_mut(&session) else {
+            return;
+        };
+        let Some(far) = &port.far else {
+            return port.suspended(state);
+        };
+        port.is_suspended = true;
+        // If this node crashes before the answer has arrived, the request is resent.
+        far.suspend(state, permit.cloned());
+    }
+
+    /// What the home of an account says of a session that lives here.
+    pub(in crate::shard) fn keep_state(
+        &mut self,
+        session: SessionId,
+        state: Bytes,
+        unconfirmed: Vec<RowId>,
+        confirmed: &[RowId],
+    ) {
+        if let Some(port) = self.ports.get_mut(&session) {
+            let mut known = Known {
+                state,
+                confirmed: confirmed.iter().copied().collect(),
+                ..Known::default()
+            };
+            for row in unconfirmed {
+                known.unconfirmed.add(row);
+            }
+            port.known = Some(Box::new(known));
+        }
+    }
+
+    /// What this node knows of a session whose home is elsewhere.
+    pub(in crate::shard) fn registration(&self, id: SessionId) -> Option<Registration> {
+        let port = self.ports.get(&id)?;
+        let (known, jid) = (port.known.as_deref()?, port.jid.clone());
+        Some(Registration {
+            key: SessionKey { jid, id },
+            state: known.state.clone(),
+            unconfirmed: known.unconfirmed.iter().collect(),
+            is_suspended: port.suspension.is_wanted,
+            confirmed: known.confirmed.iter().copied().collect(),
+        })
+    }
+
+    /// The client of a session here has these rows.
+    pub(in crate::shard) fn note_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
+        let port = self.ports.get_mut(&session);
+        if let Some(known) = port.and_then(|port| port.known.as_mut()) {
+            for row in rows {
+                known.unconfirmed.remove(*row);
+                known.confirmed.push_back(*row);
+            }
+            let surplus = known.confirmed.len().saturating_sub(CONFIRMED);
+            known.confirmed.drain(..surplus);
+        }
+    }
+
+    /// Puts a batch from another node into the outgoing batch of a session.
+    pub(in crate::shard) fn deliver_all(
+        &mut self,
+        account: &BareJid,
+        session: SessionId,
+        batch: Vec<Delivery>,
+        todo: &mut Todos,
+    ) {
+        if let Some(port) = self.ports.get_mut(&session) {
+            let known = port.known.get_or_insert_default();
+            for row in batch.iter().filter_map(|delivery| delivery.custody.row()) {
+                known.unconfirmed.add(row);
+            }
+            if port.outgoing.is_empty() {
+                self.touched.push(session);
+            }
+            port.outgoing.extend(batch);
+        } else if let Some(binding) = self.binding.get_mut(&session) {
+            binding.early.extend(batch);
+        } else {
+            let stale = self.metrics.stale.of(Stale::GivenBack);
+            stale.add(batch.len() as u64);
+            todo.undelivered(account, session, batch);
+        }
+    }
+
+    /// A session takes deliveries here, and waits for its client.
+    pub(in crate::shard) fn move_in(
+        &mut self,
+        key: &SessionKey,
+        arrived: ReceivedSession,
+    ) -> Registration {
+        let ReceivedSession {
+            port,
+            state,
+            unconfirmed,
+        } = arrived;
+        let outgoing = self.remove(key.id).map(|former| former.outgoing);
+        let detached = SessionState::Detached;
+        self.metrics.session(key.jid.domain(), detached, 1);
+        let mut port = Port::here(port, key.jid.clone(), detached);
+        port.outgoing = outgoing.unwrap_or_default();
+        self.ports.insert(key.id, port);
+        self.touched.push(key.id);
+        self.keep_state(key.id, state.clone(), unconfirmed.clone(), &[]);
+        Registration {
+            key: key.clone(),
+            state,
+            unconfirmed,
+            confirmed: Vec::new(),
+            is_suspended: false,
+        }
+    }
+
+    /// A session registers with its home on this node. `far` leads to it if it lives on another. Its pending batch follows it.
+    pub(in crate::shard) fn connect(&mut self, key: &SessionKey, far: Option<Arc<FarSession>>) {
+        let Some(far) = far else {
+            if let Some(port) = self.ports.get_mut(&key.id) {
+                port.known = None;
+            }
+            return self.resume_port(key.id);
+        };
+        // This node stops, and the session has got away in time.
+        if self.closing.get(&key.id) == Some(&Close::SystemShutdown) {
+            self.closing.remove(&key.id);
+        }
+        let mut port = Port::there(far, key.jid.clone());
+        port.outgoing = self
+            .remove(key.id)
+            .map(|it| it.outgoing)
+            .unwrap_or_default();
+        self.ports.insert(key.id, port);
+        self.touched.push(key.id);
+    }
+}

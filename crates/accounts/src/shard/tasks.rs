@@ -1,0 +1,50 @@
+//! Starts the background tasks of a shard.
+
+use std::sync::Arc;
+
+use rookery_delivery::Limit;
+use rookery_lifecycle::TaskScope;
+
+use crate::homes::Shards;
+use crate::metrics::Metrics;
+
+/// The task scope of one shard, and the address that its tasks report to.
+#[derive(Clone)]
+pub(super) struct Tasks {
+    pub(super) scope: TaskScope,
+    pub(super) shards: Arc<Shards>,
+    pub(super) index: usize,
+    pub(super) metrics: Metrics,
+}
+
+impl Tasks {
+    /// Starts a task. Returns false, and counts that, if there are too many.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> bool {
+        self.count(self.scope.spawn(name, task).is_ok())
+    }
+
+    /// The same for a task that stays on this thread.
+    pub(super) fn spawn_here(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + 'static,
+    ) -> bool {
+        self.count(self.scope.spawn_here(name, task).is_ok())
+    }
+
+    /// All shards, and the index of this one.
+    pub(super) fn address(&self) -> (Arc<Shards>, usize) {
+        (Arc::clone(&self.shards), self.index)
+    }
+
+    fn count(&self, is_started: bool) -> bool {
+        if !is_started {
+            self.metrics.shared.exceeded(Limit::Tasks);
+        }
+        is_started
+    }
+}
