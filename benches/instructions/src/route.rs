@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use actix_rt::{Arbiter, System, SystemRunner};
-use rookery_accounts::{Config, Parts, Router};
+use rookery_accounts::Config;
 use rookery_delivery::{
     BindRequest, BindTerms, Close, Credit, Delivery, Homes, Load, Refused, SessionId, SessionKey,
     SessionPort,
 };
 use rookery_extension::{Host, Hosts};
 use rookery_lifecycle::{Clock, TaskScope};
+use rookery_shards::{Parts, Router};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryLog, MessageLog};

@@ -7,7 +7,7 @@ use rookery_stanza::Jid;
 
 /// Who is responsible for an address.
 #[derive(Clone, Debug)]
-pub(crate) enum Destination {
+pub enum Destination {
     /// An account of ours: `localpart@domainpart`, with or without a resourcepart (§10.5.3, §10.5.4).
     Account,
     /// A host of ours itself: `domainpart`, with or without a resourcepart (§10.5.1, §10.5.2).
@@ -19,7 +19,7 @@ pub(crate) enum Destination {
 }
 
 /// Decides where a stanza for `to` goes.
-pub(crate) fn decide(to: &Jid, hosts: &Hosts) -> Destination {
+pub fn decide(to: &Jid, hosts: &Hosts) -> Destination {
     match hosts.get(to.domain()) {
         None if hosts.is_component(to.domain()) => Destination::Component,
         None => Destination::Remote,

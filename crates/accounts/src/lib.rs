@@ -1,33 +1,26 @@
-//! Where a stanza goes: the routing decision, and the home of each account (RFC 6121).
+//! An account as a pure state machine: routing, rosters, presence and offline messages (RFC 6121).
 //!
-//! Every arbiter has one shard, an actor that is the home of its part of the accounts. A client's
-//! session runs on the arbiter of its account's home, so only the hop from the sender's home to the
-//! recipient's may cross threads. What an account sends passes its own home first; what comes for it is
-//! decided at its home, strictly in order.
+//! Everything that an account sends passes its home first, and everything for it is decided there, strictly in order.
 //!
-//! * `decide`: who is responsible for an address;
-//! * `account`: the home of one account as a pure state machine;
-//! * `shard`: the actor that runs it: mailbox, store, hand-over;
-//! * `saving`, `saved`: accounts whose node stops, and comes back;
-//! * `removal`: what becomes of the contacts of an account that is removed;
-//! * `outside`: the way in for what components send; `peers`: for what other nodes send;
-//! * [`Router`]: the way in, for sessions ([`Homes`](rookery_delivery::Homes)) and for the operator.
+//! * [`Account`] turns an [`Input`] into a [`Step`]: writes, and the [`Effect`]s that wait for them;
+//! * [`Home`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
+//! * [`Job`] makes the writes of a batch of steps.
 //!
-//! This crate knows neither connections nor sessions, only their ports.
+//! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves homes between nodes.
 
 mod account;
 mod config;
 mod decide;
-mod homes;
-mod metrics;
-mod outside;
-mod peers;
-mod removal;
-mod saved;
-mod saving;
-mod shard;
+mod job;
+mod labels;
+mod tombstones;
 
+pub use account::{
+    Account, Answered, Answers, Bind, Broken, Cause, Context, Debt, Done, Effect, Effects, Fallen,
+    Home, Ingress, Input, Inputs, Next, PendingSteps, Rules, Step, Then, Turn, Unconfirmed,
+    Waiting, Write, messages, notice, written_by_earlier_versions,
+};
 pub use config::{Config, Conflict, StrangersRequests};
-pub use homes::{Parts, Router};
-pub use saved::SavedAccount;
-pub use saving::{SavedSessions, SessionsToSave};
+pub use decide::{Destination, decide};
+pub use job::{Job, open_account};
+pub use labels::{Outcome, SessionState};

@@ -222,3 +222,108 @@ impl Handle {
 fn unavailable(why: &str) -> StoreError {
     StoreError::Unavailable(why.to_owned())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::MemoryStore;
+    use crate::message_log::{IngressId, MemoryLog, NewRow, Purpose};
+
+    fn room() -> BareJid {
+        BareJid::parse("hall@rooms.example").unwrap()
+    }
+
+    fn entities() -> Entities {
+        Entities {
+            store: Arc::new(MemoryStore::new()),
+            log: Arc::new(MemoryLog::new()),
+        }
+    }
+
+    async fn open(entities: &Entities, fence: Fence) -> Result<Handle, StoreError> {
+        Ok(Handle::open(entities.clone(), room(), fence, &[]).await?.0)
+    }
+
+    async fn append(handle: &Handle, count: u64) -> Result<usize, StoreError> {
+        let message = NewMessage {
+            ingress: IngressId { session: 1, count },
+            received: 1000,
+            origin: None,
+            payload: "<message/>".into(),
+            rows: vec![NewRow {
+                account: room(),
+                epoch: 0,
+                with: room().to_jid(),
+                purpose: Purpose::Archive,
+            }],
+        };
+        Ok(handle.append(vec![message]).await?.len())
+    }
+
+    #[tokio::test]
+    async fn opening_a_missing_entity_stores_nothing() {
+        let entities = entities();
+        open(&entities, Fence::at(5)).await.unwrap();
+        let logs = entities.log.logs("rooms.example", None, 10).await;
+        assert_eq!(logs, Ok(Vec::new()));
+    }
+
+    #[tokio::test]
+    async fn an_earlier_home_can_neither_open_nor_append_nor_destroy() {
+        let entities = entities();
+        let earlier = open(&entities, Fence::at(5)).await.unwrap();
+        earlier.create().await.unwrap();
+        assert_eq!(append(&earlier, 1).await, Ok(1));
+        let later = open(&entities, Fence::at(6)).await.unwrap();
+        assert_eq!(append(&earlier, 2).await, Err(StoreError::Fenced));
+        assert_eq!(earlier.destroy().await, Err(StoreError::Fenced));
+        let again = open(&entities, Fence::at(5)).await;
+        assert_eq!(again.err(), Some(StoreError::Fenced));
+        assert_eq!(append(&later, 2).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn only_one_of_two_homes_creates_an_entity() {
+        let entities = entities();
+        let earlier = open(&entities, Fence::at(5)).await.unwrap();
+        let later = open(&entities, Fence::at(6)).await.unwrap();
+        earlier.create().await.unwrap();
+        assert!(
+            later.create().await.is_err(),
+            "it must read the entity first"
+        );
+        assert_eq!(append(&earlier, 1).await, Err(StoreError::Fenced));
+    }
+
+    #[tokio::test]
+    async fn a_destroyed_entity_can_be_created_again_by_the_same_home() {
+        for fence in [Fence::NONE, Fence::at(5)] {
+            let handle = open(&entities(), fence).await.unwrap();
+            handle.create().await.unwrap();
+            handle.destroy().await.unwrap();
+            handle.create().await.unwrap();
+            assert_eq!(append(&handle, 1).await, Ok(1));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_without_a_cluster_appends_to_the_log_of_a_former_cluster() {
+        let entities = entities();
+        let clustered = open(&entities, Fence::at(5)).await.unwrap();
+        clustered.create().await.unwrap();
+        let alone = open(&entities, Fence::NONE).await.unwrap();
+        assert_eq!(append(&alone, 1).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn a_lost_epoch_is_a_failure_of_the_store_and_opening_restores_it() {
+        let entities = entities();
+        let handle = open(&entities, Fence::at(5)).await.unwrap();
+        handle.create().await.unwrap();
+        entities.log.erase(&room()).await.unwrap();
+        let refused = append(&handle, 1).await;
+        assert!(matches!(refused, Err(StoreError::Unavailable(_))));
+        let again = open(&entities, Fence::at(5)).await.unwrap();
+        assert_eq!(append(&again, 1).await, Ok(1));
+    }
+}

@@ -10,24 +10,24 @@ use super::{Change, Stored, Survey};
 
 /// The store's answers to one job.
 #[derive(Debug, Default)]
-pub(crate) struct Answers {
+pub struct Answers {
     pub(crate) roster: Option<Result<bool, StoreError>>,
     /// In order; nothing when it has failed. Consumed from the front.
-    pub(crate) appended: std::vec::IntoIter<Appended>,
+    pub appended: std::vec::IntoIter<Appended>,
     pub(crate) page: Option<Result<Vec<Row>, StoreError>>,
     pub(crate) survey: Option<Result<Box<Survey>, StoreError>>,
     /// In order.
-    pub(crate) data: VecDeque<Result<DataWritten, StoreError>>,
+    pub data: VecDeque<Result<DataWritten, StoreError>>,
     pub(crate) outcome: Option<Box<Outcome>>,
     /// The epoch of the log, if it refused to append what says another one.
-    pub(crate) fenced: Option<u64>,
+    pub fenced: Option<u64>,
     /// What memory knows of the account may no longer be what the store has.
     pub(crate) uncertain: bool,
 }
 
 impl Answers {
     /// Whatever was asked, nothing is known of it.
-    pub(crate) fn none() -> Self {
+    pub fn none() -> Self {
         Self {
             uncertain: true,
             ..Self::default()
@@ -35,7 +35,7 @@ impl Answers {
     }
 
     /// Rows were appended, or refused.
-    pub(crate) fn appended(rows: Vec<Appended>) -> Self {
+    pub fn appended(rows: Vec<Appended>) -> Self {
         let fenced = rows.iter().find_map(|row| match row {
             Appended::Fenced { epoch } => Some(*epoch),
             _ => None,

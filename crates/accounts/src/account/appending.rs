@@ -20,7 +20,7 @@ use super::effect::{Change, Effect, Effects, Step, Write};
 use super::session::Session;
 use super::waiting::is_call;
 use super::{Account, Context, Input, Standing, durable};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 /// A message to append to the account's log, and what happens then.
 #[derive(Debug)]
@@ -50,7 +50,7 @@ enum Plan {
 
 /// What ids the account gives to the messages that it sends (see [`IngressId`]).
 #[derive(Debug)]
-pub(crate) struct Ingress {
+pub struct Ingress {
     session: u64,
     count: u64,
     /// That of the message that is handled, if it has one.
@@ -61,7 +61,7 @@ pub(crate) struct Ingress {
 
 impl Ingress {
     /// Ids of a number that nobody else uses.
-    pub(crate) fn new(session: u64) -> Self {
+    pub fn new(session: u64) -> Self {
         Self {
             session,
             count: 0,
@@ -75,7 +75,7 @@ impl Ingress {
     }
 
     /// That which the message has, or the next one.
-    pub(crate) fn next(&mut self) -> IngressId {
+    pub fn mint(&mut self) -> IngressId {
         if let Some(given) = self.given.take() {
             return given;
         }
@@ -202,7 +202,7 @@ impl Account {
     ) {
         StanzaId::remove_forged(&mut stanza, &self.jid);
         let treatment = self.treatment(&stanza, Side::Sender, cx);
-        let ingress = self.ingress.next();
+        let ingress = self.ingress.mint();
         match &stanza.to {
             Some(to) if treatment.archived && self.standing == Standing::Stored => {
                 let is_component = cx.rules.hosts.is_component(to.domain());
@@ -275,7 +275,7 @@ impl Account {
         let with = stanza.from.clone().unwrap_or_else(|| self.jid.to_jid());
         step.append_row(Append {
             with,
-            ingress: ingress.unwrap_or_else(|| self.ingress.next()),
+            ingress: ingress.unwrap_or_else(|| self.ingress.mint()),
             received: cx.now,
             stanza,
             purpose,
@@ -319,7 +319,7 @@ impl Account {
 
     /// Appends a message that says the same as an earlier one, and is another.
     pub(super) fn append_anew(&mut self, mut append: Append, step: &mut Step) {
-        append.ingress = self.ingress.next();
+        append.ingress = self.ingress.mint();
         step.append_row(append);
     }
 

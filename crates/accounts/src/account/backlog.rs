@@ -337,7 +337,7 @@ impl Account {
 
     /// This home leaves: rows that the clients of some sessions have, and that others would be handed when they have come to other
     /// nodes. The next home does not know that, and they are owed no longer.
-    pub(crate) fn take_had(&mut self) -> Vec<RowId> {
+    pub fn take_had(&mut self) -> Vec<RowId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
             if let Some(backlog) = &mut session.backlog {

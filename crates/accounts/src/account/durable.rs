@@ -61,7 +61,7 @@ impl Account {
             }
             (Change::Append(append), Stored::Again(row)) if self.has_handed(&append, row) => {
                 step.now()
-                    .settled(append.parts().0.kind, crate::metrics::Outcome::Dropped);
+                    .settled(append.parts().0.kind, crate::labels::Outcome::Dropped);
             }
             (Change::Append(append), Stored::At(row)) => {
                 self.appended(*append, (row, false), cx, step);
@@ -108,7 +108,7 @@ impl Account {
 
 impl Step {
     /// Adds effects at the end.
-    pub(crate) fn append(&mut self, mut effects: Effects) {
+    pub fn append(&mut self, mut effects: Effects) {
         self.now().0.append(&mut effects.0);
     }
 }

@@ -14,13 +14,13 @@ use rookery_xml::Element;
 use super::appending::Append;
 use super::input::Input;
 use super::offline::OfflineRequest;
-use crate::metrics::{Outcome as Counted, SessionState};
+use crate::labels::{Outcome as Counted, SessionState};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
-pub(crate) type Answered = Result<Option<Element>, StanzaError>;
+pub type Answered = Result<Option<Element>, StanzaError>;
 
 /// One thing to do.
-pub(crate) enum Effect {
+pub enum Effect {
     /// Hand this to a session of the account.
     Deliver(SessionId, Delivery),
     /// Send this to the account in its `to`.
@@ -90,19 +90,19 @@ pub(crate) enum Effect {
 
 /// Things to do, in order.
 #[derive(Debug, Default)]
-pub(crate) struct Effects(pub(crate) Vec<Effect>);
+pub struct Effects(pub Vec<Effect>);
 
 /// A change to the store, or a question to it, and what to do afterwards.
 #[derive(Debug)]
-pub(crate) struct Write {
+pub struct Write {
     /// What the store shall do.
     pub(crate) change: Change,
     /// When it is durable.
-    pub(crate) then: Effects,
+    pub then: Effects,
     /// When the store has no room or no such account.
-    pub(crate) refused: Effects,
+    pub refused: Effects,
     /// When the store failed.
-    pub(crate) failed: Effects,
+    pub failed: Effects,
 }
 
 /// What the store shall do.
@@ -137,11 +137,11 @@ pub(crate) struct Asking {
 /// What an account wants done about one input: effects, then writes, each with the effects that came
 /// after it.
 #[derive(Debug, Default)]
-pub(crate) struct Step {
+pub struct Step {
     /// At once.
-    pub(crate) effects: Effects,
+    pub effects: Effects,
     /// After the store has answered, in order.
-    pub(crate) writes: Vec<(Write, Effects)>,
+    pub writes: Vec<(Write, Effects)>,
     /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in order.
     pub(crate) redo: Option<Box<Input>>,
 }
@@ -193,7 +193,7 @@ impl Effects {
     }
 
     /// Answers a request with a result or an error.
-    pub(crate) fn answer(&mut self, request: Stanza, answer: Answered) {
+    pub fn answer(&mut self, request: Stanza, answer: Answered) {
         match answer {
             Ok(payload) => {
                 self.settled(request.kind, Counted::Local);
@@ -227,7 +227,7 @@ impl Write {
     }
 
     /// What follows when the store failed, or was not asked.
-    pub(crate) fn into_failed(self) -> Effects {
+    pub fn into_failed(self) -> Effects {
         let mut failed = self.failed;
         if let Change::Append(append) = self.change {
             append.failed(&mut failed);
@@ -267,7 +267,7 @@ impl Change {
 
 impl Step {
     /// Where the next effect goes: behind everything that was asked for so far.
-    pub(crate) fn now(&mut self) -> &mut Effects {
+    pub fn now(&mut self) -> &mut Effects {
         match self.writes.last_mut() {
             Some((_, after)) => after,
             None => &mut self.effects,
@@ -275,7 +275,7 @@ impl Step {
     }
 
     /// Asks the store.
-    pub(crate) fn write(&mut self, write: Write) {
+    pub fn write(&mut self, write: Write) {
         self.writes.push((write, Effects::default()));
     }
 }
@@ -328,7 +328,7 @@ impl Effect {
     }
 
     /// How many messages are in flight as long as this has not been done.
-    pub(crate) fn messages(&self) -> i64 {
+    pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
             Self::PassOn(..) => 1,
@@ -345,7 +345,7 @@ impl Effect {
 
 impl Step {
     /// How many messages are in flight as long as this has not been done.
-    pub(crate) fn messages(&self) -> i64 {
+    pub fn messages(&self) -> i64 {
         let of = |effects: &Effects| effects.0.iter().map(Effect::messages).sum::<i64>();
         let written = |(write, after): &(Write, Effects)| write.change.messages() + of(after);
         of(&self.effects) + self.writes.iter().map(written).sum::<i64>()
@@ -353,7 +353,7 @@ impl Step {
 }
 
 /// Whether this is a message, as a number.
-pub(crate) fn messages(kind: Kind) -> i64 {
+pub fn messages(kind: Kind) -> i64 {
     match kind {
         Kind::Message(_) => 1,
         Kind::Presence(_) | Kind::Iq(_) => 0,

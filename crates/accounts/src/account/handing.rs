@@ -9,7 +9,7 @@ use rookery_storage::message_log::Purpose;
 use super::effect::{Effects, Step};
 use super::session::Session;
 use super::{Account, Context};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// Hands a message that is not kept to these sessions.

@@ -12,39 +12,46 @@ use super::subscription::removed_contacts;
 use super::{Account, Answers, Cause, Context, Debt, Input, Inputs, Waiting};
 
 /// Steps that wait for the store, with their causes.
-pub(crate) type PendingSteps = Vec<(Step, Cause)>;
+pub type PendingSteps = Vec<(Step, Cause)>;
 
-pub(crate) type Turn = rookery_homes::Turn<(Step, Cause)>;
-pub(crate) type Then = rookery_homes::Then<(Step, Cause)>;
-pub(crate) type Done = rookery_homes::Done<(Step, Cause), Answers>;
+/// A turn of an account.
+pub type Turn = rookery_homes::Turn<(Step, Cause)>;
+/// What follows such a turn.
+pub type Then = rookery_homes::Then<(Step, Cause)>;
+/// A finished store job of an account.
+pub type Done = rookery_homes::Done<(Step, Cause), Answers>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
-pub(crate) struct Home {
-    pub(crate) account: Account,
-    pub(crate) waiting: Inputs,
-    pub(crate) scheduler: Scheduler<(Step, Cause), Answers>,
+pub struct Home {
+    /// The state machine.
+    pub account: Account,
+    /// The inputs that it has not handled yet.
+    pub waiting: Inputs,
+    /// Its lifecycle and pending writes.
+    pub scheduler: Scheduler<(Step, Cause), Answers>,
 }
 
 /// The account failed by a mistake of its own.
 #[derive(Debug)]
-pub(crate) struct Broken;
+pub struct Broken;
 
 /// What is to be done since the store has answered.
 #[derive(Debug)]
-pub(crate) struct Next {
-    pub(crate) steps: PendingSteps,
+pub struct Next {
+    /// The steps that follow from the answer.
+    pub steps: PendingSteps,
     /// These ask the store again. What comes of `steps` is behind them.
-    pub(crate) turn: Turn,
+    pub turn: Turn,
     /// The account failed by a mistake of its own.
-    pub(crate) is_broken: bool,
+    pub is_broken: bool,
 }
 
 // === impl Home ===
 
 impl Home {
     /// An account whose data have to be read first. A host has no account, and nothing to be read.
-    pub(crate) fn new(mut account: Account) -> Self {
+    pub fn new(mut account: Account) -> Self {
         let is_host = account.jid().local().is_none();
         if is_host {
             account.load(None);
@@ -59,11 +66,7 @@ impl Home {
     }
 
     /// What the store has of the account.
-    pub(crate) fn loaded(
-        &mut self,
-        stored: Option<(AccountState, FeatureState, Tail)>,
-        debt: Debt,
-    ) {
+    pub fn loaded(&mut self, stored: Option<(AccountState, FeatureState, Tail)>, debt: Debt) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
                 self.waiting.push_front((removed, Cause::default()));
@@ -81,7 +84,7 @@ impl Home {
 
     /// The account's data could not be read. Returns what is refused, and what is to be done about the rest, as far as is known.
     /// The store is asked again with the next input.
-    pub(crate) fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<Waiting>, Vec<(Effects, Cause)>) {
+    pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<Waiting>, Vec<(Effects, Cause)>) {
         let waiting = self.waiting.take().into_iter();
         let is_refused = |(input, _): &Waiting| {
             input.may_be_refused() || matches!(input, Input::Recall) && self.account.is_loaded()
@@ -103,7 +106,7 @@ impl Home {
     }
 
     /// What may be handled now: `first`, and then what waits.
-    pub(crate) fn next(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
+    pub fn next(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
         if !self.scheduler.admits(turn) {
             return None;
         }
@@ -156,7 +159,7 @@ impl Home {
     }
 
     /// The account handles an input. What is to be done at once is in `step` then.
-    pub(crate) fn handle(
+    pub fn handle(
         &mut self,
         turn: &mut Turn,
         (input, cause): (Input, &Cause),
@@ -174,7 +177,7 @@ impl Home {
     }
 
     /// Leaves in a step what waits for nothing before it. The rest waits for the store.
-    pub(crate) fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
+    pub fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
         let (mut effects, redo) = (Effects::default(), step.redo.take());
         if turn.is_waiting() {
             let now = take_unordered(step, turn.sends() || redo.is_some());
@@ -198,7 +201,7 @@ impl Home {
     }
 
     /// Nothing more is handled for now.
-    pub(crate) fn end(&mut self, turn: Turn, first: Option<Waiting>) -> Then {
+    pub fn end(&mut self, turn: Turn, first: Option<Waiting>) -> Then {
         if let Some(first) = first {
             self.waiting.push_front(first);
         }
@@ -206,7 +209,7 @@ impl Home {
     }
 
     /// Goes on with the steps of a job that the store has done.
-    pub(crate) fn go_on(&mut self, done: Done, cx: &Context<'_>) -> Next {
+    pub fn go_on(&mut self, done: Done, cx: &Context<'_>) -> Next {
         let Done {
             steps,
             answer: mut answers,
@@ -248,7 +251,7 @@ impl Home {
     }
 
     /// How many messages are queued or wait for the store.
-    pub(crate) fn messages(&self) -> i64 {
+    pub fn messages(&self) -> i64 {
         let held = self.scheduler.steps().map(|(step, _)| step.messages());
         held.sum::<i64>() + self.waiting.messages()
     }

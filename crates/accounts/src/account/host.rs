@@ -6,7 +6,7 @@ use rookery_stanza::{Condition, Jid, Kind, Stanza};
 use super::effect::{Effect, Effects, Step};
 use super::outbound::unread;
 use super::{Account, Context};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// Requests are answered; messages and presence are for features.

@@ -12,7 +12,7 @@ use super::effect::messages;
 
 /// Something that happens to an account; handled strictly one after the other.
 #[derive(Debug)]
-pub(crate) enum Input {
+pub enum Input {
     /// A client asks for a resource.
     Bind(Bind),
     /// One of the account's clients sent this.
@@ -78,31 +78,41 @@ pub(crate) enum Input {
 
 /// A session that fell with its account, and whoever had its presence.
 #[derive(Debug)]
-pub(crate) struct Fallen {
+pub struct Fallen {
     /// Its full JID.
-    pub(crate) jid: Jid,
+    pub jid: Jid,
     /// Whether it was available, so that subscribers know.
     pub(crate) was_available: bool,
     /// Who got directed presence.
-    pub(crate) shared: BTreeSet<Jid>,
+    pub shared: BTreeSet<Jid>,
 }
 
 /// A client asks for a resource (RFC 6120 §7).
 #[derive(Clone, Debug)]
-pub(crate) struct Bind {
+pub struct Bind {
     /// The session that will have it.
-    pub(crate) session: SessionId,
+    pub session: SessionId,
     /// The resource that the client asked for.
-    pub(crate) resource: Option<String>,
+    pub resource: Option<String>,
     /// A resource that nobody can guess, for when the server chooses (§7.6).
-    pub(crate) random: String,
+    pub random: String,
     /// What comes along with the resource.
-    pub(crate) terms: BindTerms,
+    pub terms: BindTerms,
 }
 
 // === impl Input ===
 
 impl Input {
+    /// Whether it says that this session has ended.
+    pub fn ends(&self, id: SessionId) -> bool {
+        matches!(self, Self::Unbound { session, .. } if session.id == id)
+    }
+
+    /// Whether it keeps its place among what a session says.
+    pub fn is_of_session(&self) -> bool {
+        matches!(self, Self::Sent { .. } | Self::Unbound { .. })
+    }
+
     /// Whether it must not be handled while earlier writes are pending, because the log may still refuse those.
     ///
     /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be rerouted
@@ -118,7 +128,7 @@ impl Input {
     }
 
     /// Whether this means something to an account that has no session, so that its data must be read.
-    pub(crate) fn concerns_absent(&self) -> bool {
+    pub fn concerns_absent(&self) -> bool {
         match self {
             // The log owes rows that were confirmed to a former home.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
@@ -152,7 +162,7 @@ impl Input {
     }
 
     /// About how many bytes of memory its stanza takes.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         match self {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => stanza.size(),
             _ => 0,
@@ -160,7 +170,7 @@ impl Input {
     }
 
     /// How many messages are in flight as long as this has not been handled: what a client sent is taken up then.
-    pub(crate) fn messages(&self) -> i64 {
+    pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
             _ => 0,
@@ -169,7 +179,7 @@ impl Input {
 
     /// A copy of what has to be answered even if the account fails on it; cheap, since a stanza shares its
     /// payload.
-    pub(crate) fn answerable(&self) -> Option<Self> {
+    pub fn answerable(&self) -> Option<Self> {
         match self {
             Self::Sent {
                 session,
@@ -187,14 +197,14 @@ impl Input {
 
     /// Whether it has waited too long: it is a stanza that was read before this moment, and is not settled. It is answered
     /// with an error then, so that its sender is not left to wonder.
-    pub(crate) fn is_overdue(&self, permit: Option<&Permit>, before: Instant) -> bool {
+    pub fn is_overdue(&self, permit: Option<&Permit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 
     /// Whether this may be refused when too much waits already: it can be answered with an error. The answer to a request
     /// cannot, and its request has no other (RFC 6120 §8.2.3); nor can a message that was returned, of which its sender would
     /// hear nothing then. How many of them wait is bounded by the credit of those who sent them.
-    pub(crate) fn may_be_refused(&self) -> bool {
+    pub fn may_be_refused(&self) -> bool {
         match self {
             Self::Bind(_) | Self::Probed { .. } => true,
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => match stanza.kind {

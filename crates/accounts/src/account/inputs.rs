@@ -11,19 +11,19 @@ use super::Input;
 
 /// What whoever caused something gets back.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Cause {
+pub struct Cause {
     /// His credit, when all that comes of it is settled.
-    pub(crate) permit: Option<Permit>,
+    pub permit: Option<Permit>,
     /// Where it came from, should it have to go back.
-    pub(crate) source: Source,
+    pub source: Source,
 }
 
 /// An input with its cause.
-pub(crate) type Waiting = (Input, Cause);
+pub type Waiting = (Input, Cause);
 
 /// Inputs that wait, and how many bytes of stanzas they are.
 #[derive(Debug, Default)]
-pub(crate) struct Inputs {
+pub struct Inputs {
     list: VecDeque<Waiting>,
     bytes: usize,
     /// How many at the front are there once more.
@@ -34,7 +34,7 @@ pub(crate) struct Inputs {
 
 impl Cause {
     /// Of one of the things in a peer message.
-    pub(crate) fn item(&self, at: u32) -> Self {
+    pub fn item(&self, at: u32) -> Self {
         let mut cause = self.clone();
         if let Source::Node { item, .. } = &mut cause.source {
             *item = at;
@@ -43,7 +43,7 @@ impl Cause {
     }
 
     /// Whether somebody may be told that it is settled.
-    pub(crate) fn is_awaited(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         self.permit.as_ref().is_none_or(Permit::is_awaited)
     }
 }
@@ -60,23 +60,25 @@ impl From<Option<Permit>> for Cause {
 impl Inputs {
     /// Whether there is room for one more, of at most so many inputs and bytes. One that is larger than all
     /// of the room may still wait alone.
-    pub(crate) fn has_room(&self, input: &Input, inputs: usize, bytes: usize) -> bool {
+    pub fn has_room(&self, input: &Input, inputs: usize, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(input.size()) <= bytes || self.list.is_empty();
         fits && self.list.len() < inputs
     }
 
-    pub(crate) fn push_back(&mut self, waiting: Waiting) {
+    /// Adds an input at the end.
+    pub fn push_back(&mut self, waiting: Waiting) {
         self.bytes += waiting.0.size();
         self.list.push_back(waiting);
     }
 
-    pub(crate) fn push_front(&mut self, waiting: Waiting) {
+    /// Adds an input that comes next.
+    pub fn push_front(&mut self, waiting: Waiting) {
         self.bytes += waiting.0.size();
         self.list.push_front(waiting);
     }
 
     /// Sessions register before all else, and together: what some of them have is not left for the others.
-    pub(crate) fn register(&mut self, sessions: Vec<Registration>) {
+    pub fn register(&mut self, sessions: Vec<Registration>) {
         if let Some((Input::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
         }
@@ -84,7 +86,7 @@ impl Inputs {
     }
 
     /// The session with this full JID, if it waits to be registered.
-    pub(crate) fn registration(&self, jid: &Jid) -> Option<SessionId> {
+    pub fn registration(&self, jid: &Jid) -> Option<SessionId> {
         let registered = self.list.iter().filter_map(|(input, _)| match input {
             Input::Registered(sessions) => Some(sessions),
             _ => None,
@@ -101,11 +103,12 @@ impl Inputs {
     }
 
     /// What is next.
-    pub(crate) fn front(&self) -> Option<&Waiting> {
+    pub fn front(&self) -> Option<&Waiting> {
         self.list.front()
     }
 
-    pub(crate) fn pop_front(&mut self) -> Option<Waiting> {
+    /// Takes the next input.
+    pub fn pop_front(&mut self) -> Option<Waiting> {
         let waiting = self.list.pop_front()?;
         self.again = self.again.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
@@ -113,44 +116,47 @@ impl Inputs {
     }
 
     /// The first such input, and its index.
-    pub(crate) fn find(&self, is_such: impl Fn(&Input) -> bool) -> Option<(usize, &Input)> {
+    pub fn find(&self, is_such: impl Fn(&Input) -> bool) -> Option<(usize, &Input)> {
         let mut inputs = self.list.iter().map(|(input, _)| input).enumerate();
         inputs.find(|(_, input)| is_such(input))
     }
 
-    pub(crate) fn remove(&mut self, at: usize) -> Option<Waiting> {
+    /// Takes the input at this index.
+    pub fn remove(&mut self, at: usize) -> Option<Waiting> {
         let waiting = self.list.remove(at)?;
         self.again -= usize::from(at < self.again);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
         Some(waiting)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// How many inputs there are.
+    pub fn len(&self) -> usize {
         self.list.len()
     }
 
     /// How many messages are among them.
-    pub(crate) fn messages(&self) -> i64 {
+    pub fn messages(&self) -> i64 {
         self.list.iter().map(|(input, _)| input.messages()).sum()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
     /// The span of the first one, if it is traced.
-    pub(crate) fn span(&self) -> Option<&Span> {
+    pub fn span(&self) -> Option<&Span> {
         let (_, cause) = self.list.front()?;
         cause.permit.as_ref()?.span()
     }
 
     /// Takes all of them.
-    pub(crate) fn take(&mut self) -> VecDeque<Waiting> {
+    pub fn take(&mut self) -> VecDeque<Waiting> {
         std::mem::take(self).list
     }
 
     /// Takes out the stanzas that were read before the moment that applies to their source.
-    pub(crate) fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<Waiting> {
+    pub fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<Waiting> {
         let is_overdue = |(input, cause): &Waiting| {
             let permit = cause.permit.as_ref();
             input.is_overdue(permit, before(cause.source))
@@ -166,7 +172,7 @@ impl Inputs {
     }
 
     /// Takes out what this node has sent.
-    pub(crate) fn take_from(&mut self, node: NodeId) -> Vec<Waiting> {
+    pub fn take_from(&mut self, node: NodeId) -> Vec<Waiting> {
         let is_from = |(_, cause): &Waiting| matches!(cause.source, Source::Node { node: from, .. } if from == node);
         let (taken, left): (Vec<_>, Vec<_>) = self.take().into_iter().partition(is_from);
         for waiting in left {
@@ -192,7 +198,7 @@ impl Inputs {
     }
 
     /// Gives memory back that an earlier crowd needed.
-    pub(crate) fn shrink(&mut self) {
+    pub fn shrink(&mut self) {
         self.list.shrink_to(0);
     }
 }

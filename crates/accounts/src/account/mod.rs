@@ -61,19 +61,21 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::AccountState;
 use rookery_storage::message_log::Tail;
 
-pub(crate) use answers::Answers;
-pub(crate) use appending::{Append, Ingress};
+pub use answers::Answers;
+pub(crate) use appending::Append;
+pub use appending::Ingress;
 pub(crate) use backlog::PAGE;
 pub(crate) use directed::DIRECTED;
 pub(crate) use durable::Stored;
-pub(crate) use effect::{Answered, Change, Effect, Effects, Step, Write, messages};
-pub(crate) use home::{Broken, Done, Home, Next, PendingSteps, Then, Turn};
-pub(crate) use input::{Bind, Fallen, Input};
-pub(crate) use inputs::{Cause, Inputs, Waiting};
-pub(crate) use owed::{Debt, Unconfirmed};
-pub(crate) use registration::written_by_earlier_versions;
+pub(crate) use effect::Change;
+pub use effect::{Answered, Effect, Effects, Step, Write, messages};
+pub use home::{Broken, Done, Home, Next, PendingSteps, Then, Turn};
+pub use input::{Bind, Fallen, Input};
+pub use inputs::{Cause, Inputs, Waiting};
+pub use owed::{Debt, Unconfirmed};
+pub use registration::written_by_earlier_versions;
 
-pub(crate) use subscription::notice;
+pub use subscription::notice;
 pub(crate) use survey::Survey;
 
 use crate::config::Config;
@@ -84,23 +86,28 @@ use sessions::Sessions;
 
 /// What accounts know of the world around them.
 #[derive(Debug)]
-pub(crate) struct Rules {
-    pub(crate) config: Settings<Config>,
-    pub(crate) hosts: Hosts,
-    pub(crate) features: Features,
-    pub(crate) services: rookery_delivery::Services,
+pub struct Rules {
+    /// The `[router]` settings.
+    pub config: Settings<Config>,
+    /// The hosts of this server.
+    pub hosts: Hosts,
+    /// The installed features.
+    pub features: Features,
+    /// The domains that services answer for.
+    pub services: rookery_delivery::Services,
 }
 
 /// The rules, and the time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Context<'a> {
-    pub(crate) rules: &'a Rules,
+pub struct Context<'a> {
+    /// The rules.
+    pub rules: &'a Rules,
     /// Wall time in unix milliseconds.
-    pub(crate) now: u64,
+    pub now: u64,
     /// Somebody may be told that the stanza in hand is settled: it has to be durable then.
-    pub(crate) promised: bool,
+    pub promised: bool,
     /// There is no other node that may become the home of the account.
-    pub(crate) alone: bool,
+    pub alone: bool,
 }
 
 /// Whether there is such an account.
@@ -118,7 +125,7 @@ enum Standing {
 
 /// An account.
 #[derive(Debug)]
-pub(crate) struct Account {
+pub struct Account {
     jid: BareJid,
     standing: Standing,
     roster: Roster,
@@ -144,7 +151,7 @@ pub(crate) struct Account {
 impl Account {
     /// An account of which nothing is known yet. `ingress` is a number that no other account has or had, by
     /// which the messages are recognised that it sends.
-    pub(crate) fn new(jid: BareJid, ingress: u64) -> Self {
+    pub fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             jid,
             standing: Standing::Unknown,
@@ -163,12 +170,12 @@ impl Account {
     }
 
     /// Its address.
-    pub(crate) fn jid(&self) -> &BareJid {
+    pub fn jid(&self) -> &BareJid {
         &self.jid
     }
 
     /// Takes what the store has for this account; `None` when there is no such account.
-    pub(crate) fn load(&mut self, stored: Option<(AccountState, FeatureState, Tail)>) {
+    pub fn load(&mut self, stored: Option<(AccountState, FeatureState, Tail)>) {
         let is_removed = stored.is_none() && self.standing == Standing::Stored;
         self.standing = match (&stored, self.standing) {
             (Some(_), _) => Standing::Stored,
@@ -186,44 +193,44 @@ impl Account {
     }
 
     /// Its log was opened with this epoch.
-    pub(crate) fn begin_epoch(&mut self, epoch: u64) {
+    pub fn begin_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
     }
 
     /// What its appends say of when this became its home.
-    pub(crate) fn epoch(&self) -> u64 {
+    pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Whether its data have been read.
-    pub(crate) fn is_loaded(&self) -> bool {
+    pub fn is_loaded(&self) -> bool {
         self.standing != Standing::Unknown
     }
 
     /// Whether it can be let go without loss: it has no session, and nobody waits to bind.
-    pub(crate) fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.sessions.is_empty() && self.pending.is_empty()
     }
 
     /// Whether it is worth keeping while it is idle.
-    pub(crate) fn is_stored(&self) -> bool {
+    pub fn is_stored(&self) -> bool {
         self.standing == Standing::Stored
     }
 
     /// The sessions that it has, and those that wait for a resource.
-    pub(crate) fn session_ids(&self) -> (Vec<SessionId>, Vec<SessionId>) {
+    pub fn session_ids(&self) -> (Vec<SessionId>, Vec<SessionId>) {
         let bound = self.sessions.iter().map(|session| session.key.id);
         let waiting = self.pending.iter().map(|pending| pending.session);
         (bound.collect(), waiting.collect())
     }
 
     /// The session that has this full JID.
-    pub(crate) fn session_at(&self, jid: &Jid) -> Option<SessionId> {
+    pub fn session_at(&self, jid: &Jid) -> Option<SessionId> {
         self.sessions.at(jid).map(|session| session.key.id)
     }
 
     /// Handles one input.
-    pub(crate) fn handle(&mut self, input: Input, cx: &Context<'_>, step: &mut Step) {
+    pub fn handle(&mut self, input: Input, cx: &Context<'_>, step: &mut Step) {
         #[cfg(test)]
         tests::mistake(&input);
         match input {

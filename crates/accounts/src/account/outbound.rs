@@ -10,7 +10,7 @@ use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, ns};
 use super::effect::{Effect, Effects, Step};
 use super::{Account, Context, iq};
 use crate::decide::{Destination, decide};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// A client sent a stanza.

@@ -14,7 +14,7 @@ use super::session::Session;
 use super::sessions::Sessions;
 use super::{Account, durable, waiting};
 use crate::config::OfflineLimit;
-use crate::metrics::SessionState;
+use crate::labels::SessionState;
 
 /// Rows of which is remembered that they are nothing to read.
 const QUIET: usize = 200;
@@ -28,7 +28,7 @@ const UNNOTED: usize = 1000;
 
 /// Rows that a session was handed and has not confirmed, in the order of the log.
 #[derive(Debug, Default)]
-pub(crate) struct Unconfirmed(VecDeque<RowId>);
+pub struct Unconfirmed(VecDeque<RowId>);
 
 /// What is known of the rows that are owed and that no session has.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ pub(super) struct Owed {
 
 /// What the rows are like that an account is owed when it comes into memory.
 #[derive(Debug, Default)]
-pub(crate) struct Debt {
+pub struct Debt {
     /// How many bytes they have.
     bytes: u64,
     /// Those that are nothing for a person to read, as far as that is known.
@@ -103,12 +103,13 @@ impl Debt {
 // === impl Unconfirmed ===
 
 impl Unconfirmed {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = RowId> {
+    /// The rows, in order.
+    pub fn iter(&self) -> impl Iterator<Item = RowId> {
         self.0.iter().copied()
     }
 
     /// Whether it was not among them.
-    pub(crate) fn add(&mut self, row: RowId) -> bool {
+    pub fn add(&mut self, row: RowId) -> bool {
         // Mostly it is the last.
         if self.0.back().is_none_or(|last| *last < row) {
             self.0.push_back(row);
@@ -121,7 +122,8 @@ impl Unconfirmed {
         place.is_err()
     }
 
-    pub(crate) fn remove(&mut self, row: RowId) {
+    /// The client has confirmed this row.
+    pub fn remove(&mut self, row: RowId) {
         // Mostly it is the first.
         if self.0.front() == Some(&row) {
             self.0.pop_front();
@@ -339,7 +341,7 @@ impl Account {
 
     /// The log could not note that nobody is owed these rows any more: until it has, they are not handed over. Of too many
     /// the oldest are, once more.
-    pub(crate) fn not_noted(&mut self, rows: Vec<RowId>) {
+    pub fn not_noted(&mut self, rows: Vec<RowId>) {
         let unnoted = &mut self.owed.unnoted;
         unnoted.extend(rows);
         while unnoted.len() > UNNOTED {
@@ -348,19 +350,19 @@ impl Account {
     }
 
     /// Now it has.
-    pub(crate) fn noted(&mut self, rows: &[RowId]) {
+    pub fn noted(&mut self, rows: &[RowId]) {
         for row in rows {
             self.owed.unnoted.remove(row);
         }
     }
 
     /// Whether there is something that the log could not note yet.
-    pub(crate) fn has_unnoted(&self) -> bool {
+    pub fn has_unnoted(&self) -> bool {
         !self.owed.unnoted.is_empty()
     }
 
     /// What the log could not note yet: it is to be asked again.
-    pub(crate) fn unnoted(&self) -> Vec<RowId> {
+    pub fn unnoted(&self) -> Vec<RowId> {
         self.owed.unnoted.iter().copied().collect()
     }
 }

@@ -10,7 +10,7 @@ use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, ns};
 use super::effect::{Effect, Effects, Step};
 use super::session::Session;
 use super::{Account, Context, Fallen};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 /// What there was to the presence of a session that ended.
 struct Ended {
@@ -138,7 +138,7 @@ impl Account {
     }
 
     /// The sessions that have presence, when the account falls with all of them.
-    pub(crate) fn fall(mut self) -> Vec<Fallen> {
+    pub fn fall(mut self) -> Vec<Fallen> {
         let fallen = |session: &mut Session| {
             let (was_available, shared) = session.end_presence();
             let jid = session.key.jid.clone();

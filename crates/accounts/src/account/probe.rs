@@ -4,7 +4,7 @@ use rookery_stanza::{Jid, PresenceType, Stanza};
 
 use super::effect::{Effects, Step};
 use super::{Account, Context};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// A contact at this server became available, and its home asks. Silence means unavailable.

@@ -13,7 +13,7 @@ use super::attention::Attention;
 use super::backlog::Backlog;
 use super::effect::{Effect, Effects};
 use super::owed::Unconfirmed;
-use crate::metrics::{Outcome, SessionState};
+use crate::labels::{Outcome, SessionState};
 
 /// Addresses that one session may send directed presence to at the same time; to further ones it is
 /// returned with an error, since they could not be told when the session ends.

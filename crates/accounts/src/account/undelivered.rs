@@ -7,7 +7,7 @@ use rookery_stanza::{Condition, Jid, Kind, MessageType, RowId, Stanza, ns};
 use super::effect::{Effect, Step};
 use super::session::Session;
 use super::{Account, Context};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// Finds another way for all that was returned, in order.

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{Conflict, Router};
+use rookery_accounts::Conflict;
 use rookery_c2s::Listening;
 use rookery_cluster::{
     Applied, ClusterError, ClusterHomes, ClusterView, Contest, Node, PeerSessions, Secret, Settings,
@@ -13,6 +13,7 @@ use rookery_cluster::{
 use rookery_delivery::{Homes, Nodes, ServiceDirectory};
 use rookery_lifecycle::{Lease, TaskScope};
 use rookery_routing::{Command, Table};
+use rookery_shards::Router;
 use rookery_storage::ClaimStore;
 use rookery_tls::{CertificateStore, NodeTls};
 use rookery_web::State;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use rookery_accounts::Router;
 use rookery_admin::Tokens;
 use rookery_component::Components;
 use rookery_delivery::{Service, Services};
@@ -15,6 +14,7 @@ use rookery_muc::Rooms;
 use rookery_pubsub_service::Pubsub;
 use rookery_relay::RelayService;
 use rookery_s2s::Servers;
+use rookery_shards::Router;
 use rookery_storage::Entities;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::StoreLock;
@@ -245,7 +245,7 @@ impl NodeContext {
         cluster: Option<&Cluster>,
         arbiters: &Arbiters,
     ) -> Router {
-        let parts = rookery_accounts::Parts {
+        let parts = rookery_shards::Parts {
             config: self.config.router.clone(),
             hosts: self.hosts.clone(),
             services: self.services.clone(),

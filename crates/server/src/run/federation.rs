@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use rookery_accounts::Router;
 use rookery_admin::Streams;
 use rookery_admin::streams::{Direction, Stream};
 use rookery_lifecycle::Clock;
 use rookery_s2s::{Identity, Running, Servers};
+use rookery_shards::Router;
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 use rookery_tls::{CertificateStore, ServerTls};

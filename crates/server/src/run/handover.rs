@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_accounts::Router;
 use rookery_c2s::Listening;
 use rookery_cluster::{Node, PeerSessions};
 use rookery_delivery::{Close, Services};
 use rookery_lifecycle::{Clock, DrainSignal, ScopeClosed, TaskScope};
 use rookery_routing::Command;
+use rookery_shards::Router;
 use rookery_telemetry::Registry;
 use rookery_web::{Gate, Health, State};
 use tokio::sync::Mutex;

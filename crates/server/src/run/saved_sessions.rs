@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
-use rookery_accounts::{Router, SavedSessions};
+use rookery_shards::{Router, SavedSessions};
 
 use super::context::NodeContext;
 use super::directory::{DataDirectory, write_private};

@@ -23,13 +23,13 @@ use std::time::Duration;
 use actix_rt::Arbiter;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rookery_accounts::{Parts, Router, SavedSessions};
 use rookery_delivery::{
     Credit, Load, LocalSessions, Nodes, Peers, ServiceDirectory as _, ServiceInlet as _,
 };
 use rookery_extension::{Host, Hosts, Registry};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
+use rookery_shards::{Parts, Router, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry as Metrics;

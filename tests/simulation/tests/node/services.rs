@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use actix_rt::ArbiterHandle;
-use rookery_accounts::Router;
 use rookery_delivery::{Nodes, Service, ServiceInlet, Services};
 use rookery_homes::Environment;
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_muc::Rooms;
 use rookery_pubsub_service::Pubsub;
+use rookery_shards::Router;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{Entities, Store};
 use rookery_telemetry::Registry;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_accounts::SessionsToSave;
 use rookery_cluster::PeerSessions;
 use rookery_delivery::Close;
+use rookery_shards::SessionsToSave;
 use tokio::time::{sleep, timeout};
 
 use super::Node;

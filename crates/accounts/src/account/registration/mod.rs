@@ -19,7 +19,7 @@ use super::{Account, Context, Standing};
 use record::{AccountMessage, KeptMessage, SessionMessage};
 
 /// The sessions that earlier versions have written down with their account.
-pub(crate) fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
+pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
     let AccountMessage { sessions, kept } = AccountMessage::from_record(known)?;
     let read = |mut message: SessionMessage| {
         let jid = session::address(&std::mem::take(&mut message.jid))?;
@@ -41,7 +41,7 @@ pub(crate) fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registrati
 
 impl Account {
     /// What is known of a session and no store has, and the rows that its client has not confirmed.
-    pub(crate) fn state(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
+    pub fn state(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
         let session = self.sessions.get(id)?;
         let mut message = session::write(session, &self.kept, self.pushes);
         message.last_unavailable = self.last_unavailable;
@@ -50,17 +50,17 @@ impl Account {
     }
 
     /// Whether a session is about to go to another node, and takes nothing.
-    pub(crate) fn is_suspended(&self, id: SessionId) -> bool {
+    pub fn is_suspended(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|it| it.suspended)
     }
 
     /// Whether any session is.
-    pub(crate) fn has_suspended(&self) -> bool {
+    pub fn has_suspended(&self) -> bool {
         self.sessions.iter().any(|it| it.suspended)
     }
 
     /// What waits for sessions to unbind, which take nothing more.
-    pub(crate) fn take_held(&mut self) -> Vec<(SessionId, Vec<Delivery>)> {
+    pub fn take_held(&mut self) -> Vec<(SessionId, Vec<Delivery>)> {
         let held = self.sessions.iter_mut().filter(|session| session.is_held());
         held.map(|session| (session.key.id, session.take_held()))
             .collect()

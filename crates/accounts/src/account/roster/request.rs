@@ -10,7 +10,7 @@ use super::{Changed, blank, has_from, has_to};
 use crate::account::effect::{Change, Effects, Step, Write};
 use crate::account::{Account, Context};
 use crate::decide::{Destination, decide};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// A request about the roster. Only the account itself may make one (§2.1.5).

@@ -12,7 +12,7 @@ mod tests;
 use rookery_stanza::PresenceType;
 use rookery_storage::RosterItem;
 
-pub(crate) use removed::notice;
+pub use removed::notice;
 pub(super) use removed::{removed_contact, removed_contacts};
 use state::State;
 

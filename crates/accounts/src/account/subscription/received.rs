@@ -10,7 +10,7 @@ use crate::account::durable;
 use crate::account::effect::{Change, Effect, Effects, Step, Write};
 use crate::account::roster::blank;
 use crate::account::{Account, Context};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 /// Bytes of a request that are kept; of a larger one only its addresses are (§3.1.3, security warning).
 const REQUEST_BYTES: usize = 8 * 1024;

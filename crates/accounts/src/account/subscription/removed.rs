@@ -26,7 +26,7 @@ pub(in crate::account) fn removed_contacts(account: &BareJid, records: &[Datum])
 }
 
 /// What tells an account that the one of a contact is removed. An account is told of itself as well.
-pub(crate) fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
+pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
     let host = Jid::from_parts(None, contact.domain(), None).ok()?;
     let notice = Stanza::presence(PresenceType::Unsubscribed);
     let notice = notice.with_payload(removal(contact));

@@ -10,7 +10,7 @@ use crate::account::effect::{Change, Effects, Step, Write};
 use crate::account::roster::blank;
 use crate::account::{Account, Context};
 use crate::decide::{Destination, decide};
-use crate::metrics::Outcome;
+use crate::labels::Outcome;
 
 impl Account {
     /// A client sent presence that manages a subscription.

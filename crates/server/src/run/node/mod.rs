@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rookery_accounts::{Router, SavedSessions};
 use rookery_admin::{Operations, Sessions};
 use rookery_c2s::Listening;
 use rookery_cluster::PeerSessions;
 use rookery_delivery::{Homes, Peers};
 use rookery_lifecycle::{Drain, WaitStatus};
+use rookery_shards::{Router, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_telemetry::Registry;
 use rookery_tls::CertificateStore;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rookery_accounts::SessionsToSave;
 use rookery_c2s::Listener;
 use rookery_delivery::Close;
+use rookery_shards::SessionsToSave;
 use rookery_web::State;
 use tokio::time::timeout;
 

@@ -30,8 +30,8 @@ use super::super::{
     Step, Then, Waiting,
 };
 use crate::config::Config;
-use crate::metrics::Outcome;
-use crate::shard::store::{Job, open_account};
+use crate::job::{Job, open_account};
+use crate::labels::Outcome;
 use parts::{credentials, features, hosts};
 
 /// Messages accepted, settled, and lost.

@@ -1,0 +1,196 @@
+//! What one account asks of the store at once, and the store's answers.
+
+use std::fmt;
+
+use futures_util::future::BoxFuture;
+use rookery_extension::Outcome;
+use rookery_stanza::{BareJid, RowId};
+use rookery_storage::message_log::{Header, MessageLog, NewMessage};
+use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
+use tokio::sync::RwLock;
+
+use crate::account::{Account, Answers, Change, DIRECTED, Debt, PAGE, PendingSteps, Survey};
+use crate::tombstones::Retraction;
+
+/// An append of at most so many bytes may share a batch with those of other accounts, without delaying them.
+const SMALL_APPEND: usize = 32 * 1024;
+
+/// Everything that one account asks of the store at once.
+pub struct Job {
+    account: BareJid,
+    epoch: u64,
+    roster: Option<RosterUpdate>,
+    append: Vec<NewMessage>,
+    retractions: Vec<Retraction>,
+    read: Option<Reading>,
+    survey: bool,
+    awaits_confirmations: bool,
+    data: Vec<DataUpdate>,
+    ask: Option<BoxFuture<'static, Outcome>>,
+}
+
+/// Rows that are owed are to be read.
+struct Reading {
+    /// Those after this one.
+    after: Option<RowId>,
+}
+
+// === impl Job ===
+
+impl Job {
+    /// For an account whose home has this epoch.
+    pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
+        Self {
+            account,
+            epoch,
+            roster: None,
+            append: Vec::new(),
+            retractions: Vec::new(),
+            read: None,
+            survey: false,
+            awaits_confirmations: false,
+            data: Vec::new(),
+            ask: None,
+        }
+    }
+
+    /// The job for the writes of these steps.
+    pub fn of(account: &Account, steps: &mut PendingSteps) -> Self {
+        let mut job = Self::new(account.jid().clone(), account.epoch());
+        for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
+            job.add(&mut write.change);
+        }
+        job
+    }
+
+    /// Adds a change. A batch has at most one change of the roster, one read and one feature at work, at
+    /// its end.
+    pub(crate) fn add(&mut self, change: &mut Change) {
+        match change {
+            Change::Roster(update) => self.roster = Some(update.clone()),
+            Change::Append(append) => {
+                self.append
+                    .push(append.to_message(&self.account, self.epoch));
+                self.retractions.extend(Retraction::in_append(append));
+            }
+            Change::Read(after) => self.read = Some(Reading { after: *after }),
+            Change::AwaitConfirmations => self.awaits_confirmations = true,
+            Change::Survey(_) | Change::Offline(_) => self.survey = true,
+            Change::Data(update) => self.data.push(update.clone()),
+            Change::Ask(asking) => self.ask = asking.outcome.take(),
+        }
+    }
+
+    /// What it appends, if it does nothing else and that is little.
+    pub fn take_small(&mut self) -> Option<Vec<NewMessage>> {
+        let appends_only = self.roster.is_none()
+            && self.retractions.is_empty()
+            && !self.reads()
+            && self.data.is_empty()
+            && self.ask.is_none();
+        let bytes: usize = self.append.iter().map(|it| it.payload.len()).sum();
+        let is_small = !self.append.is_empty() && bytes <= SMALL_APPEND;
+        (appends_only && is_small).then(|| std::mem::take(&mut self.append))
+    }
+
+    /// Whether it depends on what is owed.
+    pub fn reads(&self) -> bool {
+        self.survey || self.awaits_confirmations || self.read.is_some()
+    }
+
+    /// Does it: first what is written, then what is read, when the confirmations that `confirming` knows are through.
+    pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> Answers {
+        let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
+        let roster = match self.roster {
+            Some(update) => Some(store.update_roster(update, fence).await),
+            None => None,
+        };
+        let mut answers = if self.append.is_empty() {
+            Answers::default()
+        } else {
+            let appended = log.append(self.append).await;
+            appended.map_or_else(|_| Answers::none(), Answers::appended)
+        };
+        answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
+        answers.roster = roster;
+        // Before anybody hears of it.
+        for retraction in self.retractions {
+            retraction.carry_out(log, &self.account).await;
+        }
+        for update in self.data {
+            answers
+                .data
+                .push_back(store.update_data(update, fence).await);
+        }
+        if let Some(ask) = self.ask {
+            answers.outcome = Some(Box::new(ask.await));
+        }
+        if let Some(confirming) = confirming {
+            drop(confirming.write().await);
+        }
+        if self.survey {
+            let survey = Survey::read(log, &self.account).await;
+            answers.survey = Some(survey.map(Box::new));
+        }
+        if let Some(Reading { after }) = self.read {
+            answers.page = Some(log.read_owed(&self.account, after, PAGE).await);
+        }
+        answers
+    }
+}
+
+// === impl Survey ===
+
+impl Survey {
+    /// Where the archive of an account begins and ends, and everything that it is owed.
+    pub(crate) async fn read(log: &dyn MessageLog, account: &BareJid) -> Result<Self, StoreError> {
+        let span = log.span(account).await?;
+        let mut owed = Vec::new();
+        loop {
+            let after = owed.last().map(|row: &Header| row.id);
+            let page = log.list_owed(account, after, PAGE).await?;
+            let is_last = page.len() < PAGE;
+            owed.extend(page);
+            if is_last {
+                return Ok(Self { span, owed });
+            }
+        }
+    }
+}
+
+/// Opens an account, and reads how much it is owed.
+pub async fn open_account(
+    entities: &Entities,
+    account: &BareJid,
+    fence: Fence,
+    kinds: &[&'static str],
+) -> Result<(Opening, Debt), StoreError> {
+    let kinds = [kinds, &[removal::REMOVED, DIRECTED]].concat();
+    let opening = entities.open(account, fence, &kinds).await?;
+    let debt = match &opening {
+        Opening::Found(_, tail) if tail.owed > 0 => {
+            read_debt(&*entities.log, account, tail.owed).await?
+        }
+        _ => Debt::default(),
+    };
+    Ok((opening, debt))
+}
+
+/// Reads how much is owed and, where that is little, whether it is something to read.
+async fn read_debt(log: &dyn MessageLog, account: &BareJid, owed: u64) -> Result<Debt, StoreError> {
+    if owed <= PAGE as u64
+        && let Ok(rows) = log.read_owed(account, None, PAGE).await
+        && rows.len() as u64 == owed
+    {
+        return Ok(Debt::of_rows(rows));
+    }
+    Ok(Debt::of_bytes(log.owed_bytes(account).await?))
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Job")
+            .field("account", &self.account)
+            .finish_non_exhaustive()
+    }
+}

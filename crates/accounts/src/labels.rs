@@ -1,0 +1,43 @@
+//! Values that an account reports, and its shard counts.
+
+use rookery_stanza::payload::client_state::ClientState;
+use rookery_telemetry::label;
+
+label! {
+    /// What became of a stanza.
+    pub enum Outcome("outcome") {
+        /// Handed to a session, or answered here.
+        Local = "local",
+        /// Written to the component that serves its domain.
+        Component = "component",
+        /// Kept for an account that is away.
+        Offline = "offline",
+        /// Posted to the home of its recipient on another node, which takes responsibility for it.
+        Node = "node",
+        /// Returned with an error.
+        Bounced = "bounced",
+        /// Ignored, as a standard demands or allows.
+        Dropped = "dropped_policy",
+    }
+}
+
+label! {
+    /// The state of a session.
+    pub enum SessionState("state") {
+        /// A client is connected.
+        Active = "active",
+        /// A client is connected that nobody looks at (XEP-0352).
+        Inactive = "inactive",
+        /// A client has lost its connection, and may resume its stream (XEP-0198).
+        Detached = "detached",
+    }
+}
+
+impl From<ClientState> for SessionState {
+    fn from(state: ClientState) -> Self {
+        match state {
+            ClientState::Active => Self::Active,
+            ClientState::Inactive => Self::Inactive,
+        }
+    }
+}

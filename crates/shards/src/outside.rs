@@ -1,0 +1,316 @@
+//! The way in for what components send, and back to senders for what they did not get.
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use rookery_accounts::messages;
+use rookery_delivery::{
+    Bound, ForService, NotTaken, Permit, Routed, ServiceInlet, Stanzas, Unreachable,
+};
+use rookery_homes::Accounting;
+use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};
+
+use crate::homes::{Router, Shards};
+use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
+use crate::shard::{Hop, SessionAt};
+use rookery_accounts::{Destination, decide};
+
+/// For each shard, what is on its way there.
+type Hops = Vec<Vec<Routed>>;
+
+// === impl Shards ===
+
+impl Shards {
+    /// Hands a stanza to the service of its domain, on the node that owns its recipient.
+    pub(crate) fn hand_out(
+        &self,
+        outward: ForService,
+        metrics: &Metrics,
+    ) -> Result<(), Box<NotTaken>> {
+        let messages = messages(outward.stanza.kind);
+        metrics.in_flight.add(messages);
+        let handed = match &self.service_router {
+            Some(router) => router.send(outward),
+            None => self.services.deliver(outward),
+        };
+        handed.inspect_err(|_| metrics.in_flight.add(-messages))
+    }
+}
+
+// === impl Router ===
+
+impl Router {
+    /// Sends stanzas that no session has sent, such as the last ones of an account that is removed.
+    pub async fn send_all(&self, stanzas: Vec<Stanza>) {
+        let routed = stanzas.into_iter().map(|stanza| Routed {
+            content: Stanzas::One(stanza, None),
+            permit: None,
+        });
+        if let Some(passing) = self.pass(routed.collect()) {
+            passing.await;
+        }
+    }
+
+    /// Which session has a full JID.
+    async fn session_at(&self, client: Jid) -> Bound {
+        if !matches!(decide(&client, &self.hosts), Destination::Account) {
+            return Bound::Unknown;
+        }
+        if let Some(nodes) = &self.shards.nodes {
+            let mut sessions = nodes.sessions(&client.bare()).into_iter();
+            let session = sessions.find(|(session, _)| session.jid == client);
+            return match session {
+                Some((session, _)) => Bound::Session(session.id),
+                None if nodes.is_any_serving() => Bound::Nobody,
+                None => Bound::Unknown,
+            };
+        }
+        let Some(shard) = self.shards.of(&client) else {
+            return Bound::Unknown;
+        };
+        match shard.send(SessionAt(client)).await {
+            Ok(session) => session.map_or(Bound::Nobody, Bound::Session),
+            Err(_) => Bound::Unknown,
+        }
+    }
+
+    /// Where a stanza from outside goes: to a home of ours, to another component, or back.
+    fn pass_in(
+        &self,
+        stanza: Stanza,
+        ingress: Option<IngressId>,
+        permit: Option<&Permit>,
+        hops: &mut Hops,
+    ) {
+        let Some(to) = &stanza.to else {
+            return self.metrics.settle(stanza.kind, Outcome::Dropped);
+        };
+        match decide(to, &self.hosts) {
+            Destination::Account | Destination::Host(_) => {
+                let home = self.shards.index_of(to);
+                if let Some(hop) = hops.get_mut(home) {
+                    hop.push(Routed {
+                        content: Stanzas::One(stanza, ingress),
+                        permit: permit.cloned(),
+                    });
+                }
+            }
+            Destination::Component => {
+                self.hand_out(ForService::new(stanza, ingress, permit.cloned()), hops);
+            }
+            Destination::Remote => {
+                let error = Condition::RemoteServerNotFound.into();
+                self.bounce(&stanza, &error, permit, hops);
+            }
+        }
+    }
+
+    fn hand_out(&self, outward: ForService, hops: &mut Hops) {
+        if let Err(untaken) = self.shards.hand_out(outward, &self.metrics) {
+            let ForService { stanza, permit, .. } = untaken.outward;
+            self.bounce(&stanza, &untaken.why.error(), permit.as_ref(), hops);
+        }
+    }
+
+    /// Returns a stanza to its sender with an error, unless it is one that is never answered with an error.
+    fn bounce(
+        &self,
+        stanza: &Stanza,
+        error: &StanzaError,
+        permit: Option<&Permit>,
+        hops: &mut Hops,
+    ) {
+        let Some(reply) = stanza.error_reply(error) else {
+            return self.metrics.settle(stanza.kind, Outcome::Dropped);
+        };
+        self.metrics.settle(stanza.kind, Outcome::Bounced);
+        self.metrics.shared.answered(stanza.kind, error.condition);
+        if let Kind::Message(_) = reply.kind {
+            self.metrics.accept();
+        }
+        self.pass_in(reply, None, permit, hops);
+    }
+
+    /// Sends each shard its batch. What a full mailbox refuses goes back to the component.
+    fn send(&self, hops: Hops) {
+        for (shard, hop) in self.shards.all().iter().zip(hops) {
+            if hop.is_empty() {
+                continue;
+            }
+            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            waiting.add(1);
+            let hop = Hop(hop);
+            let messages = hop.messages();
+            self.metrics.in_flight.add(messages);
+            let Err(error) = shard.try_send(hop) else {
+                continue;
+            };
+            waiting.add(-1);
+            self.metrics.in_flight.add(-messages);
+            self.metrics.rejected.of(Queue::Shard).increment();
+            let error_to_sender = Condition::ResourceConstraint.into();
+            for Routed {
+                content, permit, ..
+            } in error.into_inner().0
+            {
+                if let Stanzas::One(stanza, _) = content {
+                    // The sender is a component: nothing of this is for a shard.
+                    let mut none = Hops::new();
+                    self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
+                }
+            }
+        }
+    }
+
+    /// Sends each shard its batch, and waits until it is taken.
+    async fn tell(self, hops: Hops) {
+        let sent = hops.into_iter().enumerate();
+        let sent = sent.filter(|(_, hop)| !hop.is_empty());
+        let tell = |(index, hop)| {
+            let hop = Hop(hop);
+            self.metrics.in_flight.add(hop.messages());
+            self.shards.tell(index, hop)
+        };
+        join_all(sent.map(tell)).await;
+    }
+
+    /// Sends each shard its batch: what those did not take that have too much to do.
+    fn offer_all(&self, hops: Hops) -> Hops {
+        let mut refused = self.hops();
+        let offered = self.shards.all().iter().zip(hops).zip(&mut refused);
+        for ((shard, hop), refused) in offered.filter(|((_, hop), _)| !hop.is_empty()) {
+            let waiting = self.metrics.waiting.of(Mailbox::Shard);
+            waiting.add(1);
+            let hop = Hop(hop);
+            let messages = hop.messages();
+            self.metrics.in_flight.add(messages);
+            if let Err(error) = shard.try_send(hop) {
+                waiting.add(-1);
+                self.metrics.in_flight.add(-messages);
+                *refused = error.into_inner().0;
+            }
+        }
+        refused
+    }
+
+    /// The same for several: each home gets it once.
+    fn pass_in_many(
+        &self,
+        stanza: &Stanza,
+        to: Vec<Jid>,
+        permit: Option<&Permit>,
+        hops: &mut Hops,
+    ) {
+        let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); hops.len()];
+        for to in to {
+            if let Destination::Account = decide(&to, &self.hosts)
+                && let Some(home) = homes.get_mut(self.shards.index_of(&to))
+            {
+                home.push(to);
+            } else {
+                self.pass_in(stanza.clone().with_to(to), None, permit, hops);
+            }
+        }
+        for (hop, to) in hops.iter_mut().zip(homes) {
+            if !to.is_empty() {
+                hop.push(Routed {
+                    content: Stanzas::Many(stanza.clone(), to),
+                    permit: permit.cloned(),
+                });
+            }
+        }
+    }
+
+    fn hops(&self) -> Hops {
+        let shards = self.shards.all();
+        shards.iter().map(|_| Vec::new()).collect()
+    }
+}
+
+impl ServiceInlet for Router {
+    fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit) {
+        let mut hops = self.hops();
+        for (stanza, ingress) in batch {
+            if let Kind::Message(_) = stanza.kind {
+                self.metrics.accept();
+            }
+            self.pass_in(stanza, ingress, Some(&permit), &mut hops);
+        }
+        self.send(hops);
+    }
+
+    fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>> {
+        let mut hops = self.hops();
+        for routed in batch {
+            (0..routed.messages()).for_each(|_| self.metrics.accept());
+            let permit = routed.permit;
+            match routed.content {
+                Stanzas::One(stanza, ingress) => {
+                    self.pass_in(stanza, ingress, permit.as_ref(), &mut hops);
+                }
+                Stanzas::Many(stanza, to) => {
+                    self.pass_in_many(&stanza, to, permit.as_ref(), &mut hops);
+                }
+                Stanzas::Probe(..) => {}
+            }
+        }
+        let refused = self.offer_all(hops);
+        let is_over = refused.iter().all(Vec::is_empty);
+        (!is_over).then(|| self.clone().tell(refused).boxed())
+    }
+
+    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>> {
+        let router = self.clone();
+        async move {
+            let mut bound = Vec::with_capacity(clients.len());
+            for client in clients {
+                let mut session = router.session_at(client.clone()).await;
+                if session == Bound::Nobody {
+                    drop(router.shards.restoring.read().await);
+                    session = router.session_at(client).await;
+                }
+                bound.push(session);
+            }
+            bound
+        }
+        .boxed()
+    }
+
+    fn written(&self, kind: Kind) {
+        self.metrics.in_flight.add(-messages(kind));
+        self.metrics.settle(kind, Outcome::Component);
+    }
+
+    fn not_owner(&self, batch: Vec<ForService>) {
+        if let Some(router) = &self.shards.service_router {
+            router.not_owner(batch);
+        }
+    }
+
+    fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()> {
+        let mut hops = self.hops();
+        let error = why.error();
+        for ForService { stanza, permit, .. } in batch {
+            self.metrics.in_flight.add(-messages(stanza.kind));
+            self.bounce(&stanza, &error, permit.as_ref(), &mut hops);
+        }
+        self.clone().tell(hops).boxed()
+    }
+}
+
+impl Accounting for Router {
+    fn received(&self, kind: Kind) {
+        if let Kind::Message(_) = kind {
+            self.metrics.accept();
+            self.metrics.in_flight.add(1);
+        }
+    }
+
+    fn forwarded(&self, kind: Kind) {
+        self.metrics.in_flight.add(-messages(kind));
+        self.metrics.settle(kind, Outcome::Node);
+    }
+
+    fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()> {
+        self.returned(vec![refused.outward], refused.why)
+    }
+}

@@ -1,0 +1,160 @@
+//! Accounts whose sessions wait for their clients while no node is there for them.
+//!
+//! A node that stops alone writes them down, and goes on with them when it starts again: they register with their homes as any
+//! others do. To their contacts nothing has happened.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rookery_accounts::written_by_earlier_versions;
+use rookery_delivery::{SessionId, SessionKey};
+use rookery_stanza::{BareJid, Jid};
+use rookery_storage::record::{Record, RecordError};
+
+use crate::homes::Router;
+use crate::shard::Wake;
+
+/// An account and its sessions, written down.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SavedAccount {
+    /// The account.
+    pub account: BareJid,
+    /// What earlier versions have written down of all its sessions.
+    pub known: Bytes,
+    /// Its sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. One that is missing has ended.
+    pub sessions: Vec<(SessionKey, Bytes)>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct SavedAccountMessage {
+    #[prost(string, tag = "1")]
+    account: String,
+    /// A record of its own, with its own version.
+    #[prost(bytes = "bytes", tag = "2")]
+    known: Bytes,
+    #[prost(message, repeated, tag = "3")]
+    sessions: Vec<SessionMessage>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct SessionMessage {
+    #[prost(string, tag = "1")]
+    jid: String,
+    #[prost(fixed64, tag = "2")]
+    id: u64,
+    /// A record of its own, with its own version.
+    #[prost(bytes = "bytes", tag = "3")]
+    written: Bytes,
+}
+
+// === impl Router ===
+
+impl Router {
+    /// Goes on with an account and its sessions. Only before any client can bind a resource.
+    pub async fn wake(&self, hibernating: SavedAccount) {
+        let SavedAccount {
+            account,
+            known,
+            sessions,
+        } = hibernating;
+        let home = self.shards.index_of(account.as_jid());
+        let mut known = if known.is_empty() {
+            Vec::new()
+        } else {
+            written_by_earlier_versions(&known).unwrap_or_else(|error| {
+                tracing::error!(%account, %error, "what was known of its sessions cannot be read");
+                Vec::new()
+            })
+        };
+        let wake = sessions.into_iter().map(|(session, written)| {
+            let at = known.iter().position(|it| it.key.id == session.id);
+            let known = at.map(|at| known.swap_remove(at));
+            let wake = Wake {
+                session,
+                written,
+                known,
+            };
+            self.shards.tell(home, wake)
+        });
+        join_all(wake).await;
+    }
+}
+
+impl Record for SavedAccount {
+    const NAME: &'static str = "hibernating account";
+    /// In version 1 each session is described in `known` alone.
+    const VERSION: u32 = 2;
+
+    fn encode_body(&self) -> Vec<u8> {
+        let sessions = self.sessions.iter().map(|(key, written)| SessionMessage {
+            jid: key.jid.as_str().to_owned(),
+            id: key.id.0,
+            written: written.clone(),
+        });
+        let message = SavedAccountMessage {
+            account: self.account.to_string(),
+            known: self.known.clone(),
+            sessions: sessions.collect(),
+        };
+        prost::Message::encode_to_vec(&message)
+    }
+
+    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+        let message: SavedAccountMessage = prost::Message::decode(body)?;
+        let account = BareJid::parse(&message.account);
+        let account = account.map_err(|_| RecordError::Field("its address"))?;
+        let sessions = message.sessions.into_iter().map(|session| {
+            let jid: Jid = (session.jid.parse())
+                .map_err(|_| RecordError::Field("the address of a session"))?;
+            if jid.bare() != account {
+                return Err(RecordError::Field("a session of another account"));
+            }
+            let id = SessionId(session.id);
+            Ok((SessionKey { jid, id }, session.written))
+        });
+        Ok(Self {
+            sessions: sessions.collect::<Result<_, RecordError>>()?,
+            account,
+            known: message.known,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What must be read for ever: never change these, add to them.
+    const VERSION_1: &[u8] = b"\x08\x01\x12\x46\
+        \x0a\x11romeo@example.org\
+        \x12\x05known\
+        \x1a\x2a\x0a\x16romeo@example.org/desk\x11\x2a\x00\x00\x00\x00\x00\x00\x00\x1a\x07session";
+
+    fn romeo() -> SavedAccount {
+        let account = BareJid::parse("romeo@example.org").unwrap();
+        let key = SessionKey {
+            jid: account.to_jid().with_resource("desk").unwrap(),
+            id: SessionId(42),
+        };
+        SavedAccount {
+            account,
+            known: Bytes::from_static(b"known"),
+            sessions: vec![(key, Bytes::from_static(b"session"))],
+        }
+    }
+
+    #[test]
+    fn golden_bytes_are_written_and_read() {
+        let written = romeo().to_record();
+        assert_eq!(written.first_chunk(), Some(b"\x08\x02"));
+        assert_eq!(written.get(2..), VERSION_1.get(2..));
+        assert_eq!(SavedAccount::from_record(VERSION_1).unwrap(), romeo());
+    }
+
+    #[test]
+    fn a_session_of_somebody_else_is_refused() {
+        let mut wrong = romeo();
+        wrong.account = BareJid::parse("juliet@example.org").unwrap();
+        let error = SavedAccount::from_record(&wrong.to_record()).unwrap_err();
+        assert!(error.to_string().contains("another account"), "{error}");
+    }
+}

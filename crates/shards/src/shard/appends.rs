@@ -1,0 +1,139 @@
+//! Appends of many accounts that the log gets as one: the same sync takes them along, and they have one task, one timer and one
+//! answer, so that all that comes of them is handed over together.
+//!
+//! They are gathered while the thread handles what is in the mailbox. Each is small: nobody waits for room that another account
+//! needs. A large one waits for room by itself, and nothing of its account begins beside it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rookery_accounts::Answers;
+use rookery_storage::message_log::{Appended, NewMessage};
+use rookery_telemetry::Span;
+use tokio::time::timeout;
+
+use super::message::{Answered, Written};
+use super::slots::SlotIndex;
+use super::store_jobs::{STORE_TIME, StoreJobs};
+
+/// From how many bytes on a batch takes no more. What comes of it is handled in one go, and may be for one session.
+const FULL: usize = 64 * 1024;
+
+/// What has been gathered: a batch for each task that has not begun.
+#[derive(Debug, Default)]
+pub(super) struct Appends(Mutex<VecDeque<Batch>>);
+
+#[derive(Debug, Default)]
+struct Batch {
+    messages: Vec<NewMessage>,
+    bytes: usize,
+    /// Whose they are, in order.
+    parts: Vec<Part>,
+}
+
+/// The messages of one job.
+#[derive(Debug)]
+struct Part {
+    place: SlotIndex,
+    number: u64,
+    count: usize,
+    /// Ends when they are durable.
+    _span: Option<Span>,
+}
+
+impl StoreJobs {
+    /// Has the log append the messages of a job together with those of other accounts. Returns the failure if that cannot start.
+    pub(super) fn append(
+        &self,
+        place: SlotIndex,
+        number: u64,
+        messages: Vec<NewMessage>,
+        span: Option<Span>,
+    ) -> Option<Written> {
+        let part = Part {
+            place,
+            number,
+            count: messages.len(),
+            _span: span,
+        };
+        if self.appends.add(part, messages) {
+            return None;
+        }
+        let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
+        let appends = Arc::clone(&self.appends);
+        let task = async move {
+            let Some(Batch {
+                messages, parts, ..
+            }) = appends.first()
+            else {
+                return;
+            };
+            let appended = timeout(STORE_TIME, log.append_together(messages)).await;
+            let appended = appended.ok().and_then(Result::ok);
+            shards.tell(index, written(parts, appended)).await;
+        };
+        if self.tasks.spawn_here("account-append", task) {
+            return None;
+        }
+        let parts = self.appends.last().map(|batch| batch.parts);
+        Some(written(parts.unwrap_or_default(), None))
+    }
+}
+
+// === impl Appends ===
+
+impl Appends {
+    /// Adds the messages of a job. Whether there is a task for them; otherwise they have begun a batch that needs one.
+    fn add(&self, part: Part, mut messages: Vec<NewMessage>) -> bool {
+        let mut batches = self.0.lock();
+        let bytes = size(&messages);
+        if let Some(batch) = batches.back_mut()
+            && batch.bytes < FULL
+        {
+            batch.messages.append(&mut messages);
+            batch.bytes += bytes;
+            batch.parts.push(part);
+            return true;
+        }
+        let parts = vec![part];
+        batches.push_back(Batch {
+            messages,
+            bytes,
+            parts,
+        });
+        false
+    }
+
+    /// Takes the batch that is first, as tasks begin in order.
+    fn first(&self) -> Option<Batch> {
+        self.0.lock().pop_front()
+    }
+
+    /// Takes back the batch that was begun last.
+    fn last(&self) -> Option<Batch> {
+        self.0.lock().pop_back()
+    }
+}
+
+fn size(messages: &[NewMessage]) -> usize {
+    messages.iter().map(|message| message.payload.len()).sum()
+}
+
+/// What each job is told: what became of its rows, or that nothing is known of them.
+fn written(parts: Vec<Part>, appended: Option<Vec<Appended>>) -> Written {
+    let mut appended = appended.map(Vec::into_iter);
+    let answered = parts.into_iter().map(|part| {
+        let answers = match &mut appended {
+            // Each message has one row.
+            Some(rows) => Answers::appended(rows.take(part.count).collect()),
+            None => Answers::none(),
+        };
+        Answered {
+            place: part.place,
+            number: part.number,
+            answers,
+        }
+    });
+    Written(answered.collect())
+}

@@ -1,0 +1,228 @@
+//! Routes the stanzas that leave an account: to an account of this shard, to another shard, or to a service.
+
+mod hops;
+mod services;
+
+use std::sync::Arc;
+
+use rookery_accounts::{Effect, Rules};
+use rookery_delivery::{Permit, Routed, Stanzas};
+use rookery_lifecycle::Clock;
+use rookery_stanza::{Condition, IngressId, Jid, Kind, PresenceType, Stanza, StanzaError};
+
+use super::message::Replied;
+use super::tasks::Tasks;
+use super::todo::{Todo, Todos};
+use crate::metrics::{Lost, Metrics, Outcome};
+
+/// The outgoing side of one shard.
+pub(super) struct Dispatcher {
+    rules: Arc<Rules>,
+    tasks: Tasks,
+    clock: Clock,
+    metrics: Metrics,
+    /// The batch for each other shard.
+    hops: Vec<Vec<Routed>>,
+    /// A batch waits for a shard whose mailbox was full.
+    pub(super) is_waiting: bool,
+    /// Work for this shard itself.
+    pub(super) todo: Todos,
+}
+
+impl Dispatcher {
+    pub(super) fn new(rules: Arc<Rules>, tasks: Tasks, clock: Clock) -> Self {
+        Self {
+            rules,
+            metrics: tasks.metrics.clone(),
+            tasks,
+            clock,
+            hops: Vec::new(),
+            is_waiting: false,
+            todo: Todos::default(),
+        }
+    }
+
+    /// Does one thing that is not about a session of an account of this shard.
+    pub(super) fn send(&mut self, effect: Effect, permit: Option<&Permit>) {
+        match effect {
+            Effect::Route(stanza) => self.route(stanza, None, permit),
+            Effect::PassOn(stanza, ingress) => self.route(stanza, Some(ingress), permit),
+            Effect::Introduce(stanza, session) => {
+                let ingress = IngressId {
+                    session: session.0,
+                    count: 1,
+                };
+                self.route(stanza, Some(ingress), permit);
+            }
+            Effect::FanOut { stanza, to } => {
+                let name = match stanza.kind {
+                    Kind::Presence(_) => "presence.fan_out",
+                    // Of nodes of the account (XEP-0163).
+                    Kind::Message(_) | Kind::Iq(_) => "pubsub.fan_out",
+                };
+                let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));
+                let permit = traced.as_ref().or(permit);
+                self.spread(to, permit, |to| Stanzas::Many(stanza.clone(), to));
+            }
+            Effect::Probe { from, to } => {
+                let name = "presence.fan_out";
+                let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));
+                let permit = traced.as_ref().or(permit);
+                self.spread(to, permit, |to| Stanzas::Probe(from.clone(), to));
+            }
+            Effect::Bounce(stanza, error) => self.bounce(&stanza, &error, permit),
+            Effect::Unknown(message) if self.tasks.shards.services.is_told(&message) => {
+                self.bounce(&message, &Condition::ServiceUnavailable.into(), permit);
+            }
+            Effect::Unknown(message) => self.settle(message.kind, Outcome::Dropped, permit),
+            Effect::Later(request, future) => self.later(*request, future, permit),
+            Effect::Accepted => self.metrics.accept(),
+            Effect::Settled(kind, outcome) => self.settle(kind, outcome, permit),
+            Effect::Limited(limit) => self.metrics.shared.exceeded(limit),
+            Effect::Unreadable => {
+                self.metrics.accept();
+                self.metrics.lose(Lost::Decode);
+            }
+            Effect::Uncopied(_) => self.metrics.uncopied.increment(),
+            Effect::Deliver(..)
+            | Effect::Bound(..)
+            | Effect::Close(..)
+            | Effect::Online(_)
+            | Effect::Return(..)
+            | Effect::End(_)
+            | Effect::Revoke
+            | Effect::Expire(_)
+            | Effect::State(..)
+            | Effect::Suspended(_)
+            | Effect::Forget(_)
+            | Effect::Confirm(_)
+            | Effect::Again(_)
+            | Effect::Results(..) => {}
+        }
+    }
+
+    /// A stanza has left; how long it took into the store is measured, on the way to a client its session
+    /// does that.
+    fn settle(&self, kind: Kind, outcome: Outcome, permit: Option<&Permit>) {
+        self.metrics.settle(kind, outcome);
+        if let (Kind::Message(_), Outcome::Offline, Some(permit)) = (kind, outcome, permit) {
+            let now = self.clock.now().into_std();
+            self.metrics.shared.stored(permit.since(), now);
+        }
+    }
+
+    /// Sends a stanza to the home of its recipient.
+    fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>, permit: Option<&Permit>) {
+        match &stanza.to {
+            Some(to) if self.rules.hosts.is_component(to.domain()) => {
+                self.hand_out(stanza, ingress, permit);
+            }
+            Some(to) => {
+                let home = self.tasks.shards.index_of(to);
+                self.enqueue(Stanzas::One(stanza, ingress), home, permit);
+            }
+            None => self.metrics.settle(stanza.kind, Outcome::Dropped),
+        }
+    }
+
+    /// Sends the same to several accounts, once to each of their homes.
+    pub(super) fn spread(
+        &mut self,
+        to: Vec<Jid>,
+        permit: Option<&Permit>,
+        content: impl Fn(Vec<Jid>) -> Stanzas,
+    ) {
+        let mut homes: Vec<Vec<Jid>> = vec![Vec::new(); self.tasks.shards.all().len()];
+        let mut outside = Vec::new();
+        for jid in to {
+            if self.rules.hosts.is_component(jid.domain()) {
+                outside.push(jid);
+            } else if let Some(home) = homes.get_mut(self.tasks.shards.index_of(&jid)) {
+                home.push(jid);
+            }
+        }
+        if !outside.is_empty() {
+            self.hand_out_all(content(outside), permit);
+        }
+        for (home, to) in homes.into_iter().enumerate() {
+            if !to.is_empty() {
+                self.enqueue(content(to), home, permit);
+            }
+        }
+    }
+
+    /// Returns a stanza to its sender with an error, unless it is one that is never answered with an error.
+    pub(super) fn bounce(&mut self, stanza: &Stanza, error: &StanzaError, permit: Option<&Permit>) {
+        if let Some(reply) = self.error_reply(stanza, error) {
+            self.route(reply, None, permit);
+        }
+    }
+
+    /// The stanza that returns another with an error, if it is one that may be answered so; counted.
+    pub(super) fn error_reply(&self, stanza: &Stanza, error: &StanzaError) -> Option<Stanza> {
+        let Some(reply) = stanza.error_reply(error) else {
+            self.metrics.settle(stanza.kind, Outcome::Dropped);
+            return None;
+        };
+        self.metrics.settle(stanza.kind, Outcome::Bounced);
+        self.metrics.shared.answered(stanza.kind, error.condition);
+        if let Kind::Message(_) = reply.kind {
+            self.metrics.accept();
+        }
+        Some(reply)
+    }
+
+    /// Answers a request when its answer is known; nothing else waits for it.
+    fn later(
+        &mut self,
+        request: Stanza,
+        future: futures_util::future::BoxFuture<'static, rookery_accounts::Answered>,
+        permit: Option<&Permit>,
+    ) {
+        let (shards, index) = self.tasks.address();
+        let (asked, held) = (request.clone(), permit.cloned());
+        let task = async move {
+            let answer = future.await;
+            shards
+                .tell(
+                    index,
+                    Replied {
+                        request: asked,
+                        answer,
+                        permit: held,
+                    },
+                )
+                .await;
+        };
+        if !self.tasks.spawn("iq-answer", task) {
+            let answer = Err(Condition::ResourceConstraint.into());
+            self.todo.push_back(Todo::Replied(Box::new(Replied {
+                request,
+                answer,
+                permit: permit.cloned(),
+            })));
+        }
+    }
+
+    /// Hands a feature's answer on.
+    pub(super) fn replied(&mut self, replied: Replied) {
+        let Replied {
+            request,
+            answer,
+            permit,
+        } = replied;
+        let mut effects = rookery_accounts::Effects::default();
+        effects.answer(request, answer);
+        for effect in effects.0 {
+            self.send(effect, permit.as_ref());
+        }
+    }
+
+    /// A session fell with its node, and perhaps with the home that would have told its contacts: the next one does.
+    pub(super) fn departed(&mut self, session: Jid) {
+        let account = session.bare();
+        let gone = Stanza::presence(PresenceType::Unavailable);
+        let gone = gone.with_from(session).with_to(account.to_jid());
+        self.enqueue(Stanzas::One(gone, None), self.tasks.index, None);
+    }
+}

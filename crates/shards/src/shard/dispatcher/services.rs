@@ -1,0 +1,54 @@
+//! The way to the components, for what the accounts of a shard send.
+
+use std::time::Instant;
+
+use rookery_accounts::messages;
+use rookery_delivery::{ForService, Permit, Stanzas, Unreachable};
+use rookery_stanza::{IngressId, PresenceType, Stanza};
+
+use super::Dispatcher;
+
+impl Dispatcher {
+    /// Hands a stanza to the component that serves its domain, or returns it to its sender.
+    pub(super) fn hand_out(
+        &mut self,
+        stanza: Stanza,
+        ingress: Option<IngressId>,
+        permit: Option<&Permit>,
+    ) {
+        let outward = ForService::new(stanza, ingress, permit.cloned());
+        if let Err(untaken) = self.tasks.shards.hand_out(outward, &self.metrics) {
+            let ForService { stanza, permit, .. } = untaken.outward;
+            self.bounce(&stanza, &untaken.why.error(), permit.as_ref());
+        }
+    }
+
+    /// Returns what components did not read in time.
+    pub(in crate::shard) fn take_back(&mut self, before: Instant) {
+        // One shard is enough.
+        if self.tasks.index > 0 {
+            return;
+        }
+        for ForService { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before) {
+            self.metrics.in_flight.add(-messages(stanza.kind));
+            self.bounce(&stanza, &Unreachable::Unread.error(), permit.as_ref());
+        }
+    }
+
+    /// Hands to components what is for several of their addresses. A contact that is served by a component
+    /// is asked for its presence by a stanza (RFC 6121 §4.3.1).
+    pub(super) fn hand_out_all(&mut self, content: Stanzas, permit: Option<&Permit>) {
+        let (stanza, to) = match content {
+            Stanzas::One(stanza, ingress) => return self.hand_out(stanza, ingress, permit),
+            Stanzas::Many(stanza, to) => (stanza, to),
+            Stanzas::Probe(from, to) => {
+                // RFC 6121 §4.3: from the bare JID.
+                let probe = Stanza::presence(PresenceType::Probe);
+                (probe.with_from(from.bare().to_jid()), to)
+            }
+        };
+        for to in to {
+            self.hand_out(stanza.clone().with_to(to), None, permit);
+        }
+    }
+}

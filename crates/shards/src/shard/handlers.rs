@@ -1,0 +1,426 @@
+//! The mailbox of a shard.
+
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::{Actor, AsyncContext, Context, Handler};
+use bytes::Bytes;
+use rookery_accounts::{self as account, Cause, Input};
+use rookery_delivery::{Sent, SessionId};
+use rookery_stanza::Condition;
+use tokio::task::yield_now;
+
+use super::message::{Loaded, Noted, Replied, Written};
+use super::sessions::{Answer, Binding};
+use super::{
+    Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
+    FromNode, HomeMoved, HomeShard, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit,
+    Suspend, TICK, Unbind, WaitsForNodes, Wake,
+};
+use crate::metrics::Mailbox;
+
+/// How soon a hop to a shard whose mailbox was full is tried again.
+const RETRY: Duration = Duration::from_millis(5);
+
+/// Messages that are handled at least before the rest of the thread has its turn. Sessions then pass on what
+/// came of them, and it does not pile up.
+const TURN: usize = 64;
+
+/// Messages that are handled in one turn when so many wait: in each pass a part of them all, so that those
+/// who send cannot be faster for long, and wait for their credit before the mailbox is full.
+fn turn(waiting: i64) -> usize {
+    usize::try_from(waiting / 4).map_or(TURN, |part| part.max(TURN))
+}
+
+impl Actor for HomeShard {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Self::Context) {
+        context.run_interval(TICK, |shard, context| {
+            shard.handle_with(context, |shard| {
+                shard.tick();
+            });
+        });
+    }
+}
+
+impl HomeShard {
+    /// Takes one message out of the mailbox and handles it to its end.
+    pub(super) fn take(&mut self, context: &mut Context<Self>, work: impl FnOnce(&mut Self)) {
+        self.metrics.waiting.of(Mailbox::Shard).add(-1);
+        self.handle_with(context, work);
+    }
+
+    /// Does something to its end.
+    pub(super) fn handle_with(
+        &mut self,
+        context: &mut Context<Self>,
+        work: impl FnOnce(&mut Self),
+    ) {
+        self.now = self.clock.unix_millis();
+        let began = self.clock.now();
+        work(self);
+        self.finish();
+        self.metrics.handling.observe(self.clock.now() - began);
+        self.try_again(context);
+        self.give_turn(context);
+    }
+
+    /// Lets the rest of the thread have its turn when there were many messages: a mailbox is emptied in one
+    /// go otherwise.
+    fn give_turn(&mut self, context: &mut Context<Self>) {
+        self.handled += 1;
+        if self.handled >= turn(self.metrics.waiting.of(Mailbox::Shard).get()) {
+            self.handled = 0;
+            context.wait(wrap_future(yield_now()));
+        }
+    }
+
+    /// Sees to it that hops which a full mailbox refused are tried again.
+    fn try_again(&mut self, context: &mut Context<Self>) {
+        let is_waiting = || self.remote.as_ref().is_some_and(|it| it.is_waiting());
+        if self.has_timer || !(self.dispatcher.is_waiting || is_waiting()) {
+            return;
+        }
+        self.has_timer = true;
+        context.run_later(RETRY, |shard, context| {
+            shard.has_timer = false;
+            shard.handle_with(context, Self::look_after_remote);
+        });
+    }
+}
+
+impl Handler<Submit> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, submit: Submit, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Submit {
+                session,
+                batch,
+                permit,
+            } = submit;
+            let sent = |stanza| Sent {
+                stanza,
+                ingress: None,
+            };
+            let batch = batch.into_iter().map(sent);
+            shard.submit(session, batch, Some(permit).into());
+        });
+    }
+}
+
+impl Handler<Hop> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, hop: Hop, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            shard.metrics.in_flight.add(-hop.messages());
+            for routed in hop.0 {
+                shard.receive(routed);
+            }
+        });
+    }
+}
+
+impl Handler<Bind> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, bind: Bind, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Bind { request, answer } = bind;
+            let Some(random) = random_resource() else {
+                let error = Condition::InternalServerError.into();
+                return drop(answer.send(Err(rookery_delivery::BindRefused(error))));
+            };
+            let bind = account::Bind {
+                session: request.session,
+                resource: request.resource,
+                random,
+                terms: request.terms,
+            };
+            let binding = Binding {
+                port: request.port,
+                answer: Answer::Here(answer),
+                early: Vec::new(),
+                state: Bytes::new(),
+            };
+            shard.sessions.binding.insert(request.session, binding);
+            shard.input(&request.account, Input::Bind(bind), None);
+        });
+    }
+}
+
+impl Handler<Unbind> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, unbind: Unbind, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Unbind {
+                session,
+                undelivered,
+            } = unbind;
+            let account = session.jid.bare();
+            shard.input(
+                &account,
+                Input::Unbound {
+                    session,
+                    undelivered,
+                },
+                None,
+            );
+        });
+    }
+}
+
+impl Handler<Detached> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, detached: Detached, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Detached { session, waiting } = detached;
+            let account = session.jid.bare();
+            let session = session.id;
+            shard.sessions.wants_suspension(session, false);
+            shard.input(&account, Input::Detached { session, waiting }, None);
+        });
+    }
+}
+
+impl Handler<Connected> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, connected: Connected, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Connected(session, state) = connected;
+            shard.sessions.wants_suspension(session.id, false);
+            let input = Input::Connected(session.id, state);
+            shard.input(&session.jid.bare(), input, None);
+        });
+    }
+}
+
+impl Handler<Confirmed> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, confirmed: Confirmed, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Confirmed { session, rows } = confirmed;
+            let input = Input::Confirmed {
+                session: session.id,
+                rows,
+            };
+            shard.input(&session.jid.bare(), input, None);
+        });
+    }
+}
+
+impl Handler<Noted> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, noted: Noted, context: &mut Self::Context) {
+        self.take(context, |shard| shard.noted(noted));
+    }
+}
+
+impl Handler<Loaded> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, loaded: Loaded, context: &mut Self::Context) {
+        self.take(context, |shard| shard.loaded(loaded));
+    }
+}
+
+impl Handler<Written> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, written: Written, context: &mut Self::Context) {
+        self.take(context, |shard| shard.written(written));
+    }
+}
+
+impl Handler<Replied> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, replied: Replied, context: &mut Self::Context) {
+        self.take(context, |shard| shard.dispatcher.replied(replied));
+    }
+}
+
+impl Handler<CloseAll> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, close: CloseAll, _: &mut Self::Context) {
+        for session in self.sessions.local() {
+            self.close(session, close.0);
+        }
+    }
+}
+
+impl Handler<CloseAccount> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, close: CloseAccount, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let CloseAccount(account, reason) = close;
+            shard.close_by(&account, reason, Cause::default());
+        });
+    }
+}
+
+impl Handler<FromNode> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, from_node: FromNode, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            for envelope in from_node.messages {
+                shard.message(from_node.from, envelope);
+            }
+        });
+    }
+}
+
+impl Handler<HomeMoved> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, moved: HomeMoved, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            shard.moved(&moved.0);
+        });
+    }
+}
+
+impl Handler<NodesChanged> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            if let Some(remote) = &mut shard.remote {
+                remote.nodes_changed(&mut shard.slots);
+            }
+            shard.look_after_remote();
+        });
+    }
+}
+
+impl Handler<NodeFell> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, fell: NodeFell, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let NodeFell { node, unsettled } = fell;
+            shard.fell(node, unsettled);
+        });
+    }
+}
+
+impl Handler<Suspend> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, suspend: Suspend, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Suspend(session) = suspend;
+            let account = session.jid.bare();
+            shard.sessions.wants_suspension(session.id, true);
+            shard.input(&account, Input::Suspend(session.id), None);
+        });
+    }
+}
+
+impl Handler<Arrives> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, arrives: Arrives, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Arrives { session, written } = arrives;
+            shard.arrived(session, &written);
+        });
+    }
+}
+
+impl Handler<Leaves> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, leaves: Leaves, context: &mut Self::Context) {
+        self.take(context, |shard| shard.has_left(&leaves.0));
+    }
+}
+
+impl Handler<Wake> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, wake: Wake, context: &mut Self::Context) {
+        self.take(context, |shard| {
+            let Wake {
+                session,
+                written,
+                known,
+            } = wake;
+            shard.wake(session, &written, known);
+        });
+    }
+}
+
+impl Handler<Departed> for HomeShard {
+    type Result = ();
+
+    fn handle(&mut self, departed: Departed, context: &mut Self::Context) {
+        self.take(context, |shard| shard.dispatcher.departed(departed.0));
+    }
+}
+
+impl Handler<CountSessions> for HomeShard {
+    type Result = usize;
+
+    fn handle(&mut self, _: CountSessions, _: &mut Self::Context) -> usize {
+        self.measure();
+        if self.remote.is_none() {
+            return self.sessions.ports.len();
+        }
+        // Each is counted where it lives.
+        let ports = self.sessions.ports.values();
+        ports.filter(|port| port.far.is_none()).count()
+    }
+}
+
+impl Handler<SessionAt> for HomeShard {
+    type Result = Option<SessionId>;
+
+    fn handle(&mut self, SessionAt(client): SessionAt, _: &mut Self::Context) -> Self::Result {
+        let account = self.slots.of(&client.bare())?;
+        let registering = || account.home.waiting.registration(&client);
+        account
+            .home
+            .account
+            .session_at(&client)
+            .or_else(registering)
+    }
+}
+
+impl Handler<WaitsForNodes> for HomeShard {
+    type Result = bool;
+
+    fn handle(&mut self, _: WaitsForNodes, _: &mut Self::Context) -> bool {
+        let remote = self.remote.as_ref();
+        remote.is_some_and(|remote| remote.is_sending())
+    }
+}
+
+/// A resource that nobody can guess: 128 random bits (RFC 6120 §7.5, §7.6).
+fn random_resource() -> Option<String> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).ok()?;
+    Some(format!("{:032x}", u128::from_be_bytes(bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TURN, turn};
+
+    #[test]
+    fn a_turn_is_the_longer_the_more_messages_wait() {
+        assert_eq!(turn(0), TURN);
+        assert_eq!(turn(-1), TURN);
+        assert_eq!(turn(4_000), 1_000);
+    }
+}

@@ -1,0 +1,85 @@
+//! Reading the data of an account, and what becomes of what waits for it when they cannot be read.
+
+use rookery_accounts::{Context, Input, PendingSteps};
+use rookery_stanza::BareJid;
+use rookery_stanza::Condition;
+use rookery_storage::Opening;
+
+use super::HomeShard;
+use super::message::Loaded;
+use super::slots::SlotIndex;
+
+impl HomeShard {
+    /// The store has an account's data, or has not.
+    pub(super) fn loaded(&mut self, loaded: Loaded) {
+        let Loaded { account, state } = loaded;
+        let Some(place) = self.slots.find(&account) else {
+            return;
+        };
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        slot.home.scheduler.end_opening();
+        let kept = |(opening, debt)| match opening {
+            Opening::Found(state, tail) => {
+                let kept = self.rules.features.keep(&state.data)?;
+                Ok(Ok((Some((state, kept, tail)), debt)))
+            }
+            Opening::Missing => Ok(Ok((None, debt))),
+            Opening::Fenced { epoch } => Ok(Err(epoch)),
+        };
+        match state.and_then(kept) {
+            Ok(Err(epoch)) => {
+                slot.home.scheduler.is_fenced = true;
+                self.fenced(&account, epoch);
+            }
+            Ok(Ok((stored, debt))) => {
+                slot.home.loaded(stored, debt);
+                self.work(place, None, PendingSteps::new());
+            }
+            Err(error) => {
+                tracing::warn!(%account, %error, "an account's data could not be read");
+                self.load_failed(&account, place);
+            }
+        }
+    }
+
+    /// Refuses what waits. What cannot be refused is handled with what is known; the store is asked again
+    /// with the next input.
+    fn load_failed(&mut self, account: &BareJid, place: SlotIndex) {
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        let cx = Context {
+            rules: &self.rules,
+            now: self.now,
+            promised: true,
+            alone: self.remote.is_none(),
+        };
+        if slot.is_leaving() {
+            // What waits is for the next home.
+            return;
+        }
+        if self.remote.is_some() && !slot.home.account.is_loaded() {
+            self.unread.insert(account.clone());
+        }
+        let (refused, handled) = slot.home.not_loaded(&cx);
+        if slot.home.account.is_idle()
+            && slot.home.waiting.is_empty()
+            && !slot.home.account.is_loaded()
+        {
+            self.slots.remove(place);
+        }
+        for (input, cause) in refused {
+            if let (Input::Recall, Some(remote)) = (&input, &mut self.remote) {
+                remote.returns.answer_recall(account, cause.source);
+            }
+            self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
+        }
+        for (effects, cause) in handled {
+            for effect in effects.0 {
+                self.perform(account, effect, cause.permit.as_ref());
+            }
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! Carrying out what an account wants done.
+
+use rookery_accounts::{Effect, Input};
+use rookery_delivery::{
+    BoundResource, Close, Permit, Refusal, Refused, SessionId, SessionKey, Stanzas,
+};
+use rookery_stanza::payload::delay::Delay;
+use rookery_stanza::{BareJid, StanzaError, ns};
+
+use super::HomeShard;
+use super::sessions::{Answer, Handed};
+use super::todo::Todo;
+use crate::metrics::Outcome;
+
+impl HomeShard {
+    /// Does one thing that `account` wants done.
+    pub(super) fn perform(&mut self, account: &BareJid, effect: Effect, permit: Option<&Permit>) {
+        match effect {
+            Effect::Deliver(session, mut delivery) => {
+                // What was kept is not from just now.
+                if !delivery.stanza.has(Delay::NAME, ns::DELAY) {
+                    delivery.since = permit.map(Permit::since);
+                }
+                let todo = &mut self.dispatcher.todo;
+                self.sessions
+                    .deliver(account, session, delivery, permit, todo);
+            }
+            Effect::Online(online) => {
+                let change = if online { 1 } else { -1 };
+                self.metrics.online(account.domain(), change);
+            }
+            Effect::Bound(session, bound) => self.bound(Some(account), session, bound, permit),
+            Effect::Close(session, reason) => self.close(session, reason),
+            Effect::Return(session, stanza, error) => {
+                if let Some(reply) = self.dispatcher.error_reply(&stanza, &error) {
+                    self.metrics.settle(reply.kind, Outcome::Local);
+                    let todo = &mut self.dispatcher.todo;
+                    self.sessions
+                        .deliver(account, session, reply.into(), permit, todo);
+                }
+            }
+            // Not before what the account was told has been handed over.
+            Effect::End(reason) => self.ending.push((account.clone(), reason)),
+            Effect::Revoke => self.revoked.revoke(account, self.now),
+            Effect::Expire(session) => self.sessions.expire(account, session, self.clock.now()),
+            Effect::State(session, state) => {
+                self.sessions.count_as(session, state);
+                let slot = self.slots.of(account);
+                if slot.is_none_or(|slot| !slot.home.account.is_suspended(session)) {
+                    self.sessions.resume_port(session);
+                }
+            }
+            Effect::Suspended(session) => self.suspend(account, session, permit),
+            Effect::Forget(session) => self.forget(account, session, permit),
+            Effect::Confirm(rows) => self.confirm(account, rows),
+            Effect::Results(request, results) => self.results(account, *request, results, permit),
+            Effect::FanOut { stanza, mut to } => {
+                let remote = self.remote.as_ref();
+                if let Some((rooms, permit)) = remote.and_then(|it| it.take_rooms(&stanza, &mut to))
+                {
+                    let content = |to| Stanzas::Many(stanza.clone(), to);
+                    self.dispatcher.spread(rooms, Some(&permit), content);
+                }
+                self.dispatcher.send(Effect::FanOut { stanza, to }, permit);
+            }
+            other => self.dispatcher.send(other, permit),
+        }
+    }
+
+    /// Answers a request to bind.
+    pub(super) fn bound(
+        &mut self,
+        account: Option<&BareJid>,
+        session: SessionId,
+        bound: Result<BoundResource, Box<StanzaError>>,
+        permit: Option<&Permit>,
+    ) {
+        let answer = self.sessions.binding.get(&session).map(|it| &it.answer);
+        if let (Some(Answer::There(far)), Some(account), true) = (answer, account, bound.is_ok())
+            && let Some(slot) = self.slots.of(account)
+            && let Some((state, _)) = slot.home.account.state(session)
+        {
+            far.tell_state(state, None);
+        }
+        let todo = &mut self.dispatcher.todo;
+        self.sessions.bound(account, session, bound, permit, todo);
+    }
+
+    /// Asks a session to end, once it has what it was given before.
+    pub(super) fn close(&mut self, session: SessionId, reason: Close) {
+        self.hand_over_to(session);
+        self.sessions.close(session, reason);
+    }
+
+    /// A session goes to another node: it is handed its batch and its state, and then nothing more.
+    fn suspend(&mut self, account: &BareJid, session: SessionId, permit: Option<&Permit>) {
+        self.hand_over_to(session);
+        let slot = self.slots.of(account);
+        let state = slot.and_then(|slot| slot.home.account.state(session));
+        self.sessions
+            .suspend(session, state.unwrap_or_default().0, permit);
+    }
+
+    /// A session is no longer bound.
+    fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&Permit>) {
+        let known = self.sessions.remove(id).map(|port| {
+            if !port.outgoing.is_empty() {
+                self.dispatcher.todo.undelivered(account, id, port.outgoing);
+            }
+            (SessionKey { jid: port.jid, id }, port.far)
+        });
+        if let Some(remote) = &mut self.remote {
+            remote.let_go(account, id, known, permit);
+        }
+    }
+
+    /// Hands every session its batch. A session that does not take it gets nothing more.
+    pub(super) fn hand_over(&mut self) {
+        let mut touched = std::mem::take(&mut self.sessions.touched);
+        for session in touched.drain(..) {
+            self.hand_over_to(session);
+        }
+        self.sessions.touched = touched;
+    }
+
+    /// Hands a session its batch, if there is one.
+    pub(super) fn hand_over_to(&mut self, session: SessionId) {
+        let (account, Refused { why, batch }) = match self.sessions.hand_over(session) {
+            Handed::Nothing => return,
+            Handed::Taken => return self.watch_crowd(session),
+            Handed::Refused(account, refused) => (account, refused),
+        };
+        let remote = self.remote.as_ref().filter(|_| why == Refusal::Gone);
+        if remote.is_some_and(|it| it.lives_elsewhere(&account, session)) {
+            return self.send_again(&account, batch);
+        }
+        let input = Input::Refused {
+            session,
+            why,
+            batch,
+        };
+        self.dispatcher.todo.push_back(Todo::Input(account, input));
+    }
+
+    /// Asks all sessions of an account to end, those that wait for a resource too, and has its data read
+    /// again before they are used again.
+    pub(super) fn close_account(&mut self, account: &BareJid, reason: Close) {
+        self.revoked.revoke(account, self.now);
+        let Some(slot) = self.slots.of(account) else {
+            return;
+        };
+        slot.home.scheduler.is_stale = true;
+        let (bound, waiting) = slot.home.account.session_ids();
+        for session in bound.into_iter().chain(waiting) {
+            self.close(session, reason);
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! The home of an account on another node, as a node sees it that writes to it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rookery_accounts::{Cause, Input, Waiting};
+use rookery_delivery::{
+    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, Returned, SessionId,
+};
+use rookery_homes::Outbox;
+use rookery_stanza::{BareJid, Condition};
+
+use super::super::HomeShard;
+use super::{Behind, Location, Remote};
+use crate::metrics::{Queue, Stale};
+
+/// The home of an account on another node.
+#[derive(Debug)]
+pub(super) struct RemoteHome {
+    pub(super) outbox: Outbox<Waiting>,
+    /// The sessions of the account that live here.
+    pub(super) sessions: Vec<SessionId>,
+    /// Those whose end was sent there and is not confirmed. If it comes back, the next home needs their state to announce it.
+    pub(super) ended: Vec<Registration>,
+    /// What they have sent there.
+    pub(super) sent: InFlight,
+}
+
+// === impl RemoteHome ===
+
+impl RemoteHome {
+    pub(super) fn new(node: NodeId) -> Self {
+        Self {
+            outbox: Outbox::new(node),
+            sessions: Vec::new(),
+            ended: Vec::new(),
+            sent: InFlight::default(),
+        }
+    }
+
+    /// How many messages wait here.
+    pub(super) fn messages(&self) -> i64 {
+        self.outbox.items().map(|(input, _)| input.messages()).sum()
+    }
+
+    /// Whether it matters where it was.
+    pub(super) fn is_needed(&self, nodes: &dyn Nodes) -> bool {
+        !self.sessions.is_empty() || !self.outbox.is_idle(nodes.settled(self.outbox.owner()))
+    }
+}
+
+// === impl Remote ===
+
+impl Remote {
+    /// Where something from here goes, if a home on another node was written to before.
+    pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
+        let home = self.homes.get(account)?;
+        if home.outbox.is_moving() {
+            return Some(Location::Waits);
+        }
+        let there = self.nodes.home(account);
+        if there == Some(home.outbox.owner()) {
+            return there.map(Location::There);
+        }
+        if home.is_needed(&*self.nodes) {
+            self.recall(account);
+            return Some(Location::Waits);
+        }
+        self.homes.remove(account);
+        None
+    }
+
+    /// Asks a node that is not the home of an account any more for what it has not begun.
+    fn recall(&mut self, account: &BareJid) {
+        let Some(home) = self.homes.get_mut(account) else {
+            return;
+        };
+        if !home.outbox.recall() {
+            return;
+        }
+        let recall = Envelope::from(PeerMessage::Recall(account.clone()));
+        // If that node is gone, everything comes back.
+        if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
+            home.outbox.posted(number);
+        }
+    }
+
+    /// Refuses what has waited too long for other nodes.
+    pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<Waiting> {
+        let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
+        let moving = self.homes.iter_mut();
+        let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
+        let held = moving.into_values();
+        let held = held.flat_map(|home| home.outbox.take_overdue(is_overdue));
+        let behind = self.behind.values_mut();
+        held.chain(behind.flat_map(|it| it.waiting.take_overdue(|_| before)))
+            .collect()
+    }
+}
+
+// === impl HomeShard ===
+
+impl HomeShard {
+    /// The home of an account may be elsewhere now: its sessions here register there.
+    pub(super) fn follow_home(&mut self, account: &BareJid) {
+        if let Some(remote) = &mut self.remote {
+            remote.known_location(account);
+        }
+    }
+
+    /// Something waits until it is known what comes back from the former home.
+    pub(super) fn wait(&mut self, account: &BareJid, input: Input, cause: Cause) {
+        let config = self.rules.config.get();
+        let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
+        let remote = self.remote.as_mut();
+        let home = remote.and_then(|remote| remote.homes.get_mut(account));
+        let Some(RemoteHome { outbox, .. }) = home.filter(|it| it.outbox.is_moving()) else {
+            return self.input_by(account, input, cause);
+        };
+        if input.may_be_refused() && !outbox.has_room(input.size(), inputs, bytes) {
+            self.metrics.rejected.of(Queue::Account).increment();
+            return self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
+        }
+        outbox.hold(input.size(), (input, cause));
+    }
+
+    /// A node that is not the home of an account gives back what it has not begun.
+    pub(super) fn given_back(&mut self, from: NodeId, back: &Returned) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let envelopes = remote.nodes.take_back(from, &back.unbegun);
+        for envelope in envelopes {
+            self.metrics.stale.of(Stale::PassedOn).increment();
+            self.came_back(from, envelope, Outbox::returned);
+        }
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let home = remote.homes.get_mut(&back.key);
+        let outbox = home.map(|home| &mut home.outbox);
+        let Some(outbox) = outbox.filter(|it| it.owner() == from && it.is_moving()) else {
+            return;
+        };
+        outbox.answered(back.upto);
+        if outbox.is_recalled() {
+            self.go_on(&back.key);
+        } else {
+            remote.recall(&back.key);
+        }
+    }
+
+    /// Puts a peer message that has come back from a node into the outboxes of its accounts.
+    fn came_back(
+        &mut self,
+        from: NodeId,
+        envelope: Envelope,
+        put: fn(&mut Outbox<Waiting>, u64, Waiting),
+    ) {
+        let number = envelope.number;
+        for (account, input, cause) in self.inputs_of(envelope) {
+            (0..input.messages()).for_each(|_| self.metrics.accept());
+            let remote = self.remote.as_mut();
+            let home = remote.and_then(|remote| remote.homes.get_mut(&account));
+            match home.filter(|home| home.outbox.owner() == from) {
+                Some(home) => put(&mut home.outbox, number, (input, cause)),
+                None => self.input_by(&account, input, cause),
+            }
+        }
+    }
+
+    /// Nothing more comes back from the former home of an account: all that waits goes to the next one, behind the sessions that
+    /// live here.
+    fn go_on(&mut self, account: &BareJid) {
+        let remote = self.remote.as_mut();
+        let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
+            return;
+        };
+        let (mut ended, waiting) = (home.ended, home.outbox.into_items());
+        ended.retain(|it| waiting.iter().any(|(input, _)| input.ends(it.key.id)));
+        self.register_and_send(account, (home.sessions, ended), home.sent, waiting);
+    }
+
+    /// The home of an account was somewhere else, or here: its sessions here register with the next one, and what waits follows
+    /// them.
+    pub(super) fn register_and_send(
+        &mut self,
+        account: &BareJid,
+        (sessions, ended): (Vec<SessionId>, Vec<Registration>),
+        sent: InFlight,
+        waiting: VecDeque<Waiting>,
+    ) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        if !sent.is_over() {
+            let behind = remote.behind.entry(account.clone()).or_default();
+            behind.former.push(sent);
+        }
+        for id in &sessions {
+            let is_its = |(input, _): &&Waiting| matches!(input, Input::Suspend(it) if it == id);
+            if let Some(port) = self.sessions.ports.get_mut(id) {
+                // The former home answers nothing more.
+                port.suspension.unanswered = waiting.iter().filter(is_its).count();
+            }
+        }
+        self.register_own(account, sessions, ended, &waiting);
+        for (input, cause) in waiting {
+            self.input_by(account, input, cause);
+        }
+    }
+
+    /// Lets sessions go on whose earlier stanzas have arrived.
+    pub(super) fn catch_up(&mut self) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let is_over = |behind: &Behind| behind.former.iter().all(InFlight::is_over);
+        let over = remote.behind.iter().filter(|(_, behind)| is_over(behind));
+        let over: Vec<BareJid> = over.map(|(account, _)| account.clone()).collect();
+        for account in over {
+            let remote = self.remote.as_mut();
+            let behind = remote.and_then(|remote| remote.behind.remove(&account));
+            let mut behind = behind.unwrap_or_default();
+            for (input, cause) in behind.waiting.take() {
+                self.input_by(&account, input, cause);
+            }
+        }
+    }
+
+    /// Counts what a session here sends by the present home of its account.
+    pub(super) fn count_sent(
+        &mut self,
+        account: &BareJid,
+        permit: Option<Permit>,
+    ) -> Option<Permit> {
+        let (permit, remote) = (permit?, self.remote.as_ref());
+        let home = remote.and_then(|remote| remote.homes.get(account));
+        Some(match home {
+            Some(home) => permit.by(&home.sent),
+            None => match self.slots.of(account) {
+                Some(slot) => permit.by(&slot.shared().sent),
+                None => permit,
+            },
+        })
+    }
+
+    /// A node is gone. What it had not settled goes to the next homes, and they are told of the sessions here.
+    pub(in crate::shard) fn fell(&mut self, node: NodeId, unsettled: Vec<Envelope>) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        remote.fallen.insert(node);
+        remote.last_failover = Some(self.clock.now().into_std());
+        remote.returns.forget(node);
+        for envelope in unsettled {
+            if let Some(envelope) = self.answer_request(envelope) {
+                let stale = self.metrics.stale.of(Stale::Rerouted);
+                stale.add(super::returned::count(&envelope.message, |_| true));
+                self.came_back(node, envelope, Outbox::unsettled);
+            }
+        }
+        let homes = self.remote.iter().flat_map(|remote| &remote.homes);
+        let moved = homes.filter(|(_, home)| home.outbox.owner() == node);
+        let mut moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
+        // The same order in each run, so that the simulation can play a history again.
+        moved.sort_unstable();
+        for account in moved {
+            self.go_on(&account);
+        }
+        self.let_go_of_fallen(node);
+        self.look_after_gathering();
+    }
+}

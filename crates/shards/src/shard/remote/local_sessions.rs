@@ -1,0 +1,273 @@
+//! Sessions that live here and have their homes elsewhere, and those that come here or leave.
+
+use rookery_accounts::{Cause, Home, Input, Waiting};
+use rookery_delivery::{
+    Custody, Delivery, FromSession, NodeId, PeerMessage, Permit, ReceivedSession, Registration,
+    SessionId, SessionKey, Source, ToSession,
+};
+use rookery_stanza::{BareJid, Kind};
+
+use super::super::HomeShard;
+use super::super::sessions::Port;
+use super::Location;
+use super::homes::RemoteHome;
+use crate::metrics::Stale;
+
+/// Bytes that wait for the client of a session before its home, elsewhere, hears of it.
+const MUCH: usize = 64 * 1024;
+
+// === impl HomeShard: sessions here, with their homes elsewhere ===
+
+impl HomeShard {
+    /// The home of an account, elsewhere, has something to say to a session that lives here.
+    pub(super) fn told(&mut self, home: NodeId, key: &SessionKey, told: ToSession) {
+        let account = key.jid.bare();
+        match told {
+            ToSession::Bound(bound) => {
+                let is_bound = bound.is_ok();
+                self.bound(Some(&account), key.id, bound.map_err(Box::new), None);
+                if is_bound {
+                    self.lives_here(&account, key.id, home);
+                    self.follow_home(&account);
+                }
+            }
+            ToSession::Deliver(batch) => {
+                let todo = &mut self.dispatcher.todo;
+                self.sessions.deliver_all(&account, key.id, batch, todo);
+            }
+            ToSession::Close(reason) => self.close(key.id, reason),
+            ToSession::State(state) => {
+                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
+                    port.known.get_or_insert_default().state = state;
+                } else if let Some(binding) = self.sessions.binding.get_mut(&key.id) {
+                    binding.state = state;
+                }
+            }
+            ToSession::Suspended => {
+                self.hand_over_to(key.id);
+                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
+                    let known = port.known.as_deref();
+                    let state = known.map(|known| known.state.clone());
+                    port.suspended(state.unwrap_or_default());
+                }
+            }
+            ToSession::Released => {
+                let rest = self.part_with_session(&account, key.id);
+                if !rest.is_empty() {
+                    self.dispatcher.todo.undelivered(&account, key.id, rest);
+                }
+                if let Some(remote) = &mut self.remote {
+                    if let Some(home) = remote.homes.get_mut(&account) {
+                        home.ended.retain(|it| it.key.id != key.id);
+                    }
+                    remote.nodes.released(key);
+                }
+            }
+        }
+    }
+
+    /// A session lives here whose home is, or was of late, on that node.
+    fn lives_here(&mut self, account: &BareJid, session: SessionId, node: NodeId) {
+        if let Some(remote) = &mut self.remote
+            && let Some(port) = self.sessions.ports.get_mut(&session)
+        {
+            port.known.get_or_insert_default();
+            let home = remote.homes.entry(account.clone());
+            let home = home.or_insert_with(|| RemoteHome::new(node));
+            if !home.sessions.contains(&session) {
+                home.sessions.push(session);
+            }
+        }
+    }
+
+    /// Keeps the state of a session that has ended until its home confirms that.
+    pub(super) fn keep_ended(&mut self, account: &BareJid, session: SessionId) {
+        if let (Some(mut ended), Some(remote)) =
+            (self.sessions.registration(session), &mut self.remote)
+            && let Some(home) = remote.homes.get_mut(account)
+        {
+            ended.is_suspended = false;
+            home.ended.push(ended);
+        }
+    }
+
+    /// A session that lives here and has its home elsewhere ends: what it was about to be handed.
+    pub(super) fn part_with_session(
+        &mut self,
+        account: &BareJid,
+        session: SessionId,
+    ) -> Vec<Delivery> {
+        if !self.sessions.ports.get(&session).is_some_and(Port::is_here) {
+            return Vec::new();
+        }
+        let Some(port) = self.sessions.remove(session) else {
+            return Vec::new();
+        };
+        let remote = self.remote.as_mut();
+        if let Some(home) = remote.and_then(|remote| remote.homes.get_mut(account)) {
+            home.sessions.retain(|it| *it != session);
+        }
+        port.outgoing
+    }
+
+    /// What a session was not handed any more when it went to another node is sent to it there.
+    pub(in crate::shard) fn send_again(&mut self, account: &BareJid, batch: Vec<Delivery>) {
+        for (input, cause) in self.sent_again(batch, None) {
+            self.input_by(account, input, cause);
+        }
+    }
+
+    /// The next home finds rows in the log. Copies are in the archive, and nowhere else.
+    pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<Waiting> {
+        let is_sent = |delivery: &Delivery| match delivery.custody {
+            Custody::Session => true,
+            Custody::Copy(_) | Custody::RepeatedCopy(_) => {
+                self.metrics.stale.of(Stale::Archived).increment();
+                false
+            }
+            Custody::Log(_) => false,
+        };
+        let again = |delivery: Delivery| {
+            if let Kind::Message(_) = delivery.stanza.kind {
+                self.metrics.accept();
+            }
+            let cause = Cause::from(permit.clone());
+            (Input::Received(delivery.stanza, None), cause)
+        };
+        batch.into_iter().filter(is_sent).map(again).collect()
+    }
+
+    /// A session that lived on another node lives here from now on.
+    pub(in crate::shard) fn arrived(&mut self, key: SessionKey, written: &[u8]) {
+        let local_sessions = self.shards.local_sessions.get();
+        let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
+        match arrived {
+            Some(arrived) => self.register_arrived(key, arrived),
+            None => self.dispatcher.todo.unbound(key),
+        }
+    }
+
+    fn register_arrived(&mut self, key: SessionKey, arrived: ReceivedSession) {
+        let account = key.jid.bare();
+        let registration = self.sessions.move_in(&key, arrived);
+        let there = self.remote.as_ref().and_then(|it| it.nodes.home(&account));
+        let own = self.remote.as_ref().map(|it| it.nodes.own());
+        match (there, own) {
+            (Some(node), _) if self.slots.find(&account).is_none() => {
+                self.lives_here(&account, key.id, node);
+                if self.location(&account, Source::Here) == Location::There(node) {
+                    let message = PeerMessage::Register(account.clone(), vec![registration]);
+                    let permit = self.remote.as_ref().map(|it| it.empty_permit());
+                    let permit = permit.map(|it| it.by(&self.shards.registering));
+                    self.post(node, [&account], message, permit);
+                }
+            }
+            (_, Some(own)) => self.register(own, &account, vec![registration]),
+            (_, None) => {
+                let registered = Input::Registered(vec![registration]);
+                self.enter(&account, registered, Cause::default());
+            }
+        }
+    }
+
+    /// A session that was written down when this node stopped goes on here.
+    pub(in crate::shard) fn wake(
+        &mut self,
+        key: SessionKey,
+        written: &[u8],
+        known: Option<Registration>,
+    ) {
+        let Some(known) = known else {
+            return self.arrived(key, written);
+        };
+        let local_sessions = self.shards.local_sessions.get();
+        let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
+        let Some(arrived) = arrived else {
+            return self.dispatcher.todo.unbound(key);
+        };
+        let Registration {
+            state, unconfirmed, ..
+        } = known;
+        let arrived = ReceivedSession {
+            state,
+            unconfirmed,
+            ..arrived
+        };
+        self.register_arrived(key, arrived);
+    }
+
+    /// A session that lived here lives on another node from now on.
+    pub(in crate::shard) fn has_left(&mut self, session: &SessionKey) {
+        let account = session.jid.bare();
+        // If its home is here, that keeps what comes for it until the other node registers it.
+        let slot = self.slots.of(&account);
+        let is_known = slot.is_some_and(|slot| {
+            let Home {
+                account, waiting, ..
+            } = &slot.home;
+            let known = account.session_at(&session.jid);
+            known.or_else(|| waiting.registration(&session.jid)) == Some(session.id)
+        });
+        if !is_known {
+            let rest = self.part_with_session(&account, session.id);
+            self.send_again(&account, rest);
+        }
+    }
+}
+
+// === impl HomeShard: clients that read slowly ===
+
+impl HomeShard {
+    /// Much waits for the client of a session: its home has to know if it is elsewhere.
+    pub(in crate::shard) fn watch_crowd(&mut self, session: SessionId) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let port = self
+            .sessions
+            .ports
+            .get(&session)
+            .filter(|port| port.known.is_some());
+        if port.is_some_and(|port| port.port.queued() >= MUCH)
+            && remote.crowded.iter().all(|(known, _)| *known != session)
+        {
+            remote.crowded.push((session, false));
+        }
+    }
+
+    /// Tells homes elsewhere how much waits for the clients of their sessions: once when it is much, and once when it is little
+    /// again.
+    pub(super) fn report_crowds(&mut self) {
+        let crowded = match &mut self.remote {
+            Some(remote) if !remote.crowded.is_empty() => std::mem::take(&mut remote.crowded),
+            _ => return,
+        };
+        for (session, is_told) in crowded {
+            let Some(port) = self.sessions.ports.get(&session) else {
+                continue;
+            };
+            // What is read by nobody for now does not hold up what is still to come.
+            let queued = if port.port.is_away() {
+                0
+            } else {
+                port.port.queued()
+            };
+            let is_little = queued < MUCH / 2;
+            if is_little != is_told {
+                if let (false, Some(remote)) = (is_little, &mut self.remote) {
+                    remote.crowded.push((session, is_told));
+                }
+                continue;
+            }
+            let (jid, account) = (port.jid.clone(), port.jid.bare());
+            if let Location::There(node) = self.location(&account, Source::Here) {
+                let key = SessionKey { jid, id: session };
+                let message = PeerMessage::FromSession(key, FromSession::Queued(queued));
+                self.post(node, [&account], message, None);
+                if let (false, Some(remote)) = (is_little, &mut self.remote) {
+                    remote.crowded.push((session, true));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! Inputs of accounts as peer messages to their homes, and peer messages from other nodes as inputs.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+
+use rookery_accounts::{Cause, Input, messages};
+use rookery_delivery::{
+    Envelope, FromSession, NodeId, PeerMessage, Permit, Sent, SessionId, SessionKey, Source,
+    Stanzas,
+};
+use rookery_stanza::{BareJid, Condition, Jid, Kind};
+
+use super::super::HomeShard;
+use super::super::sessions::Binding;
+use super::Location;
+use super::homes::RemoteHome;
+use super::returned::input_of;
+use crate::metrics::{Queue, SessionState};
+
+// === impl HomeShard: peer messages to other nodes ===
+
+impl HomeShard {
+    /// Has the home of an account on another node know what happens to it.
+    pub(super) fn send_away(
+        &mut self,
+        node: NodeId,
+        account: &BareJid,
+        input: Input,
+        permit: Option<Permit>,
+    ) {
+        // For a home, the number of a session names it.
+        let jid = account.to_jid();
+        let by = |id: SessionId| SessionKey { jid, id };
+        let (session, said) = match input {
+            Input::Received(stanza, ingress) => {
+                let message = PeerMessage::Stanzas(Stanzas::One(stanza, ingress));
+                return self.post(node, [account], message, permit);
+            }
+            Input::Probed { from } => {
+                let message = PeerMessage::Stanzas(Stanzas::Probe(from, vec![account.to_jid()]));
+                return self.post(node, [account], message, permit);
+            }
+            Input::Sent {
+                session,
+                stanza,
+                ingress,
+            } => {
+                let sent = self.recognised(Sent { stanza, ingress });
+                let message = PeerMessage::FromSession(session, FromSession::Submit(vec![sent]));
+                return self.post(node, [account], message, permit);
+            }
+            Input::Bind(bind) => {
+                let resource = bind.resource.as_ref().unwrap_or(&bind.random);
+                let Ok(jid) = account.with_resource(resource) else {
+                    // RFC 6120 §7.7.2.1.
+                    return self.refuse(Input::Bind(bind), Condition::BadRequest, None);
+                };
+                let id = bind.session;
+                (SessionKey { jid, id }, FromSession::Bind(bind.terms))
+            }
+            Input::Unbound {
+                session,
+                mut undelivered,
+            } => {
+                self.keep_ended(account, session.id);
+                undelivered.extend(self.part_with_session(account, session.id));
+                (session, FromSession::Unbind(undelivered))
+            }
+            Input::Detached { session, waiting } => {
+                self.sessions.count_as(session, SessionState::Detached);
+                self.sessions.resume_port(session);
+                (by(session), FromSession::Detached(waiting))
+            }
+            Input::Connected(session, state) => {
+                self.sessions.count_as(session, state.into());
+                self.sessions.resume_port(session);
+                (by(session), FromSession::Connected(state))
+            }
+            Input::Suspend(session) => (by(session), FromSession::Suspend),
+            Input::Confirmed { session, rows } => {
+                self.sessions.note_confirmed(session, &rows);
+                (by(session), FromSession::Confirmed(rows))
+            }
+            Input::Refused {
+                session,
+                why,
+                batch,
+            } => (by(session), FromSession::Refused(why, batch)),
+            // Those are for the home to see to.
+            Input::Registered(_) | Input::Recall | Input::Expired(_) | Input::Fallen(_) => return,
+        };
+        let message = PeerMessage::FromSession(session, said);
+        self.post(node, [account], message, permit);
+    }
+
+    /// What a client has sent, with what it is recognised by: the home that it goes to may fall when it has done a part of what is
+    /// to be done, and it comes to the next one then.
+    fn recognised(&mut self, mut sent: Sent) -> Sent {
+        if let (Kind::Message(_), None, Some(remote)) =
+            (sent.stanza.kind, sent.ingress, &mut self.remote)
+        {
+            sent.ingress = Some(remote.ingress.mint());
+        }
+        sent
+    }
+
+    /// Posts a peer message about these accounts.
+    pub(super) fn post(
+        &mut self,
+        node: NodeId,
+        about: impl IntoIterator<Item = impl Borrow<BareJid>>,
+        message: PeerMessage,
+        permit: Option<Permit>,
+    ) {
+        let permit = match &message {
+            PeerMessage::FromSession(session, FromSession::Submit(_)) => {
+                let account = session.jid.bare();
+                let remote = self.remote.as_mut();
+                if let Some(remote) = remote {
+                    let new = || RemoteHome::new(node);
+                    remote.homes.entry(account.clone()).or_insert_with(new);
+                }
+                self.count_sent(&account, permit)
+            }
+            _ => permit,
+        };
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let stanzas = stanzas(&message);
+        let envelope = Envelope {
+            permit,
+            ..message.into()
+        };
+        match remote.nodes.post(node, envelope) {
+            Ok(number) => {
+                for account in about {
+                    if let Some(home) = remote.homes.get_mut(account.borrow()) {
+                        home.outbox.posted(number);
+                    } else {
+                        let mut home = RemoteHome::new(node);
+                        home.outbox.posted(number);
+                        remote.homes.insert(account.borrow().clone(), home);
+                    }
+                }
+                self.metrics.passed_on(stanzas);
+            }
+            Err(envelope) => self.not_posted(node, *envelope),
+        }
+    }
+
+    /// A peer message was not taken: its node is gone, or too much waits for it.
+    fn not_posted(&mut self, node: NodeId, envelope: Envelope) {
+        for (account, input, cause) in self.inputs_of(envelope) {
+            if self.location(&account, Source::Here) != Location::There(node) {
+                self.input_by(&account, input, cause);
+                continue;
+            }
+            self.metrics.rejected.of(Queue::Node).increment();
+            match &input {
+                Input::Sent { stanza, .. } | Input::Received(stanza, _)
+                    if !stanza.kind.is_answerable() =>
+                {
+                    self.dispatcher
+                        .drop_parcel(&Stanzas::One(stanza.clone(), None));
+                }
+                _ => self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref()),
+            }
+        }
+    }
+}
+
+// === impl HomeShard: peer messages from other nodes ===
+
+impl HomeShard {
+    /// Takes a peer message from another node.
+    pub(in crate::shard) fn message(&mut self, from: NodeId, envelope: Envelope) {
+        let is_over = |remote: &super::Remote| remote.fallen.contains(&from);
+        if self.remote.as_deref().is_some_and(is_over) {
+            return;
+        }
+        self.take_up(&envelope.message);
+        let Envelope {
+            message,
+            permit,
+            number,
+            items,
+        } = envelope;
+        let cause = Cause {
+            permit,
+            source: Source::Node {
+                node: from,
+                number,
+                item: 0,
+            },
+        };
+        match message {
+            PeerMessage::Stanzas(content) => self.receive_some(content, cause, items.as_deref()),
+            PeerMessage::FromSession(key, said) => self.said(key, said, cause),
+            PeerMessage::ToSession(key, told) => self.told(from, &key, told),
+            PeerMessage::Register(account, sessions) => self.register(from, &account, sessions),
+            PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
+            PeerMessage::Recall(account) => self.recalled(&account, cause),
+            PeerMessage::Returned(back) => self.given_back(from, &back),
+            // The service router and the peer queues take these.
+            PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
+            PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
+        }
+    }
+
+    /// This node takes responsibility for the messages of a peer message.
+    fn take_up(&self, message: &PeerMessage) {
+        if let Some((kind, count)) = stanzas(message) {
+            (0..messages(kind) * count).for_each(|_| self.metrics.accept());
+        }
+    }
+
+    /// Takes stanzas for accounts of this shard. What goes to homes elsewhere travels once to each of their nodes.
+    pub(in crate::shard) fn receive_by(&mut self, content: Stanzas, cause: Cause) {
+        self.receive_some(content, cause, None);
+    }
+
+    /// The same where these are only some of the recipients.
+    fn receive_some(&mut self, content: Stanzas, cause: Cause, items: Option<&[u32]>) {
+        match content {
+            Stanzas::One(stanza, ingress) => {
+                if let Some(account) = stanza.to.as_ref().map(Jid::bare) {
+                    self.input_by(&account, Input::Received(stanza, ingress), cause);
+                }
+            }
+            Stanzas::Many(stanza, to) => {
+                let input = |to: Jid| Input::Received(stanza.clone().with_to(to), None);
+                let away = |to: Vec<Jid>| Stanzas::Many(stanza.clone(), to);
+                self.divide(to, (&cause, items), input, away);
+            }
+            Stanzas::Probe(from, to) => {
+                let input = |_| Input::Probed { from: from.clone() };
+                let away = |to: Vec<Jid>| Stanzas::Probe(from.clone(), to);
+                self.divide(to, (&cause, items), input, away);
+            }
+        }
+    }
+
+    fn divide(
+        &mut self,
+        to: Vec<Jid>,
+        (cause, items): (&Cause, Option<&[u32]>),
+        input: impl Fn(Jid) -> Input,
+        away: impl Fn(Vec<Jid>) -> Stanzas,
+    ) {
+        let mut nodes: BTreeMap<NodeId, Vec<Jid>> = BTreeMap::new();
+        for (at, to) in (0..).zip(to) {
+            let account = to.bare();
+            let item = usize::try_from(at)
+                .ok()
+                .and_then(|at| items?.get(at).copied());
+            let at = item.unwrap_or(at);
+            match self.location(&account, cause.source) {
+                Location::There(node) => nodes.entry(node).or_default().push(to),
+                _ => self.input_by(&account, input(to), cause.item(at)),
+            }
+        }
+        for (node, to) in nodes {
+            let about: Vec<BareJid> = to.iter().map(Jid::bare).collect();
+            let message = PeerMessage::Stanzas(away(to));
+            self.post(node, &about, message, cause.permit.clone());
+        }
+    }
+
+    /// What a client sent reaches the home of its account.
+    pub(in crate::shard) fn submit(
+        &mut self,
+        session: SessionKey,
+        batch: impl IntoIterator<Item = Sent>,
+        mut cause: Cause,
+    ) {
+        let account = session.jid.bare();
+        if self.remote.is_some() && cause.source == Source::Here {
+            let remote = self.remote.as_ref();
+            let is_behind = remote.is_some_and(|remote| remote.behind.contains_key(&account));
+            match self.location(&account, cause.source) {
+                Location::There(node) if !is_behind => {
+                    let batch = batch.into_iter().map(|sent| self.recognised(sent));
+                    let said = FromSession::Submit(batch.collect());
+                    let message = PeerMessage::FromSession(session, said);
+                    return self.post(node, [&account], message, cause.permit);
+                }
+                Location::Here if !is_behind => {
+                    cause.permit = self.count_sent(&account, cause.permit);
+                }
+                _ => {}
+            }
+        }
+        for (at, Sent { stanza, ingress }) in (0..).zip(batch) {
+            let session = session.clone();
+            let input = Input::Sent {
+                session,
+                stanza,
+                ingress,
+            };
+            self.input_by(&account, input, cause.item(at));
+        }
+    }
+
+    /// A session that lives elsewhere has something to say to its home.
+    fn said(&mut self, key: SessionKey, said: FromSession, cause: Cause) {
+        let account = key.jid.bare();
+        match &said {
+            FromSession::Queued(bytes) => {
+                let far = self
+                    .sessions
+                    .ports
+                    .get(&key.id)
+                    .and_then(|port| port.far.as_ref());
+                return far.into_iter().for_each(|far| far.reports(*bytes));
+            }
+            FromSession::Bind(_) if self.location(&account, cause.source) == Location::Here => {
+                self.expect_binding(&key, cause.source);
+            }
+            _ => {}
+        }
+        match said {
+            FromSession::Submit(batch) => self.submit(key, batch, cause),
+            said => {
+                if let Some(input) = input_of(key, said) {
+                    self.input_by(&account, input, cause);
+                }
+            }
+        }
+    }
+
+    /// A session that lives elsewhere waits for its resource.
+    fn expect_binding(&mut self, key: &SessionKey, source: Source) {
+        // One that is bound asks again when a node has fallen, and is not answered twice.
+        let is_known = self.sessions.binding.contains_key(&key.id)
+            || self.sessions.ports.contains_key(&key.id);
+        if let (Source::Node { node, .. }, false) = (source, is_known)
+            && let Some(remote) = &self.remote
+        {
+            let far = remote.far_session(key, node);
+            self.sessions.binding.insert(key.id, Binding::there(far));
+        }
+    }
+}
+
+/// Of what kind the stanzas of a peer message are, and how many. What a client sent is taken up by its home.
+fn stanzas(message: &PeerMessage) -> Option<(Kind, i64)> {
+    match message {
+        PeerMessage::Stanzas(Stanzas::One(stanza, _)) => Some((stanza.kind, 1)),
+        PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => {
+            Some((stanza.kind, i64::try_from(to.len()).unwrap_or(i64::MAX)))
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,232 @@
+//! A home that begins learns of the account's sessions from the nodes where they live.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use rookery_accounts::{Input, PendingSteps, Waiting};
+use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, Source};
+use rookery_stanza::BareJid;
+
+use super::super::HomeShard;
+use super::super::slot::Gathering;
+use super::super::slots::Slots;
+use super::{Location, Remote};
+use crate::metrics::HomeMove;
+
+/// How long a home waits for a session that has moved to register, in milliseconds.
+const ARRIVAL_TIMEOUT: u64 = 20_000;
+
+// === impl Remote ===
+
+impl Remote {
+    /// Ends the wait of the homes whose sessions have all registered, or have ended.
+    fn take_gathered(&mut self, slots: &mut Slots, now: u64) -> Vec<BareJid> {
+        let own = self.nodes.own();
+        let mut complete = Vec::new();
+        self.gathering.retain(|account| {
+            let Some(slot) = slots.of(account) else {
+                return false;
+            };
+            let there = self.nodes.sessions(account);
+            // A node that answers does not know of a session that is still on its way there.
+            let mut moved = self.nodes.moved_sessions(account);
+            moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
+            let Some(gathering) = &mut slot.shared().gathering else {
+                return false;
+            };
+            gathering.nodes.retain(|node| {
+                if *node == own {
+                    return self.homes.contains_key(account);
+                }
+                let is_there = there.iter().any(|(_, it)| it == node);
+                is_there && !self.fallen.contains(node)
+            });
+            let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
+                || gathering.since + ARRIVAL_TIMEOUT < now;
+            let is_complete = gathering.nodes.is_empty() && have_arrived;
+            if is_complete {
+                slot.shared().gathering = None;
+                complete.push(account.clone());
+            }
+            !is_complete
+        });
+        complete
+    }
+}
+
+// === impl HomeShard: the nodes of the sessions ===
+
+impl HomeShard {
+    /// The sessions of an account that live here register with its home. `waiting` follows them.
+    pub(super) fn register_own(
+        &mut self,
+        account: &BareJid,
+        sessions: Vec<SessionId>,
+        ended: Vec<Registration>,
+        waiting: &VecDeque<Waiting>,
+    ) {
+        let confirmed = |id: SessionId| {
+            let confirmed = waiting.iter().filter_map(move |(input, _)| match input {
+                Input::Confirmed { session, rows } if *session == id => Some(rows),
+                _ => None,
+            });
+            confirmed.flatten().copied()
+        };
+        let living = sessions
+            .iter()
+            .filter_map(|id| self.sessions.registration(*id));
+        let mut registered: Vec<Registration> = living.chain(ended).collect();
+        for session in &mut registered {
+            session.confirmed.extend(confirmed(session.key.id));
+        }
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        let asked = remote.asked.remove(account);
+        let Some(node) = remote.nodes.home(account) else {
+            if !registered.is_empty() {
+                let own = remote.nodes.own();
+                self.register(own, account, registered);
+            }
+            return;
+        };
+        if !sessions.is_empty() {
+            let new = || super::homes::RemoteHome::new(node);
+            let home = remote.homes.entry(account.clone());
+            home.or_insert_with(new).sessions = sessions;
+        }
+        if !registered.is_empty() || asked {
+            let message = PeerMessage::Register(account.clone(), registered);
+            self.post(node, [account], message, None);
+        }
+    }
+
+    /// A new home of an account wants to know of the sessions here.
+    pub(super) fn asked_to_register(&mut self, account: &BareJid) {
+        let Some(remote) = &mut self.remote else {
+            return;
+        };
+        remote.asked.insert(account.clone());
+        if self.slots.find(account).is_some() {
+            // It leaves first.
+            return self.moved(account);
+        }
+        if self.location(account, Source::Here) == Location::Waits {
+            return;
+        }
+        let remote = self.remote.as_mut();
+        let home = remote.and_then(|remote| remote.homes.get(account));
+        let sessions = home.map(|home| home.sessions.clone()).unwrap_or_default();
+        self.register_own(account, sessions, Vec::new(), &VecDeque::new());
+    }
+}
+
+// === impl HomeShard: the home ===
+
+impl HomeShard {
+    /// The home of an account begins here, or was elsewhere for a while: it waits until the nodes have registered where its
+    /// sessions live.
+    pub(in crate::shard) fn gather(&mut self, account: &BareJid) {
+        let Some(remote) = self.remote.as_mut().filter(|_| account.local().is_some()) else {
+            return;
+        };
+        let own = remote.nodes.own();
+        let sessions = remote.nodes.sessions(account).into_iter();
+        let mut nodes: BTreeSet<NodeId> = sessions.map(|(_, node)| node).collect();
+        nodes.remove(&own);
+        let others: Vec<NodeId> = nodes.iter().copied().collect();
+        let are_here = |home: &super::homes::RemoteHome| !home.sessions.is_empty();
+        if remote.homes.get(account).is_some_and(are_here) {
+            nodes.insert(own);
+        }
+        if nodes.is_empty() && remote.nodes.moved_sessions(account).is_empty() {
+            return;
+        }
+        remote.gathering.insert(account.clone());
+        for node in others {
+            let ask = PeerMessage::AskToRegister(account.clone());
+            // If that node is gone, nobody waits for it.
+            drop(remote.nodes.post(node, ask.into()));
+        }
+        if let Some(slot) = self.slots.of(account) {
+            slot.shared().gathering = Some(Gathering {
+                nodes,
+                known: BTreeSet::new(),
+                since: self.now,
+            });
+        }
+        self.follow_home(account);
+    }
+
+    /// A node registers the sessions of an account that live there.
+    pub(super) fn register(
+        &mut self,
+        from: NodeId,
+        account: &BareJid,
+        mut sessions: Vec<Registration>,
+    ) {
+        if let Some(remote) = &self.remote {
+            // One that has ended, or lives elsewhere by now, is nothing to that node.
+            let there = remote.nodes.sessions(account);
+            let is_there = |id| {
+                there
+                    .iter()
+                    .any(|(key, node)| key.id == id && *node == from)
+            };
+            sessions.retain(|session| is_there(session.key.id));
+        }
+        let is_elsewhere = |it: &Remote| it.nodes.home(account).is_some();
+        if self.slots.find(account).is_none() {
+            if self.remote.as_deref().is_some_and(is_elsewhere) {
+                // It registers there, when it sees that as well.
+                return;
+            }
+            self.open(account);
+        }
+        for session in &sessions {
+            let remote = self.remote.as_ref().filter(|it| it.nodes.own() != from);
+            let far = remote.map(|it| it.far_session(&session.key, from));
+            self.sessions.connect(&session.key, far);
+            if let Some(port) = self.sessions.ports.get_mut(&session.key.id) {
+                port.is_suspended = session.is_suspended;
+            }
+        }
+        // One that has just come here registers before those that wait for what comes back from the former home.
+        let is_first = |it: &Remote| from == it.nodes.own() && it.homes.contains_key(account);
+        let is_first = self.remote.as_deref().is_some_and(is_first);
+        if let Some(slot) = self.slots.of(account) {
+            if let Some(gathering) = &mut slot.shared().gathering {
+                gathering.known.extend(sessions.iter().map(|it| it.key.id));
+                if !is_first {
+                    gathering.nodes.remove(&from);
+                }
+            }
+            if !sessions.is_empty() {
+                slot.home.waiting.register(sessions);
+            }
+        }
+        self.look_after_gathering();
+        self.go_on_with(account);
+    }
+
+    /// Lets homes go on whose sessions have all registered, or have ended.
+    pub(super) fn look_after_gathering(&mut self) {
+        let remote = self.remote.as_mut();
+        let complete = remote.map(|it| it.take_gathered(&mut self.slots, self.now));
+        for account in complete.unwrap_or_default() {
+            self.metrics.moves.of(HomeMove::Arrived).increment();
+            self.go_on_with(&account);
+        }
+    }
+
+    /// Goes on with an account, unless it waits for the store.
+    pub(in crate::shard) fn go_on_with(&mut self, account: &BareJid) {
+        if let Some(place) = self.slots.find(account)
+            && self
+                .slots
+                .get(place)
+                .is_some_and(|slot| !slot.home.scheduler.is_busy())
+        {
+            self.work(place, None, PendingSteps::new());
+        }
+    }
+}

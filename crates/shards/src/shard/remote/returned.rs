@@ -1,0 +1,160 @@
+//! Peer messages of ours that have come back, since their node is gone or is not the home that they were for.
+
+use rookery_accounts::{self as account, Cause, Input};
+use rookery_delivery::{
+    Envelope, FromSession, PeerMessage, Refusal, Sent, SessionKey, Stanzas, ToSession,
+};
+use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza};
+
+use super::super::HomeShard;
+use crate::metrics::Stale;
+
+impl HomeShard {
+    /// What a peer message of ours says that has come back, as it came from whoever said it here.
+    pub(super) fn inputs_of(&mut self, envelope: Envelope) -> Vec<(BareJid, Input, Cause)> {
+        let is_counted = matches!(
+            &envelope.message,
+            PeerMessage::FromSession(_, FromSession::Submit(_))
+        );
+        let permit = match envelope.permit {
+            Some(permit) if is_counted => Some(permit.back()),
+            permit => permit,
+        };
+        let cause = Cause::from(permit);
+        let all = |to: Vec<Jid>, input: &dyn Fn(Jid) -> Input| {
+            let input = |to: Jid| (to.bare(), input(to), cause.clone());
+            to.into_iter().map(input).collect()
+        };
+        let (key, said) = match envelope.message {
+            PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
+                let to = stanza.to.iter().cloned().collect();
+                return all(to, &|_| Input::Received(stanza.clone(), ingress));
+            }
+            PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => {
+                return all(to, &|to| Input::Received(stanza.clone().with_to(to), None));
+            }
+            PeerMessage::Stanzas(Stanzas::Probe(from, to)) => {
+                return all(to, &|_| Input::Probed { from: from.clone() });
+            }
+            PeerMessage::FromSession(key, said) => (key, said),
+            PeerMessage::CloseAccount(account, reason) => {
+                if let Some(remote) = &mut self.remote {
+                    remote.closing.push((account, reason));
+                }
+                return Vec::new();
+            }
+            PeerMessage::ToSession(key, ToSession::Deliver(batch)) => {
+                let why = Refusal::Gone;
+                let (account, session) = (key.jid.bare(), key.id);
+                let input = Input::Refused {
+                    session,
+                    why,
+                    batch,
+                };
+                return vec![(account, input, cause)];
+            }
+            // They are said again to the next home, or there is nobody to hear them.
+            _ => return Vec::new(),
+        };
+        let account = key.jid.bare();
+        if let FromSession::Submit(batch) = said {
+            let sent = |Sent { stanza, ingress }| Input::Sent {
+                session: key.clone(),
+                stanza,
+                ingress,
+            };
+            let sent = batch.into_iter().map(sent);
+            return sent
+                .map(|input| (account.clone(), input, cause.clone()))
+                .collect();
+        }
+        let input = input_of(key, said);
+        input
+            .map(|input| (account, input, cause))
+            .into_iter()
+            .collect()
+    }
+
+    /// Answers the requests of a peer message whose node is gone with errors: it may have answered them, and they are not asked
+    /// again.
+    pub(super) fn answer_request(&mut self, mut envelope: Envelope) -> Option<Envelope> {
+        let permit = envelope.permit.clone();
+        let error = Condition::RemoteServerTimeout;
+        match &mut envelope.message {
+            PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
+                self.metrics.stale.of(Stale::Bounced).increment();
+                self.dispatcher
+                    .bounce(stanza, &error.into(), permit.as_ref());
+                None
+            }
+            PeerMessage::FromSession(session, FromSession::Submit(batch)) => {
+                let is_request = |sent: &mut Sent| is_request(&sent.stanza);
+                let requests: Vec<Sent> = batch.extract_if(.., is_request).collect();
+                let session = session.clone();
+                for Sent { stanza, ingress } in requests {
+                    self.metrics.stale.of(Stale::Bounced).increment();
+                    let session = session.clone();
+                    let input = Input::Sent {
+                        session,
+                        stanza,
+                        ingress,
+                    };
+                    self.refuse(input, error, permit.as_ref());
+                }
+                Some(envelope)
+            }
+            _ => Some(envelope),
+        }
+    }
+}
+
+/// What a session says, as its home takes it. What its client sent comes stanza by stanza, and how much waits is no input.
+pub(super) fn input_of(key: SessionKey, said: FromSession) -> Option<Input> {
+    let session = key.id;
+    Some(match said {
+        FromSession::Bind(terms) => {
+            let resource = key.jid.resource().unwrap_or_default().to_owned();
+            Input::Bind(account::Bind {
+                session,
+                random: resource.clone(),
+                resource: Some(resource),
+                terms,
+            })
+        }
+        FromSession::Unbind(undelivered) => Input::Unbound {
+            session: key,
+            undelivered,
+        },
+        FromSession::Confirmed(rows) => Input::Confirmed { session, rows },
+        FromSession::Detached(waiting) => Input::Detached { session, waiting },
+        FromSession::Connected(state) => Input::Connected(session, state),
+        FromSession::Suspend => Input::Suspend(session),
+        FromSession::Refused(why, batch) => Input::Refused {
+            session,
+            why,
+            batch,
+        },
+        FromSession::Submit(_) | FromSession::Queued(_) => return None,
+    })
+}
+
+/// How many of the stanzas in a peer message are such; one for several recipients counts for each.
+pub(super) fn count(message: &PeerMessage, is_such: impl Fn(&Stanza) -> bool) -> u64 {
+    let count = match message {
+        PeerMessage::Stanzas(Stanzas::One(stanza, _)) => usize::from(is_such(stanza)),
+        PeerMessage::Stanzas(Stanzas::Many(stanza, to)) if is_such(stanza) => to.len(),
+        PeerMessage::FromSession(_, FromSession::Submit(batch)) => {
+            batch.iter().filter(|sent| is_such(&sent.stanza)).count()
+        }
+        PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
+            let stanzas = batch.iter().map(|delivery| &delivery.stanza);
+            stanzas.filter(|stanza| is_such(stanza)).count()
+        }
+        _ => 0,
+    };
+    u64::try_from(count).unwrap_or(u64::MAX)
+}
+
+fn is_request(stanza: &Stanza) -> bool {
+    matches!(stanza.kind, Kind::Iq(IqType::Get | IqType::Set))
+}

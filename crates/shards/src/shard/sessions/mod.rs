@@ -1,0 +1,249 @@
+//! The sessions that a shard delivers to: their ports, and the batch that each gets when a message has been handled.
+
+mod moving;
+mod port;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use rookery_accounts::Input;
+use rookery_delivery::{
+    BindRefused, BoundResource, Close, Delivery, Permit, Refusal, Refused, SessionId, SessionKey,
+    ToSession,
+};
+use rookery_stanza::{BareJid, StanzaError};
+use tokio::time::Instant;
+
+use super::by_session::BySession;
+use super::todo::{Todo, Todos};
+use crate::metrics::{Metrics, Queue, SessionState};
+
+pub(super) use port::{Answer, Binding, Port};
+
+/// As many deliveries wait for a session that goes to another node.
+const SUSPENDED: usize = 10_000;
+
+/// Time that a session has to unbind after it was asked to end or was found gone. Whoever waits for its
+/// resource has half a minute for all of the negotiation, and must not lose it over this.
+const UNBIND_TIME: Duration = Duration::from_secs(10);
+
+/// The sessions of one shard's accounts that live here, or have their home here.
+pub(super) struct Sessions {
+    metrics: Metrics,
+    pub(super) ports: BySession<Port>,
+    /// Sessions that wait for a resource.
+    pub(super) binding: BySession<Binding>,
+    /// Sessions that have a batch.
+    pub(super) touched: Vec<SessionId>,
+    /// Sessions that were asked to end and have not ended yet.
+    closing: BySession<Close>,
+    /// Deadlines to unbind, in order.
+    expiring: VecDeque<(Instant, BareJid, SessionId)>,
+}
+
+/// The result of handing a session its batch.
+pub(super) enum Handed {
+    /// It has none, or is suspended.
+    Nothing,
+    Taken,
+    Refused(BareJid, Refused),
+}
+
+impl Sessions {
+    pub(super) fn new(metrics: Metrics) -> Self {
+        Self {
+            metrics,
+            ports: BySession::default(),
+            binding: BySession::default(),
+            touched: Vec::new(),
+            closing: BySession::default(),
+            expiring: VecDeque::new(),
+        }
+    }
+
+    /// Puts a delivery into the outgoing batch of a session.
+    pub(super) fn deliver(
+        &mut self,
+        account: &BareJid,
+        session: SessionId,
+        delivery: Delivery,
+        permit: Option<&Permit>,
+        todo: &mut Todos,
+    ) {
+        match self.ports.get_mut(&session) {
+            Some(port) if port.is_suspended && port.outgoing.len() >= SUSPENDED => {
+                todo.undelivered(account, session, vec![delivery]);
+            }
+            Some(port) => {
+                let may_return = port.is_suspended || !port.is_here();
+                if may_return && delivery.custody.row().is_none() {
+                    // It is in no log: whoever sent it may have to send it again.
+                    port.permits.extend(permit.cloned());
+                }
+                if port.outgoing.is_empty() {
+                    self.touched.push(session);
+                }
+                port.outgoing.push(delivery);
+            }
+            None => match self.binding.get_mut(&session) {
+                Some(binding) => binding.early.push(delivery),
+                None => todo.undelivered(account, session, vec![delivery]),
+            },
+        }
+    }
+
+    /// Answers a request to bind.
+    pub(super) fn bound(
+        &mut self,
+        account: Option<&BareJid>,
+        session: SessionId,
+        bound: Result<BoundResource, Box<StanzaError>>,
+        permit: Option<&Permit>,
+        todo: &mut Todos,
+    ) {
+        let Some(binding) = self.binding.remove(&session) else {
+            if let (Ok(BoundResource { jid, .. }), Some(_)) = (bound, account)
+                && !self.ports.contains_key(&session)
+            {
+                todo.unbound(SessionKey { jid, id: session });
+            }
+            return;
+        };
+        let Binding {
+            port,
+            answer,
+            early,
+            state: known,
+        } = binding;
+        match (bound, account) {
+            (Ok(bound), Some(account)) => {
+                if !early.is_empty() {
+                    self.touched.push(session);
+                }
+                let (jid, state) = (bound.jid.clone(), SessionState::Active);
+                let far = match answer {
+                    Answer::There(far) => {
+                        far.tell(ToSession::Bound(Ok(bound)), permit.cloned());
+                        Some(far)
+                    }
+                    Answer::Here(answer) => {
+                        self.metrics.session(account.domain(), state, 1);
+                        if answer.send(Ok(bound)).is_err() {
+                            let jid = jid.clone();
+                            todo.unbound(SessionKey { jid, id: session });
+                        }
+                        None
+                    }
+                };
+                let port = Port {
+                    far,
+                    outgoing: early,
+                    ..Port::here(port, jid, state)
+                };
+                self.ports.insert(session, port);
+                if !known.is_empty() {
+                    self.keep_state(session, known, Vec::new(), &[]);
+                }
+            }
+            (Err(error), _) => match answer {
+                Answer::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
+                Answer::There(far) => far.tell(ToSession::Bound(Err(*error)), permit.cloned()),
+            },
+            (Ok(_), None) => {}
+        }
+    }
+
+    /// Hands a session its batch.
+    pub(super) fn hand_over(&mut self, session: SessionId) -> Handed {
+        let port = self.ports.get_mut(&session);
+        let has_some = |port: &&mut Port| !port.outgoing.is_empty() && !port.is_suspended;
+        let Some(port) = port.filter(has_some) else {
+            return Handed::Nothing;
+        };
+        let batch = std::mem::take(&mut port.outgoing);
+        let permits = std::mem::take(&mut port.permits);
+        let handed = match &port.far {
+            Some(far) => far.hand_over(batch, permits),
+            None => port.port.deliver(batch),
+        };
+        let Err(refused) = handed else {
+            return Handed::Taken;
+        };
+        if refused.why == Refusal::Busy {
+            self.metrics.rejected.of(Queue::Session).increment();
+        }
+        Handed::Refused(port.jid.bare(), refused)
+    }
+
+    /// Asks a session to end, which is bound or waits for a resource. One whose
+    /// mailbox is full does not hear of it: it is asked again until it has ended.
+    pub(super) fn close(&mut self, session: SessionId, reason: Close) {
+        let bound = self.ports.get(&session);
+        let bound = bound.map(|bound| (&bound.port, bound.far.is_some()));
+        let waiting = || {
+            let waiting = self.binding.get(&session)?;
+            Some((&waiting.port, matches!(waiting.answer, Answer::There(_))))
+        };
+        let Some((port, is_far)) = bound.or_else(waiting) else {
+            return;
+        };
+        port.close(reason);
+        // One that lives elsewhere is asked again there.
+        if !is_far {
+            self.closing.entry(session).or_insert(reason);
+        }
+    }
+
+    /// A session is in this state from now on. It is counted where it lives.
+    pub(super) fn count_as(&mut self, session: SessionId, state: SessionState) {
+        let port = self.ports.get_mut(&session);
+        if let Some(port) = port.filter(|port| port.far.is_none()) {
+            let host = port.jid.domain();
+            self.metrics.session(host, port.state, -1);
+            self.metrics.session(host, state, 1);
+            port.state = state;
+        }
+    }
+
+    /// Removes the port of a session.
+    pub(super) fn remove(&mut self, session: SessionId) -> Option<Port> {
+        let port = self.ports.remove(&session)?;
+        if port.is_here() {
+            self.metrics.session(port.jid.domain(), port.state, -1);
+        }
+        Some(port)
+    }
+
+    /// The sessions on this node, bound or not.
+    pub(super) fn local(&self) -> Vec<SessionId> {
+        let waiting = self.binding.iter();
+        let waiting = waiting.filter(|(_, it)| matches!(it.answer, Answer::Here(_)));
+        let bound = self.ports.iter().filter(|(_, port)| port.is_here());
+        let waiting = waiting.map(|(id, _)| *id);
+        bound.map(|(id, _)| *id).chain(waiting).collect()
+    }
+
+    /// Takes the sessions that were asked to end and still exist.
+    pub(super) fn take_closing(&mut self) -> BySession<Close> {
+        let mut closing = std::mem::take(&mut self.closing);
+        closing.retain(|id, _| self.ports.contains_key(id) || self.binding.contains_key(id));
+        closing
+    }
+
+    /// Gives a session a deadline to unbind.
+    pub(super) fn expire(&mut self, account: &BareJid, session: SessionId, now: Instant) {
+        let until = now + UNBIND_TIME;
+        self.expiring.push_back((until, account.clone(), session));
+    }
+
+    /// Reports the sessions that have missed that deadline, and frees spare memory.
+    pub(super) fn sweep(&mut self, now: Instant, todo: &mut Todos) {
+        while self.expiring.front().is_some_and(|it| it.0 <= now)
+            && let Some((_, account, session)) = self.expiring.pop_front()
+        {
+            todo.push_back(Todo::Input(account, Input::Expired(session)));
+        }
+        super::give_back(&mut self.ports);
+        super::give_back(&mut self.binding);
+    }
+}

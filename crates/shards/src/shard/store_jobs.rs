@@ -1,0 +1,130 @@
+//! Runs store jobs for the accounts of a shard, and reports their results to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_accounts::{Answers, Job, PendingSteps, open_account};
+use rookery_extension::Features;
+use rookery_storage::{Entities, Fence, StoreError};
+use rookery_telemetry::Span;
+use tokio::sync::RwLock;
+use tokio::time::timeout;
+
+use super::absent::Absent;
+use super::appends::Appends;
+use super::confirmations::Gathered;
+use super::message::{Loaded, Written};
+use super::slot::Slot;
+use super::slots::SlotIndex;
+use super::tasks::Tasks;
+use super::todo::{Todo, Todos};
+
+/// How long the store may take. Whatever waits for it then goes back to its sender with an error.
+pub(super) const STORE_TIME: Duration = Duration::from_secs(15);
+
+/// The store's side of one shard.
+pub(super) struct StoreJobs {
+    pub(super) entities: Entities,
+    pub(super) tasks: Tasks,
+    /// Whether homes may move to other nodes.
+    pub(super) is_clustered: bool,
+    /// Jobs so far.
+    count: u64,
+    /// Small appends that go to the log together.
+    pub(super) appends: Arc<Appends>,
+    /// Confirmations that go to the log together.
+    pub(super) gathered: Arc<Gathered>,
+    /// Probed accounts that are not in memory.
+    pub(super) absent: Absent,
+}
+
+impl StoreJobs {
+    pub(super) fn new(entities: Entities, tasks: Tasks, is_clustered: bool) -> Self {
+        Self {
+            entities,
+            tasks,
+            is_clustered,
+            count: 0,
+            appends: Arc::default(),
+            gathered: Arc::default(),
+            absent: Absent::default(),
+        }
+    }
+
+    /// Opens an account.
+    pub(super) fn open(&self, slot: &mut Slot, features: Features, todo: &mut Todos) {
+        slot.home.scheduler.begin_opening();
+        let account = slot.home.account.jid().clone();
+        let (entities, asked) = (self.entities.clone(), account.clone());
+        let (shards, index) = self.tasks.address();
+        let span = slot.home.waiting.span();
+        let span = span.map(|span| span.child("store.read"));
+        let epoch = self.is_clustered.then(|| slot.home.account.epoch());
+        let fence = epoch.map_or(Fence::NONE, Fence::at);
+        let unavailable = |why: &str| Err(StoreError::Unavailable(why.to_owned()));
+        let task = async move {
+            let read = open_account(&entities, &asked, fence, features.data_kinds());
+            let state = timeout(STORE_TIME, read).await;
+            let state = state.unwrap_or_else(|_| unavailable("it takes too long"));
+            drop(span);
+            let account = asked;
+            shards.tell(index, Loaded { account, state }).await;
+        };
+        if !self.tasks.spawn_here("account-load", task) {
+            let state = unavailable("too many tasks");
+            todo.push_back(Todo::Loaded(Box::new(Loaded { account, state })));
+        }
+    }
+
+    /// Starts the writes of these steps.
+    pub(super) fn write(
+        &mut self,
+        place: SlotIndex,
+        slot: &mut Slot,
+        mut steps: PendingSteps,
+        todo: &mut Todos,
+    ) {
+        self.count += 1;
+        let number = self.count;
+        let mut job = Job::of(&slot.home.account, &mut steps);
+        let confirming = job.reads().then(|| slot.confirming());
+        if confirming.is_some() {
+            self.gathered.hurry();
+        }
+        let joins = self.entities.log.syncs_together();
+        let span = steps
+            .iter()
+            .find_map(|(_, cause)| cause.permit.as_ref()?.span())
+            .map(|span| span.child("store.write"));
+        let small = if joins { job.take_small() } else { None };
+        let is_exclusive = joins && small.is_none();
+        slot.home.scheduler.start_job(number, steps, is_exclusive);
+        let failed = match small {
+            Some(messages) => self.append(place, number, messages, span),
+            None => self.run((place, number), job, span, confirming),
+        };
+        if let Some(written) = failed {
+            todo.push_back(Todo::Written(written));
+        }
+    }
+
+    /// Starts a job. Returns its failure if that is impossible.
+    fn run(
+        &self,
+        (place, number): (SlotIndex, u64),
+        job: Job,
+        span: Option<Span>,
+        confirming: Option<Arc<RwLock<()>>>,
+    ) -> Option<Written> {
+        let (entities, (shards, index)) = (self.entities.clone(), self.tasks.address());
+        let task = async move {
+            let answers = timeout(STORE_TIME, job.run(&entities, confirming.as_deref())).await;
+            let answers = answers.unwrap_or_else(|_| Answers::none());
+            drop(span);
+            let written = Written::one(place, number, answers);
+            shards.tell(index, written).await;
+        };
+        let is_started = self.tasks.spawn_here("account-write", task);
+        (!is_started).then(|| Written::one(place, number, Answers::none()))
+    }
+}

@@ -1,0 +1,59 @@
+//! Messages that are taken back.
+
+use std::time::Duration;
+
+use rookery_accounts::Config;
+use rookery_storage::message_log::{MessageLog, PageQuery, Paged};
+
+use super::net::{Net, run};
+
+#[test]
+fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
+    run(async {
+        let net = Net::new(Config::default()).await;
+        let (here, there) = (net.account(0, 0), net.account(1, 0));
+        let romeo = net.connect(&here, "orchard").await;
+        let mut juliet = net.connect(&there, "balcony").await;
+        net.submit(&juliet, &["<presence/>"]);
+        juliet.next().await;
+        let correction = "<replace xmlns='urn:xmpp:message-correct:0' id='wrong'/>";
+        let retract = "<retract xmlns='urn:xmpp:message-retract:1' id='wrong'/>";
+        net.submit(
+            &romeo,
+            &[
+                &format!("<message to='{there}' type='chat' id='wrong'><body>1</body></message>"),
+                &format!("<message to='{there}' type='chat' id='right'><body>2</body></message>"),
+                &format!("<message to='{there}' type='chat' id='better'><body>3</body>{correction}</message>"),
+                &format!("<message to='{there}' type='chat' id='retraction'>{retract}</message>"),
+            ],
+        );
+        for id in ["wrong", "right", "better", "retraction"] {
+            let message = juliet.next().await;
+            assert!(message.contains(&format!("id='{id}'")), "{message}");
+        }
+        let everything = || PageQuery {
+            limit: 10,
+            ..PageQuery::default()
+        };
+        for account in [&here, &there] {
+            let read = async || {
+                let Paged::Page(page) = net.log.page(account, everything()).await.unwrap() else {
+                    panic!("no page");
+                };
+                let texts = page.rows.into_iter();
+                let texts = texts.map(|row| String::from_utf8(row.payload.to_vec()).unwrap());
+                texts.collect::<Vec<_>>()
+            };
+            // The sender's rows may become durable when the messages have arrived.
+            let mut texts = read().await;
+            while texts.len() < 4 || texts[2].contains("<body>") {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                texts = read().await;
+            }
+            assert!(texts[0].contains("id='retraction'"), "{texts:?}");
+            assert!(texts[1].contains("<body>2</body>"), "{texts:?}");
+            assert!(texts[2].contains("id='retraction'"), "{texts:?}");
+            assert!(texts[3].contains(retract), "{texts:?}");
+        }
+    });
+}

@@ -1,0 +1,69 @@
+//! Follow-up work that a shard does before it takes its next message.
+
+use std::collections::VecDeque;
+
+use rookery_accounts::Input;
+use rookery_delivery::{Delivery, Refusal, Routed, SessionId, SessionKey};
+use rookery_stanza::BareJid;
+
+use super::message::{Loaded, Noted, Replied, Written};
+
+/// What is to be done next. What is rare is boxed: everything that is passed on is moved through here.
+#[derive(Debug)]
+pub(super) enum Todo {
+    /// Hand a stanza to accounts of this shard.
+    Receive(Routed),
+    /// Hand an input to an account.
+    Input(BareJid, Input),
+    /// The store could not be asked.
+    Loaded(Box<Loaded>),
+    /// The store could not be asked.
+    Written(Written),
+    /// The store could not be asked.
+    Noted(Box<Noted>),
+    /// A feature has answered.
+    Replied(Box<Replied>),
+}
+
+/// The follow-ups, in order.
+#[derive(Debug, Default)]
+pub(super) struct Todos(VecDeque<Todo>);
+
+impl Todos {
+    pub(super) fn push_back(&mut self, todo: Todo) {
+        self.0.push_back(todo);
+    }
+
+    pub(super) fn pop_front(&mut self) -> Option<Todo> {
+        self.0.pop_front()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns deliveries for a session that is gone to its home.
+    pub(super) fn undelivered(
+        &mut self,
+        account: &BareJid,
+        session: SessionId,
+        batch: Vec<Delivery>,
+    ) {
+        let refused = Input::Refused {
+            session,
+            why: Refusal::Gone,
+            batch,
+        };
+        self.push_back(Todo::Input(account.clone(), refused));
+    }
+
+    /// Reports the end of a session that cannot report it itself.
+    pub(super) fn unbound(&mut self, session: SessionKey) {
+        let account = session.jid.bare();
+        let unbound = Input::Unbound {
+            session,
+            undelivered: Vec::new(),
+        };
+        self.push_back(Todo::Input(account, unbound));
+    }
+}

@@ -1,0 +1,331 @@
+//! Handling the inputs of an account one after the other, with the store in between.
+
+use std::time::Duration;
+
+use rookery_accounts::{
+    Broken, Cause, Context, Done, Effect, Input, Next, PendingSteps, Step, Then, Waiting,
+};
+use rookery_delivery::{Limit, Permit, Source};
+use rookery_stanza::{BareJid, Condition, Kind};
+
+use super::HomeShard;
+use super::message::{Answered, Written};
+use super::slot::Slot;
+use super::slots::SlotIndex;
+use crate::metrics::{Outcome, Queue};
+
+/// How long a stanza may wait before the store is asked about it. It goes back then, too: a home settles whatever comes
+/// to it within half a minute.
+const WAIT_TIME: Duration = Duration::from_secs(15);
+
+/// The same for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
+const FAILOVER_TIME: Duration = Duration::from_secs(25);
+
+impl HomeShard {
+    /// Something happens to an account: it is handled now, or waits while the store works for the account.
+    pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
+        if self.remote.is_none() {
+            return self.enter(account, input, permit.into());
+        }
+        self.input_by(account, input, permit.into());
+    }
+
+    /// Something happens to an account whose home is here.
+    pub(super) fn enter(&mut self, account: &BareJid, input: Input, cause: Cause) {
+        if let Input::Bind(bind) = &input
+            && self.revoked.includes(account, bind.terms.connected)
+        {
+            return self.refuse(input, Condition::NotAuthorized, cause.permit.as_ref());
+        }
+        if (self.remote.as_ref()).is_some_and(|it| !it.admits(account, &input, cause.source)) {
+            return;
+        }
+        if let Input::Bind(_) = input {
+            for former in self.let_go_of_former(account) {
+                let undelivered = Vec::new();
+                let session = former;
+                let unbound = Input::Unbound {
+                    session,
+                    undelivered,
+                };
+                self.enter(account, unbound, Cause::default());
+            }
+        }
+        let Some(place) = self.slots.find(account) else {
+            if !input.concerns_absent() && !self.concerns_elsewhere(account, &input) {
+                return self.neglect(account, input, cause.permit.as_ref());
+            }
+            let place = self.open(account);
+            return self.work(place, Some((input, cause)), PendingSteps::new());
+        };
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        if !slot.home.scheduler.is_busy() && slot.home.waiting.is_empty() {
+            return self.work(place, Some((input, cause)), PendingSteps::new());
+        }
+        let config = self.rules.config.get();
+        let (stanzas, bytes) = (config.waiting_stanzas, config.waiting_bytes);
+        if input.may_be_refused() && !slot.home.waiting.has_room(&input, stanzas, bytes) {
+            self.metrics.rejected.of(Queue::Account).increment();
+            self.metrics.shared.exceeded(Limit::Waiting);
+            let permit = cause.permit.as_ref();
+            return self.refuse(input, Condition::ResourceConstraint, permit);
+        }
+        slot.home.waiting.push_back((input, cause));
+        if !slot.home.scheduler.is_busy() || slot.takes_more() {
+            self.work(place, None, PendingSteps::new());
+        }
+    }
+
+    /// Whether something is for sessions of an account that live on other nodes, and have yet to register with its home here.
+    fn concerns_elsewhere(&self, account: &BareJid, input: &Input) -> bool {
+        let is_over = matches!(input, Input::Unbound { .. } | Input::Expired(_));
+        let remote = self.remote.as_ref().filter(|_| !is_over);
+        remote.is_some_and(|remote| remote.has_sessions(account))
+    }
+
+    /// The home of an account begins here.
+    pub(super) fn open(&mut self, account: &BareJid) -> SlotIndex {
+        let mut slot = Slot::new(account.clone(), self.numbers.next());
+        slot.home.account.begin_epoch(self.epoch(account));
+        let place = self.slots.add(slot);
+        self.make_room();
+        self.gather(account);
+        place
+    }
+
+    /// Lets all idle accounts go when there are too many.
+    fn make_room(&mut self) {
+        if self.slots.len()
+            > self
+                .sessions
+                .ports
+                .len()
+                .saturating_add(self.rules.config.get().idle_accounts)
+        {
+            self.slots.sweep(u64::MAX);
+        }
+    }
+
+    /// Handles `first` and then what waits, as far as the store allows. `steps` wait for the store already.
+    pub(super) fn work(
+        &mut self,
+        place: SlotIndex,
+        mut first: Option<Waiting>,
+        steps: PendingSteps,
+    ) {
+        self.slots.watch(place);
+        let slot = self.slots.get_mut(place);
+        let Some(mut turn) = slot.and_then(|slot| slot.begin(steps)) else {
+            return;
+        };
+        let mut step = std::mem::take(&mut self.scratch);
+        while let Some(slot) = self.slots.get_mut(place)
+            && let Some((mut input, cause)) = slot.home.next(&turn, &mut first)
+        {
+            match &mut input {
+                Input::Recall => {
+                    let account = slot.home.account.jid().clone();
+                    self.answer_recall(&account, cause.source);
+                    continue;
+                }
+                Input::Unbound {
+                    session,
+                    undelivered,
+                } => {
+                    if let Some(port) = self.sessions.ports.get_mut(&session.id) {
+                        undelivered.append(&mut port.outgoing);
+                    }
+                }
+                _ if self.remote.is_some() => note_change(slot, &input, &cause),
+                _ => {}
+            }
+            let cx = Context {
+                rules: &self.rules,
+                now: self.now,
+                promised: cause.is_awaited(),
+                alone: self.remote.is_none(),
+            };
+            let spare = input.answerable();
+            let handled = (slot.home).handle(&mut turn, (input, &cause), &cx, &mut step);
+            if let Err(Broken) = handled {
+                return self.broken(place, spare, cause.permit, turn.steps);
+            }
+            let account = slot.home.account.jid().clone();
+            self.perform_all(&account, &mut step, &cause);
+        }
+        self.scratch = step;
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        let todo = &mut self.dispatcher.todo;
+        match slot.home.end(turn, first) {
+            Then::Write(steps) => self.store.write(place, slot, steps, todo),
+            Then::Open => self.store.open(slot, self.rules.features.clone(), todo),
+            Then::Rest => self.rest(place),
+            Then::Wait | Then::Leave => {}
+        }
+    }
+
+    /// Does what a step says, which waits for nothing.
+    fn perform_all(&mut self, account: &BareJid, step: &mut Step, cause: &Cause) {
+        for effect in step.effects.0.drain(..) {
+            self.perform(account, effect, cause.permit.as_ref());
+        }
+    }
+
+    /// An account has nothing to do.
+    fn rest(&mut self, place: SlotIndex) {
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        if slot.is_idle() && !slot.home.account.is_stored() {
+            return self.slots.remove(place);
+        }
+        slot.rest(self.now);
+        if slot.has_changed() {
+            let account = slot.home.account.jid().clone();
+            self.tell_states(&account);
+        }
+    }
+
+    /// The store has done jobs, or has not.
+    pub(super) fn written(&mut self, written: Written) {
+        for done in written.0 {
+            self.answered(done);
+        }
+    }
+
+    /// The store has done a job of an account, or has not.
+    fn answered(&mut self, answered: Answered) {
+        let Answered {
+            place,
+            number,
+            answers,
+        } = answered;
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        slot.home.scheduler.answered(number, answers);
+        while let Some(slot) = self.slots.get_mut(place)
+            && let Some(done) = slot.home.scheduler.take_done()
+        {
+            self.go_on_after(place, done);
+        }
+    }
+
+    /// Goes on with the steps of a job that the store has done.
+    fn go_on_after(&mut self, place: SlotIndex, done: Done) {
+        let Some(slot) = self.slots.get_mut(place) else {
+            return;
+        };
+        let account = slot.home.account.jid().clone();
+        let fenced = done.answer.fenced;
+        let cx = Context {
+            rules: &self.rules,
+            now: self.now,
+            promised: true,
+            alone: self.remote.is_none(),
+        };
+        let Next {
+            steps,
+            mut turn,
+            is_broken,
+        } = slot.home.go_on(done, &cx);
+        if is_broken {
+            turn.steps.extend(steps);
+            return self.broken(place, None, None, turn.steps);
+        }
+        for (mut step, cause) in steps {
+            let Some(slot) = self.slots.get_mut(place) else {
+                return;
+            };
+            slot.home.hold(&mut turn, &mut step, &cause);
+            self.perform_all(&account, &mut step, &cause);
+        }
+        if let Some(epoch) = fenced {
+            self.fenced(&account, epoch);
+        }
+        self.work(place, None, turn.steps);
+    }
+
+    /// Refuses the stanzas that have waited too long.
+    pub(super) fn refuse_overdue(&mut self) {
+        let now = self.clock.now().into_std();
+        let (Some(before), Some(long_before)) =
+            (now.checked_sub(WAIT_TIME), now.checked_sub(FAILOVER_TIME))
+        else {
+            return;
+        };
+        // What was read before a node was declared dead may have waited for that node.
+        let failover = self.remote.as_ref().and_then(|it| it.last_failover);
+        let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIME > now + WAIT_TIME);
+        let before = if has_failed_over { long_before } else { before };
+        self.dispatcher.take_back(before);
+        let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
+        let remote = remote.unwrap_or_default();
+        // Another node may resend before this one has learnt of the failure.
+        let limit = |waits_for_nodes: bool, source: Source| {
+            if waits_for_nodes || source != Source::Here {
+                long_before
+            } else {
+                before
+            }
+        };
+        for (input, cause) in self.slots.take_overdue(limit).into_iter().chain(remote) {
+            self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
+        }
+    }
+
+    /// Refuses an input with an error to whoever caused it.
+    pub(super) fn refuse(&mut self, input: Input, condition: Condition, permit: Option<&Permit>) {
+        let error = || condition.into();
+        match input {
+            Input::Sent {
+                session, stanza, ..
+            } => {
+                if let Kind::Message(_) = stanza.kind {
+                    self.metrics.accept();
+                }
+                // Not through the queue of the account, which is full.
+                let (account, stanza) = (session.jid.bare(), stanza.with_from(session.jid));
+                let returned = Effect::Return(session.id, stanza, Box::new(error()));
+                self.perform(&account, returned, permit);
+            }
+            Input::Received(stanza, _) => self.dispatcher.bounce(&stanza, &error(), permit),
+            Input::Bind(bind) => self.bound(None, bind.session, Err(Box::new(error())), permit),
+            _ => {}
+        }
+    }
+
+    /// Drops an input that means nothing to an account without sessions (RFC 6121 §8.5.2.2).
+    fn neglect(&mut self, account: &BareJid, input: Input, permit: Option<&Permit>) {
+        match input {
+            Input::Received(stanza, _) => {
+                self.dispatcher
+                    .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
+            }
+            Input::Probed { from } => self.store.probed_in_vain(account, from, &self.rules),
+            // Its home may have fallen with another node: its resource is free for others all the same.
+            Input::Unbound { session, .. } => {
+                self.perform(account, Effect::Forget(session.id), permit);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// What a client says of itself may change what the node of its session is to know.
+fn note_change(slot: &mut Slot, input: &Input, cause: &Cause) {
+    let is_change = match input {
+        Input::Sent { stanza, .. } => !matches!(stanza.kind, Kind::Message(_)),
+        Input::Connected(..) | Input::Detached { .. } => true,
+        _ => false,
+    };
+    if is_change {
+        let shared = slot.shared();
+        shared.is_changed = true;
+        shared.changed.extend(cause.permit.clone());
+    }
+}
