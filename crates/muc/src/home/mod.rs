@@ -345,11 +345,15 @@ impl RoomHome {
             Effect::Fan(stanza, to) => out.push(Out::Many(stanza, to)),
             Effect::Reflect {
                 mut stanza,
-                to,
-                is_history,
+                mut to,
+                mut is_history,
             } => {
-                if row.is_some() && row <= self.newest {
-                    return; // It came once more, and was said before.
+                if let Some(row) = row.filter(|row| Some(*row) <= self.newest) {
+                    // It was resent after a crash, and has been replayed. But the crash may have lost its sender's join.
+                    (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
+                    if to.is_empty() {
+                        return;
+                    }
                 }
                 if let Some(row) = row {
                     StanzaId::add(&mut stanza, row, self.room.jid());

@@ -79,7 +79,7 @@ fn reopened(home: Home, repeated: Vec<Past>, newest: u64, after: u64) -> Home {
         room: home.home.room,
         unsettled_after: after,
         repeated,
-        newest: Some(RowId::from_halves(newest, 1)),
+        newest: Some(row_at(newest)),
     };
     let (home, steps) = RoomHome::reopened(stored, &[], 2);
     Home { home, steps }
@@ -111,11 +111,31 @@ fn a_message_that_comes_once_more_is_not_said_behind_newer_ones() {
     let mut home = new_home();
     enters(&mut home, "romeo", 1_000);
     heard(&mut home, &[]);
-    let mut next = reopened(home, Vec::new(), 9, 100_000);
+    let mut next = reopened(home, Vec::new(), 9_000, 100_000);
     says(&mut next, "romeo", 100_000);
-    assert_eq!(heard(&mut next, &[RowId::from_halves(7, 1)]), []);
+    assert_eq!(heard(&mut next, &[row_at(7_000)]), []);
     says(&mut next, "romeo", 100_001);
-    assert_eq!(heard(&mut next, &[RowId::from_halves(10, 1)]).len(), 1);
+    assert_eq!(heard(&mut next, &[row_at(10_000)]).len(), 1);
+}
+
+#[test]
+fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() {
+    let mut home = new_home();
+    enters(&mut home, "romeo", 1_000);
+    heard(&mut home, &[]);
+    let mut next = reopened(home, Vec::new(), 9_000, 100_000);
+    enters(&mut next, "juliet", 100_000);
+    heard(&mut next, &[]);
+    says(&mut next, "juliet", 100_000);
+    let heard = heard(&mut next, &[row_at(7_000)]);
+    assert!(
+        matches!(&heard[..], [(Kind::Message(_), to)] if to == "juliet@users.example/x"),
+        "{heard:?}"
+    );
+}
+
+fn row_at(time: u64) -> RowId {
+    RowId::from_halves(RowId::order_at(time), 1)
 }
 
 #[test]

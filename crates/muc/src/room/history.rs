@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{BareJid, Stanza, date};
+use rookery_stanza::{BareJid, Jid, Stanza, date};
 use rookery_xml::Element;
 
 use super::Room;
@@ -103,6 +103,15 @@ impl Room {
             );
         }
         step
+    }
+
+    /// The clients of a message's sender whose joins are newer than the message, so that no replay has reached them.
+    pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
+        let nick = message.from.as_ref().and_then(Jid::resource);
+        let clients = self.occupants.clients();
+        let own = clients.filter(|(occupant, _)| occupant.address.resource() == nick);
+        let rejoined = own.filter(|(_, client)| client.since >= received);
+        rejoined.map(|(_, client)| client.jid.clone()).collect()
     }
 }
 
