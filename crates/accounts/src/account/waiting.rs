@@ -43,7 +43,8 @@ impl Account {
         }
         for (stanza, row) in messages.iter().filter(|(stanza, _)| !is_quiet(stanza)) {
             let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
-            if row.is_some_and(|row| !is_handed(row) && self.is_near(row, cx)) {
+            let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
+            if row.is_some_and(|row| !is_handed(row) && self.is_near(row, cx)) && !is_expected() {
                 self.owed.expected.push_front((stanza.clone(), *row));
                 self.owed.expected.truncate(MAX_EXPECTED);
             }
