@@ -129,6 +129,9 @@ impl Promises {
             return Vec::new();
         };
         self.leave_near(&session.jid.bare(), rows);
+        if session.takes() == Some(true) {
+            self.had_first_claim(&session.jid.bare());
+        }
         match (session.is_away, rows.is_empty()) {
             (false, _) => Vec::new(),
             (true, true) => vec![Hazard::Expired],
