@@ -148,6 +148,10 @@ impl HomeShard {
                 alone: self.remote.is_none(),
             };
             let spare = input.answerable();
+            #[cfg(test)]
+            if super::tests::breaks_account(&input) {
+                return self.broken(place, spare, cause.permit, turn.steps);
+            }
             let handled = (slot.home).handle(&mut turn, (input, &cause), &cx, &mut step);
             if let Err(Broken) = handled {
                 return self.broken(place, spare, cause.permit, turn.steps);

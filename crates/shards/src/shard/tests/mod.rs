@@ -368,3 +368,9 @@ fn a_map_gives_memory_back_when_a_crowd_has_gone() {
     assert!(map.capacity() < 100, "{}", map.capacity());
     assert_eq!(map.len(), 10);
 }
+
+/// A stanza with the id `mistake` counts as a panic of its recipient's state machine.
+pub(super) fn breaks_account(input: &rookery_accounts::Input) -> bool {
+    matches!(input, rookery_accounts::Input::Received(stanza, _)
+        if !stanza.is_error() && stanza.id.as_deref() == Some("mistake"))
+}

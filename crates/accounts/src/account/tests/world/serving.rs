@@ -339,3 +339,17 @@ impl World {
         }
     }
 }
+
+#[test]
+fn a_panic_of_the_state_machine_is_reported_and_contained() {
+    let mut world = World::new(&["romeo"]);
+    world.login("romeo@example.com/orchard");
+    let account = bare("romeo@example.com");
+    let message = Stanza::message(rookery_stanza::MessageType::Chat).with_id("mistake");
+    let input = Input::Received(message.with_to(account.to_jid()), None);
+    let (home, cx) = world.home(&account).unwrap();
+    let mut turn = home.scheduler.begin(PendingSteps::new(), false).unwrap();
+    let (cause, mut step) = (Cause::default(), Step::default());
+    let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
+    assert!(handled.is_err());
+}
