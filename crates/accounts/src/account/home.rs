@@ -106,6 +106,7 @@ impl Home {
     }
 
     /// What may be handled now: `first`, and then what waits.
+    #[inline]
     pub fn next(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
         if !self.scheduler.admits(turn) {
             return None;
@@ -159,6 +160,7 @@ impl Home {
     }
 
     /// The account handles an input. What is to be done at once is in `step` then.
+    #[inline]
     pub fn handle(
         &mut self,
         turn: &mut Turn,
@@ -177,6 +179,7 @@ impl Home {
     }
 
     /// Leaves in a step what waits for nothing before it. The rest waits for the store.
+    #[inline]
     pub fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
         let (mut effects, redo) = (Effects::default(), step.redo.take());
         if turn.is_waiting() {
@@ -201,6 +204,7 @@ impl Home {
     }
 
     /// Nothing more is handled for now.
+    #[inline]
     pub fn end(&mut self, turn: Turn, first: Option<Waiting>) -> Then {
         if let Some(first) = first {
             self.waiting.push_front(first);

@@ -113,10 +113,20 @@ impl Input {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
+    /// The same as [`Self::answerable`], except for presence from others.
+    #[inline]
+    pub fn answerable_unless_presence(&self) -> Option<Self> {
+        match self {
+            Self::Received(stanza, _) if matches!(stanza.kind, Kind::Presence(_)) => None,
+            _ => self.answerable(),
+        }
+    }
+
     /// Whether it must not be handled while earlier writes are pending, because the log may still refuse those.
     ///
     /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be rerouted
     /// together, in order (RFC 6120 §10.1).
+    #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => {
@@ -128,6 +138,7 @@ impl Input {
     }
 
     /// Whether this means something to an account that has no session, so that its data must be read.
+    #[inline]
     pub fn concerns_absent(&self) -> bool {
         match self {
             // The log owes rows that were confirmed to a former home.
@@ -179,6 +190,7 @@ impl Input {
 
     /// A copy of what has to be answered even if the account fails on it; cheap, since a stanza shares its
     /// payload.
+    #[inline]
     pub fn answerable(&self) -> Option<Self> {
         match self {
             Self::Sent {

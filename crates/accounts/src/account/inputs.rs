@@ -103,11 +103,13 @@ impl Inputs {
     }
 
     /// What is next.
+    #[inline]
     pub fn front(&self) -> Option<&Waiting> {
         self.list.front()
     }
 
     /// Takes the next input.
+    #[inline]
     pub fn pop_front(&mut self) -> Option<Waiting> {
         let waiting = self.list.pop_front()?;
         self.again = self.again.saturating_sub(1);
@@ -140,6 +142,7 @@ impl Inputs {
     }
 
     /// Whether there is none.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }

@@ -1,5 +1,7 @@
 //! Telling features of messages that wait, so that they can call a client (XEP-0357).
 
+use std::cell::LazyCell;
+
 use rookery_archive::{Push, Side, Treatment};
 use rookery_extension::WaitingMessage;
 use rookery_stanza::{Condition, IqType, Jid, Kind, RowId, Stanza, StanzaError, ns};
@@ -21,16 +23,17 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
-        let quiet = messages.iter().filter(|(stanza, _)| is_quiet(stanza));
-        self.owed.note_quiet(quiet.filter_map(|(_, row)| *row));
-        for (stanza, row) in messages.iter().filter(|(stanza, _)| !is_quiet(stanza)) {
+        let (quiet, readable): (SmallVec<[_; 1]>, SmallVec<[_; 1]>) =
+            messages.iter().partition(|(stanza, _)| is_quiet(stanza));
+        self.owed
+            .note_quiet(quiet.iter().filter_map(|(_, row)| *row));
+        for (stanza, row) in &readable {
             if let (Some(row), Some(from)) = (row, &stanza.from) {
                 self.owed.note_sender(*row, from.bare());
             }
         }
-        let unkept = messages.iter().filter(|(_, row)| row.is_none());
-        let unkept = unkept.filter(|(stanza, _)| !is_quiet(stanza)).count();
-        let count = self.waiting().saturating_add(unkept as u64).max(1);
+        let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
+        let count = LazyCell::new(|| self.waiting().saturating_add(unkept as u64).max(1));
         let is_new = |(stanza, row): &&(Stanza, Option<RowId>)| {
             let waits = |row| is_call(stanza) || !self.is_near(row, cx);
             row.is_none_or(|row| !self.owed.is_told(row) && waits(row))
@@ -38,10 +41,13 @@ impl Account {
         // Mostly it is one, and nobody is to be called for it.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
         for (stanza, row) in messages.iter().filter(is_new) {
-            told.push(WaitingMessage { stanza, count });
+            told.push(WaitingMessage {
+                stanza,
+                count: *count,
+            });
             rows.extend(*row);
         }
-        for (stanza, row) in messages.iter().filter(|(stanza, _)| !is_quiet(stanza)) {
+        for (stanza, row) in readable {
             let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
             let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
             if row.is_some_and(|row| !is_handed(row) && self.is_near(row, cx)) && !is_expected() {

@@ -35,7 +35,8 @@ struct Job<S, A> {
 impl<S: Step, A> Jobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
-            running: VecDeque::new(),
+            // Mostly there is one. Room for four would be too large for the fast path of the allocator.
+            running: VecDeque::with_capacity(1),
             retries: Vec::new(),
             blocked: Vec::new(),
         }

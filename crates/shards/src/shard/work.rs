@@ -147,7 +147,8 @@ impl HomeShard {
                 promised: cause.is_awaited(),
                 alone: self.remote.is_none(),
             };
-            let spare = input.answerable();
+            // Presence is most of the fan-out, and needs no error if the account fails.
+            let spare = input.answerable_unless_presence();
             #[cfg(test)]
             if super::tests::breaks_account(&input) {
                 return self.broken(place, spare, cause.permit, turn.steps);
