@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use rookery_testkit::{Options, Server};
+use tokio::task::JoinSet;
 
 const TEAM: &str = "team@conference.localhost";
 
@@ -105,5 +106,49 @@ async fn a_room_name_cannot_forge_lines_or_control_the_terminal() {
     assert!(
         error.is_ascii() && error.trim().lines().count() == 1,
         "{error}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_busy_room_is_destroyed_and_created_again_at_once() {
+    let options = Options {
+        extra: "\n[auth]\niterations = 4096\n".to_owned(),
+        accounts: vec!["romeo".to_owned()],
+        ..Options::default()
+    };
+    let server = Server::start(options).await.unwrap();
+    let mut romeo = server.log_in("romeo", "orchard").await.unwrap();
+    let enter = format!(
+        "<presence to='{TEAM}/romeo'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+    );
+    let say =
+        |id: &str| format!("<message type='groupchat' to='{TEAM}' id='{id}'><body/></message>");
+    // A burst puts the room's row ids ahead of the clock, and so ahead of those of the next room.
+    let destroy = format!(
+        "<iq type='set' id='end' to='{TEAM}'><query xmlns='http://jabber.org/protocol/muc#owner'><destroy/></query></iq>"
+    );
+    let burst = format!("{enter}{}{}", say("old").repeat(500), say("last"));
+    romeo.send(burst).await.unwrap();
+    let last = romeo.until(|it| it.attribute("id") == Some("last"));
+    last.await.unwrap();
+    let again = format!("{destroy}{enter}{}", say("new"));
+    romeo.send(again).await.unwrap();
+    let new = romeo.until(|it| it.attribute("id") == Some("new"));
+    assert_eq!(new.await.unwrap().attribute("type"), Some("groupchat"));
+
+    let mut rejoining = JoinSet::new();
+    rejoining.spawn(async move {
+        let removed = romeo.until(|it| it.attribute("type") == Some("unavailable"));
+        removed.await.unwrap();
+        romeo.send(enter + &say("newest")).await.unwrap();
+        let newest = romeo.until(|it| it.attribute("id") == Some("newest"));
+        newest.await.unwrap();
+        romeo
+    });
+    done(&server, &["destroy", TEAM]);
+    let _occupant = rejoining.join_next().await.unwrap().unwrap();
+    assert_eq!(
+        done(&server, &["erase", TEAM, "romeo@localhost"]),
+        "1 messages are erased\n"
     );
 }

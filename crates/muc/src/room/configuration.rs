@@ -214,6 +214,8 @@ impl Room {
             .with_attribute("affiliation", Affiliation::None.as_str())
             .with_attribute("role", Role::None.as_str());
         let x = presence::user(item).with_child(told);
+        // Clients and sessions recognise their own departure by this code. Prosody sends it too.
+        let x = x.with_child(code_of(status::SELF));
         for (occupant, client) in self.occupants.clients() {
             let gone = presence::unavailable().with_from(occupant.address.clone());
             step.send(gone.with_to(client.jid.clone()).with_payload(x.clone()));
@@ -229,7 +231,8 @@ impl Room {
             field: RoomRecord::PUBLIC,
             text: self.settings.about.name.to_lowercase(),
         });
-        let record = RoomRecord::of(&self.settings, self.is_locked);
+        let mut record = RoomRecord::of(&self.settings, self.is_locked);
+        record.created = self.created;
         step.put_with(RoomRecord::KIND, "", &record, term.into_iter().collect());
     }
 }

@@ -93,6 +93,8 @@ pub struct Room {
     hats: hats::Hats,
     /// Nobody has ever been here.
     is_new: bool,
+    /// When a join created it, in unix milliseconds; 0 if unknown. Tells it from an earlier room of the same name.
+    pub(crate) created: u64,
     /// Accounts that were removed, and are still to be forgotten.
     removed: Vec<BareJid>,
     /// How much each occupant may say soon.
@@ -118,6 +120,7 @@ impl Room {
             vcard: None,
             hats: hats::Hats::default(),
             is_new: true,
+            created: 0,
             removed: Vec::new(),
             pace: message::Pace::default(),
             checkpoint: record::OccupiedRecord::default(),

@@ -145,6 +145,7 @@ impl Room {
                     let record = RoomRecord::from_record(&datum.value)?;
                     room.is_new = false;
                     room.is_locked = record.is_locked;
+                    room.created = record.created;
                     room.settings = record.into_settings();
                 }
                 AffiliationRecord::KIND => {

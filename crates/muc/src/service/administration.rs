@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
-use rookery_storage::message_log::MessageLog;
 use rookery_storage::{Created, Credentials, DataUpdate, DataWritten, Fence, Store, StoreError};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
@@ -130,24 +129,24 @@ impl Rooms {
     /// # Errors
     /// See [`NotDone`].
     pub async fn destroy(&self, room: &BareJid, reason: Option<String>) -> Result<(), NotDone> {
-        self.read(room).await?;
+        let created = self.read(room).await?.created;
         let mut destroy = Element::new("destroy", ns::OWNER);
         if let Some(reason) = reason {
             destroy.push(Element::new("reason", ns::OWNER).with_text(reason));
         }
         let query = Element::new("query", ns::OWNER).with_child(destroy);
         self.ask(room, query)?;
-        let log: &dyn MessageLog = &*self.world()?.store.log;
+        // An occupant may create the room again at once.
+        let is_gone = async || match self.read(room).await {
+            Ok(now) => now.created != created,
+            Err(error) => matches!(error, NotDone::NoRoom(_)),
+        };
         let gone = async {
-            while !matches!(self.read(room).await, Err(NotDone::NoRoom(_))) {
+            while !is_gone().await {
                 sleep(LOOK).await;
             }
-            // Also of a room that ended while it was destroyed.
-            log.erase(room).await
         };
-        Ok(timeout(PATIENCE, gone)
-            .await
-            .map_err(|_| NotDone::TooLate)??)
+        timeout(PATIENCE, gone).await.map_err(|_| NotDone::TooLate)
     }
 
     /// Gives an account an affiliation with a room.

@@ -59,7 +59,8 @@ impl RoomEntity {
         if !from.is_some_and(|from| self.world.shared.may_create(from)) {
             return Err(Condition::NotAllowed);
         }
-        let room = Room::new(self.handle.entity().clone(), Arc::clone(&self.world.rules));
+        let mut room = Room::new(self.handle.entity().clone(), Arc::clone(&self.world.rules));
+        room.created = self.world.shared.clock.unix_millis();
         Ok(Box::new(RoomHome::new(room, true, self.world.holder())))
     }
 

@@ -51,6 +51,9 @@ pub(crate) struct RoomRecord {
     forwards_mentions: bool,
     #[prost(bool, tag = "21")]
     refuses_registration: bool,
+    /// When a join created the room, in unix milliseconds; 0 if unknown.
+    #[prost(uint64, tag = "22")]
+    pub(crate) created: u64,
 }
 
 record!(RoomRecord, "room");
@@ -72,6 +75,7 @@ impl RoomRecord {
         let names = |roles: Vec<Role>| roles.into_iter().map(|it| it.as_str().to_owned()).collect();
         Self {
             is_locked,
+            created: 0,
             name: about.name,
             description: about.description,
             language: about.language,
