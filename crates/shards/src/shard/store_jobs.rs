@@ -97,7 +97,8 @@ impl StoreJobs {
             .find_map(|(_, cause)| cause.permit.as_ref()?.span())
             .map(|span| span.child("store.write"));
         let small = if joins { job.take_small() } else { None };
-        let is_exclusive = joins && small.is_none();
+        // Where each job is a request of its own, it is cheaper to let later inputs collect behind it.
+        let is_exclusive = small.is_none();
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {
             Some(messages) => self.append(place, number, messages, span),
