@@ -4,7 +4,7 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_telemetry::label;
 
 label! {
-    /// What became of a stanza.
+    /// The routing outcome of a stanza.
     pub enum Outcome("outcome") {
         /// Handed to a session, or answered here.
         Local = "local",

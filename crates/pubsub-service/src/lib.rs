@@ -21,14 +21,14 @@ use domain::Domain;
 /// The most bytes that a domain may store.
 const MAX_BYTES: u64 = 16 << 30;
 
-/// What the service is made with that is there from the start.
+/// The settings and dependencies of the service that exist before the node runs.
 #[derive(Debug)]
 pub struct Parts {
     /// The settings.
     pub config: Config,
     /// Its domains, prepared.
     pub domains: Vec<String>,
-    /// The names of the hosts: whoever has an account there may create nodes.
+    /// The hosts whose accounts may create nodes.
     pub hosts: Vec<String>,
     /// The clock.
     pub clock: Clock,

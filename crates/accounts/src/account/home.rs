@@ -16,7 +16,7 @@ pub type PendingSteps = Vec<(Step, Cause)>;
 
 /// A turn of an account.
 pub type Turn = rookery_homes::Turn<(Step, Cause)>;
-/// What follows such a turn.
+/// The shard's next action after a turn.
 pub type Then = rookery_homes::Then<(Step, Cause)>;
 /// A finished store job of an account.
 pub type Done = rookery_homes::Done<(Step, Cause), Answers>;

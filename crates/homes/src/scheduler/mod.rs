@@ -64,7 +64,7 @@ pub struct Turn<S> {
     is_closed: bool,
 }
 
-/// What the shell does after a turn.
+/// The shell's next action after a turn.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Then<S> {
     /// Start a store job for these steps, and pass them to [`Scheduler::start_job`].

@@ -112,7 +112,7 @@ pub enum Closing<S> {
     Done,
 }
 
-/// What an entity wants sent or started.
+/// An entity's outgoing stanzas and background tasks.
 pub struct Output<E: Entity> {
     /// Stanzas to send, in order.
     pub stanzas: Vec<Routed>,

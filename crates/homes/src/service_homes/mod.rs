@@ -26,7 +26,7 @@ pub use entity::{Closing, Entity, Opened, Output, Pending, Usage};
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a running node provides to a service.
+/// The store, threads and routing that a running node provides to a service.
 #[derive(Clone, Debug)]
 pub struct Environment {
     /// Where entities are stored.

@@ -74,7 +74,7 @@ struct Running {
     homes: Arc<ServiceHomes<RoomEntity>>,
 }
 
-/// What a room works with.
+/// The dependencies that all rooms of a running node share.
 struct World {
     shared: Arc<Shared>,
     store: RoomStore,
@@ -158,7 +158,7 @@ impl Shared {
 // === impl World ===
 
 impl World {
-    /// What names this run of the node in checkpoints.
+    /// The id of this node's run in checkpoints.
     fn holder(&self) -> u64 {
         self.nodes.as_ref().map_or(u64::MAX, |nodes| nodes.own().0)
     }
