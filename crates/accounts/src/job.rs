@@ -5,7 +5,7 @@ use std::fmt;
 use futures_util::future::BoxFuture;
 use rookery_extension::Outcome;
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::message_log::{Header, MessageLog, NewMessage};
+use rookery_storage::message_log::{Header, LogReads as _, LogWriter, MessageLog, NewRow};
 use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
 use tokio::sync::RwLock;
 
@@ -20,7 +20,7 @@ pub struct Job {
     account: BareJid,
     epoch: u64,
     roster: Option<RosterUpdate>,
-    append: Vec<NewMessage>,
+    append: Vec<NewRow>,
     retractions: Vec<Retraction>,
     read: Option<Reading>,
     survey: bool,
@@ -55,22 +55,22 @@ impl Job {
     }
 
     /// The job for the writes of these steps.
-    pub fn of(account: &Account, steps: &mut PendingSteps) -> Self {
+    pub fn of(account: &mut Account, steps: &mut PendingSteps) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
-            job.add(&mut write.change);
+            job.add(&mut write.change, &mut account.writer);
         }
         job
     }
 
     /// Adds a change. A batch has at most one change of the roster, one read and one feature at work, at
     /// its end.
-    pub(crate) fn add(&mut self, change: &mut Change) {
+    pub(crate) fn add(&mut self, change: &mut Change, writer: &mut LogWriter) {
         match change {
             Change::Roster(update) => self.roster = Some(update.clone()),
             Change::Append(append) => {
                 self.append
-                    .push(append.to_message(&self.account, self.epoch));
+                    .push(writer.row(self.account.clone(), append.to_message()));
                 self.retractions.extend(Retraction::in_append(append));
             }
             Change::Read(after) => self.read = Some(Reading { after: *after }),
@@ -82,13 +82,13 @@ impl Job {
     }
 
     /// What it appends, if it does nothing else and that is little.
-    pub fn take_small(&mut self) -> Option<Vec<NewMessage>> {
+    pub fn take_small(&mut self) -> Option<Vec<NewRow>> {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
             && !self.reads()
             && self.data.is_empty()
             && self.ask.is_none();
-        let bytes: usize = self.append.iter().map(|it| it.payload.len()).sum();
+        let bytes: usize = self.append.iter().map(|it| it.message.payload.len()).sum();
         let is_small = !self.append.is_empty() && bytes <= SMALL_APPEND;
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }

@@ -3,7 +3,9 @@
 use rookery_archive::tombstone::{retracts, tombstone};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Filter, MessageLog, Origin, PageQuery, Paged, Row, RowId};
+use rookery_storage::message_log::{
+    Filter, LogReads as _, MessageLog, Origin, PageQuery, Paged, Row, RowId,
+};
 
 use crate::account::Append;
 

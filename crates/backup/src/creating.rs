@@ -4,9 +4,9 @@ use std::io::Write;
 
 use futures_util::TryStreamExt;
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::StoreError;
 use rookery_storage::backup::{AccountCopy, CopyFiles, ExportAccounts, ExportLogs, LogPart};
 use rookery_storage::record::Record;
+use rookery_storage::{Credentials, StoreError};
 
 use crate::error::BackupError;
 use crate::part::{FORMAT, FORMAT_WITHOUT_FILES, PartWriter};
@@ -106,7 +106,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
                 return self.complete(before, end);
             }
             match self.from.accounts.account(account).await? {
-                Some(after) if after.credentials.salt() == before.credentials.salt() => {
+                Some(after) if salt(&after) == salt(&before) => {
                     return self.complete(after, end);
                 }
                 _ => {
@@ -189,4 +189,9 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         }
         Ok(end)
     }
+}
+
+/// Tells an account from a later one with the same name.
+fn salt(copy: &AccountCopy) -> Option<&[u8]> {
+    copy.entity.credentials().map(Credentials::salt)
 }

@@ -8,7 +8,7 @@ use rookery_stanza::{BareJid, IngressId, Jid, RowId};
 use rookery_storage::backup::{AccountCopy, DatumCopy, RowCopy};
 use rookery_storage::message_log::{Origin, Purpose, Row};
 use rookery_storage::record::{Record, RecordError};
-use rookery_storage::{Credentials, Datum, Roster, RosterItem, Tombstone};
+use rookery_storage::{Datum, Entity, Roster, RosterItem, Tombstone};
 
 use crate::summary::{Host, Summary};
 
@@ -339,7 +339,7 @@ impl AccountMessage {
         };
         Self {
             account: copy.account.as_str().to_owned(),
-            credentials: copy.credentials.to_record(),
+            credentials: copy.entity.to_record(),
             roster_version: roster.version,
             roster_floor: roster.floor,
             items: roster.items.iter().map(Record::to_record).collect(),
@@ -361,9 +361,11 @@ impl AccountMessage {
             })
         };
         let tombstones = self.tombstones.into_iter().map(tombstone);
+        let account = bare(&self.account)?;
+        let entity = Entity::from_record(&account, &self.credentials);
         let copy = AccountCopy {
-            account: bare(&self.account)?,
-            credentials: inner::<Credentials>(&self.credentials)?,
+            account,
+            entity: entity.map_err(|_| RecordError::Field("its credentials cannot be read"))?,
             roster: Roster {
                 version: self.roster_version,
                 floor: self.roster_floor,

@@ -163,7 +163,9 @@ fn read<R: Read>(from: &mut PartReader<R>) -> Result<Option<Piece>, BackupError>
         return Ok(None);
     };
     let piece = Piece::from_record(&record).map_err(|error| match error {
-        StoreError::Corrupt(what) | StoreError::Unavailable(what) => from.damaged(what),
+        StoreError::Corrupt(what) | StoreError::Unavailable(what) | StoreError::Rejected(what) => {
+            from.damaged(what)
+        }
         StoreError::Fenced => from.damaged(StoreError::Fenced.to_string()),
     })?;
     Ok(Some(piece))

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, RowId};
 use rookery_storage::backup::{ExportAccounts, ExportLogs, LogPart};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, NewMessage, NewRow, Purpose};
+use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Purpose};
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{
     AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
 };
@@ -56,19 +57,17 @@ impl Server {
     }
 
     async fn message(&self, name: &str, count: u64, purpose: Purpose) {
-        let message = NewMessage {
+        let message = Draft {
             ingress: IngressId { session: 1, count },
             received: 1_700_000_000_000 + count,
             origin: None,
             payload: format!("<message id='{count}'/>").into(),
-            rows: vec![NewRow {
-                account: jid(name),
-                epoch: 0,
-                with: Jid::parse("nurse@b.example/home").unwrap(),
-                purpose,
-            }],
+            account: jid(name),
+            epoch: 0,
+            with: Jid::parse("nurse@b.example/home").unwrap(),
+            purpose,
         };
-        self.log.append(vec![message]).await.unwrap();
+        self.log.append_drafts(vec![message]).await.unwrap();
     }
 
     /// Everything that it has of an account.

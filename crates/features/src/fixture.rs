@@ -14,7 +14,7 @@ use rookery_extension::{
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{MemoryLog, MessageLog};
+use rookery_storage::message_log::{LogReads as _, MemoryLog};
 use rookery_storage::records::refusal;
 use rookery_storage::{AccountStore, Credentials, DataStore, Fence, ScramKeys};
 use rookery_xml::{Element, Limits, StreamNamespaces};

@@ -191,7 +191,8 @@ impl Entity for Domain {
     type Step = Step;
     type Written = Written;
 
-    const KINDS: &'static [&'static str] = &[NODES, removal::REMOVED];
+    const KIND: rookery_storage::Entity = rookery_storage::Entity::PubSub;
+    const RECORDS: &'static [&'static str] = &[NODES, removal::REMOVED];
     const MAX_QUEUED: usize = 4096;
 
     fn open(shared: Arc<Shared>, opened: Opened) -> Pending<(Self, Vec<Step>)> {

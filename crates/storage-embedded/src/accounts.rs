@@ -3,11 +3,10 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Credentials, StoreError};
+use rookery_storage::{AccountStore, Created, Credentials, Entity, StoreError};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::failure::Failure;
-use crate::metrics::Operation;
 use crate::store::EmbeddedStore;
 
 /// The localpart of an account, as a column.
@@ -22,15 +21,15 @@ pub(crate) fn count(limit: usize) -> i64 {
 
 #[async_trait]
 impl AccountStore for EmbeddedStore {
-    async fn create_accounts(
+    async fn create_entities(
         &self,
-        accounts: Vec<(BareJid, Credentials)>,
+        entities: Vec<(BareJid, Entity)>,
     ) -> Result<Vec<Created>, StoreError> {
-        let accounts: Vec<(BareJid, Vec<u8>)> = accounts
+        let accounts: Vec<(BareJid, Vec<u8>)> = entities
             .into_iter()
-            .map(|(account, credentials)| (account, credentials.to_record()))
+            .map(|(address, entity)| (address, entity.to_record()))
             .collect();
-        self.write(Operation::CreateAccounts, move |connection| {
+        self.write(move |connection| {
             accounts
                 .iter()
                 .map(|(account, record)| create(connection, account, record))
@@ -39,12 +38,10 @@ impl AccountStore for EmbeddedStore {
         .await
     }
 
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
+    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
         let account = account.clone();
-        self.read(Operation::Credentials, move |connection| {
-            credentials(connection, &account)
-        })
-        .await
+        self.read(move |connection| entity(connection, &account))
+            .await
     }
 
     async fn set_credentials(
@@ -53,7 +50,7 @@ impl AccountStore for EmbeddedStore {
         credentials: Credentials,
     ) -> Result<bool, StoreError> {
         let (account, record) = (account.clone(), credentials.to_record());
-        self.write(Operation::SetCredentials, move |connection| {
+        self.write(move |connection| {
             let sql = "UPDATE credentials SET record = ?3
                        WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2)";
             let mut statement = connection.prepare_cached(sql)?;
@@ -70,7 +67,7 @@ impl AccountStore for EmbeddedStore {
     ) -> Result<bool, StoreError> {
         let account = account.clone();
         let (before, after) = (before.to_record(), after.to_record());
-        self.write(Operation::SetCredentials, move |connection| {
+        self.write(move |connection| {
             let sql = "UPDATE credentials SET record = ?4
                        WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2)
                        AND record = ?3";
@@ -83,7 +80,7 @@ impl AccountStore for EmbeddedStore {
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
         let account = account.clone();
-        self.write(Operation::DeleteAccount, move |connection| {
+        self.write(move |connection| {
             // Everything else that is the account's goes with it: ON DELETE CASCADE.
             let sql = "DELETE FROM accounts WHERE host = ?1 AND local = ?2";
             let mut statement = connection.prepare_cached(sql)?;
@@ -94,7 +91,7 @@ impl AccountStore for EmbeddedStore {
 
     async fn account_exists(&self, account: &BareJid) -> Result<bool, StoreError> {
         let account = account.clone();
-        self.read(Operation::AccountExists, move |connection| {
+        self.read(move |connection| {
             let sql = "SELECT 1 FROM accounts WHERE host = ?1 AND local = ?2";
             let mut statement = connection.prepare_cached(sql)?;
             Ok(statement.exists([account.domain(), local(&account)])?)
@@ -109,10 +106,8 @@ impl AccountStore for EmbeddedStore {
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
         let (host, after) = (host.to_owned(), after.map(str::to_owned));
-        self.read(Operation::ListAccounts, move |connection| {
-            list(connection, &host, after.as_deref(), limit)
-        })
-        .await
+        self.read(move |connection| list(connection, &host, after.as_deref(), limit))
+            .await
     }
 }
 
@@ -134,7 +129,7 @@ pub(crate) fn create(
     Ok(Created::New)
 }
 
-fn credentials(connection: &Connection, account: &BareJid) -> Result<Option<Credentials>, Failure> {
+fn entity(connection: &Connection, account: &BareJid) -> Result<Option<Entity>, Failure> {
     let sql = "SELECT record FROM credentials
                WHERE account = (SELECT id FROM accounts WHERE host = ?1 AND local = ?2)";
     let mut statement = connection.prepare_cached(sql)?;
@@ -142,7 +137,7 @@ fn credentials(connection: &Connection, account: &BareJid) -> Result<Option<Cred
         .query_row([account.domain(), local(account)], |row| row.get(0))
         .optional()?;
     Ok(record
-        .map(|record| Credentials::from_record(&record))
+        .map(|record| Entity::from_record(account, &record))
         .transpose()?)
 }
 

@@ -13,14 +13,13 @@ use rookery_storage::backup::{
 };
 use rookery_storage::message_log::RowId;
 use rookery_storage::record::Record;
-use rookery_storage::{Created, Credentials, Datum, StoreError};
+use rookery_storage::{Created, Datum, Entity, StoreError};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use crate::accounts::{count, local};
 use crate::failure::Failure;
 use crate::log::LogFiles;
-use crate::metrics::Operation;
 use crate::open::{self, OpenError};
 use crate::roster;
 use crate::schema::{self, FoundSchema};
@@ -213,7 +212,7 @@ fn read_account(
     }
     Ok(Some(AccountCopy {
         account: account.clone(),
-        credentials: Credentials::from_record(&credentials)?,
+        entity: Entity::from_record(account, &credentials)?,
         roster: roster::load(connection, id, versions)?,
         data,
     }))
@@ -235,17 +234,15 @@ fn read_terms(
 #[async_trait]
 impl ImportAccounts for EmbeddedStore {
     async fn put_account(&self, copy: AccountCopy) -> Result<Created, StoreError> {
-        self.write(Operation::CreateAccounts, move |connection| {
-            put_account(connection, &copy)
-        })
-        .await
+        self.write(move |connection| put_account(connection, &copy))
+            .await
     }
 }
 
 fn put_account(connection: &Connection, copy: &AccountCopy) -> rusqlite::Result<Created> {
     let AccountCopy {
         account,
-        credentials,
+        entity,
         roster,
         data,
     } = copy;
@@ -262,7 +259,7 @@ fn put_account(connection: &Connection, copy: &AccountCopy) -> rusqlite::Result<
     let sql = "INSERT INTO credentials (account, record) VALUES (?1, ?2)";
     connection
         .prepare_cached(sql)?
-        .execute(params![id, credentials.to_record()])?;
+        .execute(params![id, entity.to_record()])?;
     let sql = "INSERT INTO roster_items (account, jid, record) VALUES (?1, ?2, ?3)";
     let mut statement = connection.prepare_cached(sql)?;
     for item in &roster.items {

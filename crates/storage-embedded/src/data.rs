@@ -11,7 +11,6 @@ use rusqlite::{Connection, OptionalExtension, Params, Row, params, params_from_i
 
 use crate::accounts::{count, local};
 use crate::failure::Failure;
-use crate::metrics::Operation;
 use crate::roster;
 use crate::store::EmbeddedStore;
 
@@ -23,10 +22,8 @@ impl DataStore for EmbeddedStore {
         kinds: &[&'static str],
     ) -> Result<Option<AccountState>, StoreError> {
         let (account, kinds) = (account.clone(), kinds.to_vec());
-        self.read(Operation::LoadAccount, move |connection| {
-            load(connection, &account, &kinds)
-        })
-        .await
+        self.read(move |connection| load(connection, &account, &kinds))
+            .await
     }
 
     async fn read_data(
@@ -36,17 +33,13 @@ impl DataStore for EmbeddedStore {
         name: Option<&str>,
     ) -> Result<Vec<Datum>, StoreError> {
         let (account, name) = (account.clone(), name.map(str::to_owned));
-        self.read(Operation::ReadData, move |connection| {
-            Ok(read(connection, &account, kind, name.as_deref())?)
-        })
-        .await
+        self.read(move |connection| Ok(read(connection, &account, kind, name.as_deref())?))
+            .await
     }
 
     async fn update_data(&self, update: DataUpdate, _: Fence) -> Result<DataWritten, StoreError> {
-        self.write(Operation::UpdateData, move |connection| {
-            write(connection, &update)
-        })
-        .await
+        self.write(move |connection| write(connection, &update))
+            .await
     }
 
     async fn find_data(
@@ -57,10 +50,8 @@ impl DataStore for EmbeddedStore {
         limit: usize,
     ) -> Result<Vec<(BareJid, Datum)>, StoreError> {
         let host = host.to_owned();
-        self.read(Operation::FindData, move |connection| {
-            find(connection, &host, kind, &terms, limit)
-        })
-        .await
+        self.read(move |connection| find(connection, &host, kind, &terms, limit))
+            .await
     }
 }
 

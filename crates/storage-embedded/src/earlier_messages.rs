@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 use rookery_stanza::{BareJid, Stanza};
-use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, MessageLog, NewMessage, NewRow, Origin, Purpose};
+use rookery_storage::message_log::{
+    IngressId, LogReads as _, LogWriter, MessageLog, NewMessage, NewRow, Origin, Purpose,
+};
 use rookery_storage::record::{Record, RecordError};
+use rookery_storage::{Fence, StoreError};
 use rusqlite::{Connection, params};
 
 use crate::accounts::count;
 use crate::failure::Failure;
-use crate::metrics::Operation;
 use crate::store::EmbeddedStore;
 
 /// Messages that are moved at once.
@@ -50,24 +51,21 @@ impl EmbeddedStore {
     /// The store or the log failed, or a message cannot be read. Another attempt goes on where this one ended.
     pub async fn move_earlier_messages(&self, log: &dyn MessageLog) -> Result<(), StoreError> {
         let mut is_first = true;
-        while let Some(mut page) = self.read(Operation::ReadEarlierMessages, read).await? {
+        while let Some(mut page) = self.read(read).await? {
             let last = page.last().map(|earlier| earlier.place);
             if std::mem::take(&mut is_first) {
                 leave_out_moved(&mut page, log).await?;
             }
             if !page.is_empty() {
                 let messages = page.len();
-                log.append(page.into_iter().map(Earlier::into_row).collect())
-                    .await?;
+                append(page, log).await?;
                 tracing::info!(
                     messages,
                     "messages of an earlier version were moved into the message log"
                 );
             }
-            self.write(Operation::RemoveEarlierMessages, move |connection| {
-                remove(connection, last)
-            })
-            .await?;
+            self.write(move |connection| remove(connection, last))
+                .await?;
         }
         Ok(())
     }
@@ -124,6 +122,20 @@ async fn leave_out_moved(page: &mut Vec<Earlier>, log: &dyn MessageLog) -> Resul
     Ok(())
 }
 
+/// Appends messages to the logs of their accounts.
+async fn append(page: Vec<Earlier>, log: &dyn MessageLog) -> Result<(), StoreError> {
+    let mut rows: Vec<NewRow> = Vec::with_capacity(page.len());
+    let mut writer = LogWriter::default();
+    for earlier in page {
+        let account = earlier.account.clone();
+        if rows.last().is_none_or(|row| row.account != account) {
+            writer = LogWriter::new(Fence::NONE, log.tail(&account).await?.last);
+        }
+        rows.push(writer.row(account, earlier.into_message()));
+    }
+    log.append(rows).await.map(drop)
+}
+
 /// Removes the messages up to this place or, when there are none, the table.
 fn remove(connection: &Connection, last: Option<(i64, i64)>) -> rusqlite::Result<()> {
     let Some((account, position)) = last else {
@@ -143,7 +155,7 @@ impl Earlier {
     }
 
     /// A message that is owed, and in no archive: an earlier version had none.
-    fn into_row(self) -> NewMessage {
+    fn into_message(self) -> NewMessage {
         let count = self.count();
         let Self { account, kept, .. } = self;
         let stanza = Stanza::parse_again(kept.xml.clone().into()).ok();
@@ -157,14 +169,10 @@ impl Earlier {
             received: kept.received,
             origin,
             payload: kept.xml.into(),
-            rows: vec![NewRow {
-                with: stanza
-                    .and_then(|stanza| stanza.from)
-                    .unwrap_or_else(|| account.to_jid()),
-                account,
-                epoch: 0,
-                purpose: Purpose::Delivery(Vec::new()),
-            }],
+            with: stanza
+                .and_then(|stanza| stanza.from)
+                .unwrap_or_else(|| account.to_jid()),
+            purpose: Purpose::Delivery(Vec::new()),
         }
     }
 }
@@ -277,11 +285,11 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let store = earlier_store(&directory.path().join("store"));
         let log = MemoryLog::new();
-        let page = store.read(Operation::ReadEarlierMessages, read).await;
+        let page = store.read(read).await;
         let page = page.unwrap().unwrap().into_iter();
         // Not all of a group need have reached the disk.
-        let appended = page.take(200).map(Earlier::into_row).collect();
-        log.append(appended).await.unwrap();
+        let appended = page.take(200).collect();
+        append(appended, &log).await.unwrap();
         store.move_earlier_messages(&log).await.unwrap();
         check_moved(&log).await;
     }

@@ -19,7 +19,6 @@ mod earlier_messages;
 mod failure;
 mod lock;
 mod log;
-mod metrics;
 mod open;
 mod queue;
 mod readers;
@@ -35,4 +34,4 @@ pub use log::{
     EmbeddedLog, LogConfig, LogConfigError, LogReport, Loss, LostRow, check_log, repair_log,
 };
 pub use open::OpenError;
-pub use store::EmbeddedStore;
+pub use store::{Backend, EmbeddedStore};

@@ -185,7 +185,7 @@ impl<Job> State<Job> {
 
 impl From<Refused> for StoreError {
     fn from(refused: Refused) -> Self {
-        Self::Unavailable(match refused {
+        Self::Rejected(match refused {
             Refused::Full { queue, limit } => {
                 format!("busy, {limit} operations wait for the {queue} already")
             }

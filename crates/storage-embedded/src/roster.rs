@@ -10,7 +10,6 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::accounts::local;
 use crate::failure::Failure;
-use crate::metrics::Operation;
 use crate::store::EmbeddedStore;
 
 /// A version as a column. The bits are kept, and so is the order of all versions that there can be.
@@ -35,7 +34,7 @@ impl RosterStore for EmbeddedStore {
             writes,
         } = update;
         let steps: Vec<Step> = writes.into_iter().map(Step::of).collect();
-        self.write(Operation::UpdateRoster, move |connection| {
+        self.write(move |connection| {
             let Some(id) = set_version(connection, &account, version, floor)? else {
                 return Ok(false);
             };

@@ -7,18 +7,25 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_telemetry::Registry;
+use rookery_storage::metrics::{Gauges, Threads};
+use rookery_telemetry::{Registry, label};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 use crate::config::Config;
 use crate::failure::Failure;
-use crate::metrics::{Backend, Metrics, Operation, Outcome, Threads};
 use crate::open::{self, OpenError};
 use crate::queue::{Queue, Refused};
 use crate::readers::{self, Read, Reader};
 use crate::writer::{self, Health, Write, Writer};
+
+label! {
+    /// The label of this adapter in the store's metrics.
+    pub enum Backend("backend") {
+        /// Its only value.
+        Embedded = "embedded",
+    }
+}
 
 /// The embedded store: one SQLite file, written by one thread and read by several.
 ///
@@ -29,7 +36,6 @@ pub struct EmbeddedStore {
     writes: Queue<Box<dyn Write>>,
     reads: Queue<Read>,
     health: Arc<Health>,
-    metrics: Metrics,
     readers: Mutex<Vec<Thread>>,
     writer: Mutex<Option<Thread>>,
 }
@@ -51,7 +57,7 @@ impl EmbeddedStore {
         for _ in 0..config.readers.get() {
             connections.push(open::open_reader(path)?);
         }
-        let metrics = Metrics::register(registry);
+        let metrics = Gauges::register(registry);
         let health = Health::new(metrics.clone());
         let waiting = |threads| metrics.waiting.of(Backend::Embedded, threads).clone();
         let waiting_writes = waiting(Threads::Writer);
@@ -81,7 +87,6 @@ impl EmbeddedStore {
             writes,
             reads,
             health,
-            metrics,
             readers: Mutex::new(readers),
             writer: Mutex::new(Some(writer)),
         }))
@@ -111,56 +116,21 @@ impl EmbeddedStore {
     /// Has the writer do something, and waits until it is durable.
     pub(crate) async fn write<T: Send + 'static>(
         &self,
-        operation: Operation,
         work: impl FnMut(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let started = Instant::now();
         let (write, answer) = writer::write(work);
-        let submitted = self.writes.submit(write);
-        self.answer(operation, started, submitted, answer).await
+        self.writes.submit(write)?;
+        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
     }
 
     /// Has a reader do something.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
-        operation: Operation,
         work: impl FnOnce(&Connection) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let started = Instant::now();
         let (read, answer) = readers::read(work);
-        let submitted = self.reads.submit(read);
-        self.answer(operation, started, submitted, answer).await
-    }
-
-    /// Waits for an answer and measures.
-    async fn answer<T>(
-        &self,
-        operation: Operation,
-        started: Instant,
-        submitted: Result<(), Refused>,
-        answer: oneshot::Receiver<Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        let count = |outcome| {
-            self.metrics
-                .operations
-                .of(Backend::Embedded, operation, outcome)
-                .increment();
-        };
-        if let Err(refused) = submitted {
-            count(Outcome::CircuitOpen);
-            return Err(refused.into());
-        }
-        let result = answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()));
-        count(if result.is_ok() {
-            Outcome::Ok
-        } else {
-            Outcome::Error
-        });
-        self.metrics
-            .duration
-            .of(Backend::Embedded, operation)
-            .observe(started.elapsed());
-        result
+        self.reads.submit(read)?;
+        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
     }
 }
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
+use rookery_storage::metrics::{Gauges, Threads};
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
 use crate::failure::Failure;
 use crate::lock::StoreLock;
-use crate::metrics::{Backend, Metrics, Threads};
 use crate::queue::{Jobs, Next};
+use crate::store::Backend;
 
 /// How often a store that failed is tried again when nobody asks it for anything.
 const PROBE: Duration = Duration::from_secs(1);
@@ -23,7 +24,7 @@ const PROBE_BYTES: i64 = 16 << 10;
 #[derive(Debug)]
 pub(crate) struct Health {
     failure: Mutex<Option<StoreError>>,
-    metrics: Metrics,
+    metrics: Gauges<Backend>,
 }
 
 /// One write. It may be done several times, until a transaction that it is part of is committed.
@@ -208,7 +209,7 @@ impl Drop for End {
 
 impl Health {
     /// The health of a store that was just opened.
-    pub(crate) fn new(metrics: Metrics) -> Arc<Self> {
+    pub(crate) fn new(metrics: Gauges<Backend>) -> Arc<Self> {
         metrics.up.of(Backend::Embedded).set(1);
         Arc::new(Self {
             failure: Mutex::new(None),
@@ -240,7 +241,6 @@ mod tests {
     use rookery_telemetry::Registry;
 
     use super::*;
-    use crate::metrics::Operation;
     use crate::{Config, EmbeddedStore};
 
     #[tokio::test]
@@ -254,7 +254,7 @@ mod tests {
             _ => Ok(number),
         };
         let add = |number: i64| {
-            store.write(Operation::CreateAccounts, move |connection| {
+            store.write(move |connection| {
                 let sql = "INSERT INTO accounts (host, local) VALUES ('a.example', ?1)";
                 connection.prepare_cached(sql)?.execute([number])?;
                 outcome(number)

@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::backup::{ExportLogs, RowCopy};
-use rookery_storage::message_log::{
-    Appended, IngressId, MessageLog, NewMessage, NewRow, Purpose, Retention, RowId,
-};
+use rookery_storage::message_log::{Appended, IngressId, MessageLog, Purpose, Retention, RowId};
 use rookery_storage::suite::backup::Parts;
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{
     Config, EmbeddedFiles, EmbeddedLog, EmbeddedStore, FilesError, LogConfig,
 };
@@ -82,7 +81,7 @@ fn romeo() -> BareJid {
 /// Adds as many messages to Romeo's archive.
 async fn fill(log: &EmbeddedLog, marks: Range<u64>) -> Vec<RowId> {
     let messages = marks.map(message).collect();
-    let appended = log.append(messages).await.unwrap().into_iter();
+    let appended = log.append_drafts(messages).await.unwrap().into_iter();
     let id = |appended| match appended {
         Appended::At(id) => id,
         other => panic!("not appended: {other:?}"),
@@ -90,8 +89,8 @@ async fn fill(log: &EmbeddedLog, marks: Range<u64>) -> Vec<RowId> {
     appended.map(id).collect()
 }
 
-fn message(mark: u64) -> NewMessage {
-    NewMessage {
+fn message(mark: u64) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 1,
             count: mark,
@@ -99,12 +98,10 @@ fn message(mark: u64) -> NewMessage {
         received: START + mark,
         origin: None,
         payload: format!("{mark:0>1000}").into(),
-        rows: vec![NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-            purpose: Purpose::Archive,
-        }],
+        account: romeo(),
+        epoch: 0,
+        with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
+        purpose: Purpose::Archive,
     }
 }
 

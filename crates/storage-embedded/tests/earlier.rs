@@ -3,7 +3,9 @@
 #![cfg(test)]
 
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{Filter, MessageLog, Page, PageQuery, Paged, Row};
+use rookery_storage::message_log::{
+    Filter, LogReads as _, MessageLog, Page, PageQuery, Paged, Row,
+};
 use rookery_storage::{AccountStore, DataStore};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig, check_log};
 use rookery_telemetry::Registry;

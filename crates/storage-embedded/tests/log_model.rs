@@ -8,9 +8,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, Filter, Header, IngressId, MemoryLog, MessageLog, NewMessage, NewRow, Origin,
-    Page, PageQuery, Paged, Purpose, Retention, Row, RowId,
+    Appended, End, Filter, Header, IngressId, LogReads as _, MemoryLog, MessageLog, Origin, Page,
+    PageQuery, Paged, Purpose, Retention, Row, RowId,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
 use rookery_telemetry::Registry;
 
@@ -162,7 +163,7 @@ impl Both {
             } => {
                 self.now = self.now.saturating_add_signed(later);
                 let message = self.message(&accounts, with, &purpose, count);
-                self.append(message).await;
+                Self::append(self, message).await;
             }
             Step::Confirm(number, rows) => {
                 let rows: Vec<_> = rows.into_iter().filter_map(|row| self.pick(row)).collect();
@@ -215,14 +216,8 @@ impl Both {
         with: usize,
         purpose: &Purpose,
         count: u64,
-    ) -> NewMessage {
-        let row = |number: &usize| NewRow {
-            account: account(*number),
-            epoch: self.epochs[*number],
-            with: address(with),
-            purpose: purpose.clone(),
-        };
-        NewMessage {
+    ) -> Vec<Draft> {
+        let row = |number: &usize| Draft {
             ingress: IngressId {
                 session: count % 3,
                 count,
@@ -230,13 +225,17 @@ impl Both {
             received: self.now,
             origin: Some(Origin::of(&format!("{}", count % 5))),
             payload: format!("{count} at {}", self.now).into(),
-            rows: accounts.iter().map(row).collect(),
-        }
+            account: account(*number),
+            epoch: self.epochs[*number],
+            with: address(with),
+            purpose: purpose.clone(),
+        };
+        accounts.iter().map(row).collect()
     }
 
-    async fn append(&mut self, message: NewMessage) {
-        let ours = self.log.append(vec![message.clone()]).await.unwrap();
-        let theirs = self.model.append(vec![message]).await.unwrap();
+    async fn append(&mut self, drafts: Vec<Draft>) {
+        let ours = self.log.append_drafts(drafts.clone()).await.unwrap();
+        let theirs = self.model.append_drafts(drafts).await.unwrap();
         for (ours, theirs) in ours.iter().zip(&theirs) {
             match (ours, theirs) {
                 (Appended::At(one), Appended::At(other)) => {

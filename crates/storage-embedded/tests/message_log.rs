@@ -13,9 +13,10 @@ use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, IngressId, MessageLog, NewMessage, NewRow, Opened, Page, PageQuery, Paged,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, Paged,
     Purpose, Retention, Row, RowId, Tail,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
@@ -85,8 +86,8 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-fn message(mark: u64, purpose: Purpose) -> NewMessage {
-    NewMessage {
+fn message(mark: u64, purpose: Purpose) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 1,
             count: mark,
@@ -94,17 +95,18 @@ fn message(mark: u64, purpose: Purpose) -> NewMessage {
         received: START + mark,
         origin: None,
         payload: format!("{mark:0>1000}").into(),
-        rows: vec![NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-            purpose,
-        }],
+        account: romeo(),
+        epoch: 0,
+        with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
+        purpose,
     }
 }
 
 async fn add(log: &EmbeddedLog, mark: u64, purpose: Purpose) -> RowId {
-    let appended = log.append(vec![message(mark, purpose)]).await.unwrap();
+    let appended = log
+        .append_drafts(vec![message(mark, purpose)])
+        .await
+        .unwrap();
     let [Appended::At(id)] = appended.as_slice() else {
         panic!("not appended: {appended:?}");
     };
@@ -114,10 +116,10 @@ async fn add(log: &EmbeddedLog, mark: u64, purpose: Purpose) -> RowId {
 async fn fill(log: &EmbeddedLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
     let mut ids = Vec::new();
     let messages = marks.map(|mark| message(mark, Purpose::Archive));
-    let messages: Vec<NewMessage> = messages.collect();
+    let messages: Vec<Draft> = messages.collect();
     // What is appended at once lies in one segment.
     for some in messages.chunks(20) {
-        for appended in log.append(some.to_vec()).await.unwrap() {
+        for appended in log.append_drafts(some.to_vec()).await.unwrap() {
             match appended {
                 Appended::At(id) => ids.push(id),
                 other => panic!("not appended: {other:?}"),
@@ -162,7 +164,7 @@ async fn a_log_that_is_opened_again_is_what_it_was() {
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
     let again = log
-        .append(vec![message(3, Purpose::Archive)])
+        .append_drafts(vec![message(3, Purpose::Archive)])
         .await
         .unwrap();
     assert_eq!(again, [Appended::Fenced { epoch: 7 }]);
@@ -172,8 +174,8 @@ async fn a_log_that_is_opened_again_is_what_it_was() {
     };
     assert_eq!(log.open(&romeo(), 7).await, Ok(Opened::Home(tail)));
     let mut again = message(3, Purpose::Archive);
-    again.rows[0].epoch = 7;
-    let again = log.append(vec![again]).await.unwrap();
+    again.epoch = 7;
+    let again = log.append_drafts(vec![again]).await.unwrap();
     assert_eq!(again, [Appended::Repeat(archived[3])]);
 }
 
@@ -194,8 +196,8 @@ async fn an_index_that_is_gone_is_made_again_from_the_log() {
 async fn fill_for(log: &EmbeddedLog, account: &BareJid, marks: std::ops::Range<u64>) {
     for mark in marks {
         let mut message = message(mark, Purpose::Archive);
-        message.rows[0].account = account.clone();
-        log.append(vec![message]).await.unwrap();
+        message.account = account.clone();
+        log.append_drafts(vec![message]).await.unwrap();
     }
 }
 
@@ -232,7 +234,7 @@ async fn an_index_that_is_made_again_knows_what_given_up_segments_said() {
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
     assert_eq!(log.span(&nurse).await, Ok(None));
-    let fenced = log.append(vec![message(1, Purpose::Archive)]).await;
+    let fenced = log.append_drafts(vec![message(1, Purpose::Archive)]).await;
     assert_eq!(fenced, Ok(vec![Appended::Fenced { epoch: 7 }]));
 }
 
@@ -296,8 +298,8 @@ async fn a_closed_log_refuses_what_comes_later() {
     let log = Lodging::open(&LogConfig::default());
     log.close().await;
     log.close().await;
-    let closed = |error| matches!(error, StoreError::Unavailable(_));
-    let append = log.append(vec![message(0, Purpose::Archive)]).await;
+    let closed = |error| matches!(error, StoreError::Rejected(_));
+    let append = log.append_drafts(vec![message(0, Purpose::Archive)]).await;
     assert!(append.is_err_and(closed));
     assert!(log.span(&romeo()).await.is_err_and(closed));
 }
@@ -317,7 +319,7 @@ async fn who_finds_no_room_waits_and_nobody_overtakes() {
         message.payload = vec![b'x'; usize::try_from(mark % 7).unwrap() * 500].into();
         message
     };
-    let all = join_all((0..200).map(|mark| log.append(vec![message(mark)]))).await;
+    let all = join_all((0..200).map(|mark| log.append_drafts(vec![message(mark)]))).await;
     let all: Vec<Vec<Appended>> = all.into_iter().map(Result::unwrap).collect();
     let appended = archive(&log).await;
     assert_eq!(appended.len(), 200);
@@ -403,7 +405,7 @@ async fn no_read_waits_for_the_index() {
                 .flatten()
                 .any(|row| row.payload == "a tombstone")
         );
-        let repeat = log.append(vec![message(0, Purpose::Archive)]).await;
+        let repeat = log.append_drafts(vec![message(0, Purpose::Archive)]).await;
         assert_eq!(repeat, Ok(vec![Appended::Repeat(archived[0])]));
         assert_eq!(log.open(&romeo(), 7).await, Ok(Opened::Home(tail)));
         log.erase(&romeo()).await.unwrap();
@@ -505,9 +507,9 @@ async fn the_texts_of_an_erased_log_leave_the_disk_but_for_what_others_have() {
     own.payload = "wherefore".into();
     let mut shared = message(1001, Purpose::Archive);
     shared.payload = "parting".into();
-    shared.rows.extend(shared.rows.clone());
-    shared.rows[1].account = nurse.clone();
-    log.append(vec![own, shared]).await.unwrap();
+    let mut copy = shared.clone();
+    copy.account = nurse.clone();
+    log.append_drafts(vec![own, shared, copy]).await.unwrap();
     fill_for(&log, &nurse, 100..200).await;
     let segments = log.segments();
     assert!(is_on_disk(log.folder.path(), "wherefore"));

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, IngressId, MessageLog, NewMessage, NewRow, Page, PageQuery, Paged, Purpose,
-    Retention, RowId,
+    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, Paged, Purpose, Retention,
+    RowId,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
@@ -38,7 +39,7 @@ fn account(number: u64) -> BareJid {
 }
 
 async fn append(log: &EmbeddedLog, number: u64, received: u64) -> RowId {
-    let message = NewMessage {
+    let message = Draft {
         ingress: IngressId {
             session: 1,
             count: number,
@@ -46,14 +47,12 @@ async fn append(log: &EmbeddedLog, number: u64, received: u64) -> RowId {
         received,
         origin: None,
         payload: format!("{number:0>500}").into(),
-        rows: vec![NewRow {
-            account: account(number),
-            epoch: 0,
-            with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
-            purpose: Purpose::Archive,
-        }],
+        account: account(number),
+        epoch: 0,
+        with: Jid::parse("juliet@capulet.example/balcony").unwrap(),
+        purpose: Purpose::Archive,
     };
-    match log.append(vec![message]).await.unwrap()[..] {
+    match log.append_drafts(vec![message]).await.unwrap()[..] {
         [Appended::At(id)] => id,
         ref other => panic!("not appended: {other:?}"),
     }

@@ -4,14 +4,15 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use rookery_stanza::BareJid;
 use rookery_storage::{
     AccountStore, Created, Credentials, DataStore, DataUpdate, DataWrite, DataWritten, Fence,
-    ScramKeys, StoreError,
+    Measured, ScramKeys, StoreError,
 };
-use rookery_storage_embedded::{Config, EmbeddedStore};
+use rookery_storage_embedded::{Backend, Config, EmbeddedStore};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
@@ -197,17 +198,17 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
         10,
         "exactly the others were stored"
     );
-    let line = format!(
-        "rookery_store_operations_total{{backend=\"embedded\",operation=\"update_data\",result=\"circuit_open\"}} {}",
-        refused.len()
+    assert!(
+        refused
+            .iter()
+            .all(|it| matches!(it, StoreError::Rejected(_)))
     );
-    assert!(lodging.registry.render().contains(&line));
 }
 
 #[tokio::test]
 async fn operations_are_counted_and_the_size_is_known() {
     let lodging = Lodging::open(&Config::default());
-    let created = lodging
+    let created = measured(&lodging)
         .create_accounts(vec![(romeo(), credentials())])
         .await;
     assert_eq!(created, Ok(vec![Created::New]));
@@ -229,4 +230,9 @@ async fn operations_are_counted_and_the_size_is_known() {
         .unwrap();
     let bytes: u64 = bytes.rsplit(' ').next().unwrap().parse().unwrap();
     assert!(bytes >= 4096, "{bytes}");
+}
+
+fn measured(lodging: &Lodging) -> Measured<EmbeddedStore, Backend> {
+    let store = Arc::clone(&lodging.store);
+    Measured::new(store, Backend::Embedded, Duration::MAX, &lodging.registry)
 }

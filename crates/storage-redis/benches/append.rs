@@ -10,13 +10,15 @@
 )]
 
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{IngressId, MessageLog, NewMessage, NewRow, Purpose};
+use rookery_storage::message_log::{IngressId, LogWriter, MessageLog, Purpose};
+use rookery_storage::suite::Draft;
 use rookery_storage_redis::{Config, Durability, RedisStore};
 use rookery_telemetry::Registry;
 use rookery_testkit::Redis;
@@ -87,8 +89,11 @@ impl Drop for Server {
     }
 }
 
-fn message(account: &BareJid, number: u64) -> NewMessage {
-    NewMessage {
+/// One writer for all logs: its ids rise in each of them.
+static WRITER: LazyLock<Mutex<LogWriter>> = LazyLock::new(Mutex::default);
+
+fn message(account: &BareJid, number: u64) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 1,
             count: number,
@@ -96,12 +101,10 @@ fn message(account: &BareJid, number: u64) -> NewMessage {
         received: 1_700_000_000_000 + number / 20,
         origin: None,
         payload: vec![b'x'; 300].into(),
-        rows: vec![NewRow {
-            account: account.clone(),
-            epoch: 0,
-            with: account.clone().into(),
-            purpose: Purpose::Archive,
-        }],
+        account: account.clone(),
+        epoch: 0,
+        with: account.clone().into(),
+        purpose: Purpose::Archive,
     }
 }
 
@@ -200,7 +203,8 @@ async fn work(
         tokio::time::sleep_until(due).await;
         let place = usize::try_from(number).unwrap_or_default() % accounts.len();
         if let Some(account) = accounts.get(place) {
-            store.append(vec![message(account, number)]).await.unwrap();
+            let row = message(account, number).into_row(&mut WRITER.lock());
+            MessageLog::append(&*store, vec![row]).await.unwrap();
         }
         let micros = u64::try_from(due.elapsed().as_micros()).unwrap_or(u64::MAX);
         times.record(micros).unwrap();

@@ -5,10 +5,9 @@ use futures_util::future::try_join_all;
 use redis::{Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Credentials, StoreError};
+use rookery_storage::{AccountStore, Created, Credentials, Entity, StoreError};
 
 use crate::directory::{self, List};
-use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::store::RedisStore;
 use crate::{reply, terms};
@@ -20,27 +19,22 @@ const ROUNDS: usize = 8;
 
 #[async_trait]
 impl AccountStore for RedisStore {
-    async fn create_accounts(
+    async fn create_entities(
         &self,
-        accounts: Vec<(BareJid, Credentials)>,
+        entities: Vec<(BareJid, Entity)>,
     ) -> Result<Vec<Created>, StoreError> {
-        self.wire
-            .measured(Operation::CreateAccounts, self.create(accounts))
-            .await
+        self.create(entities).await
     }
 
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
-        let read = async {
-            let keys = self.wire.keys(account);
-            let mut command = cmd("HGET");
-            command.arg(keys.key("account")).arg("credentials");
-            let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
-            let record = reply::maybe_bytes(answer)?;
-            record
-                .map(|record| Credentials::from_record(&record))
-                .transpose()
-        };
-        self.wire.measured(Operation::Credentials, read).await
+    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
+        let keys = self.wire.keys(account);
+        let mut command = cmd("HGET");
+        command.arg(keys.key("account")).arg("credentials");
+        let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
+        let record = reply::maybe_bytes(answer)?;
+        record
+            .map(|record| Entity::from_record(account, &record))
+            .transpose()
     }
 
     async fn set_credentials(
@@ -48,8 +42,7 @@ impl AccountStore for RedisStore {
         account: &BareJid,
         credentials: Credentials,
     ) -> Result<bool, StoreError> {
-        let set = self.set(account, &credentials, None);
-        self.wire.measured(Operation::SetCredentials, set).await
+        self.set(account, &credentials, None).await
     }
 
     async fn replace_credentials(
@@ -58,20 +51,15 @@ impl AccountStore for RedisStore {
         before: Credentials,
         after: Credentials,
     ) -> Result<bool, StoreError> {
-        let set = self.set(account, &after, Some(&before));
-        self.wire.measured(Operation::SetCredentials, set).await
+        self.set(account, &after, Some(&before)).await
     }
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
-        self.wire
-            .measured(Operation::DeleteAccount, self.delete(account))
-            .await
+        self.delete(account).await
     }
 
     async fn account_exists(&self, account: &BareJid) -> Result<bool, StoreError> {
-        self.wire
-            .measured(Operation::AccountExists, self.exists(account))
-            .await
+        self.exists(account).await
     }
 
     async fn list_accounts(
@@ -80,19 +68,14 @@ impl AccountStore for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        self.wire
-            .measured(Operation::ListAccounts, self.list(host, after, limit))
-            .await
+        self.list(host, after, limit).await
     }
 }
 
 impl RedisStore {
-    async fn create(
-        &self,
-        accounts: Vec<(BareJid, Credentials)>,
-    ) -> Result<Vec<Created>, StoreError> {
-        let mut created = Vec::with_capacity(accounts.len());
-        for some in accounts.chunks(AT_ONCE) {
+    async fn create(&self, entities: Vec<(BareJid, Entity)>) -> Result<Vec<Created>, StoreError> {
+        let mut created = Vec::with_capacity(entities.len());
+        for some in entities.chunks(AT_ONCE) {
             // First into the list: an account that is in it and does not exist is passed over.
             let listed = some
                 .iter()
@@ -100,17 +83,13 @@ impl RedisStore {
             try_join_all(listed).await?;
             let made = some
                 .iter()
-                .map(|(account, credentials)| self.create_one(account, credentials));
+                .map(|(address, entity)| self.create_one(address, entity));
             created.extend(try_join_all(made).await?);
         }
         Ok(created)
     }
 
-    async fn create_one(
-        &self,
-        account: &BareJid,
-        credentials: &Credentials,
-    ) -> Result<Created, StoreError> {
+    async fn create_one(&self, account: &BareJid, entity: &Entity) -> Result<Created, StoreError> {
         let keys = self.wire.keys(account);
         let mut command = self
             .wire
@@ -118,8 +97,8 @@ impl RedisStore {
             .create_account
             .call(&[keys.key("account")]);
         command
-            .arg(credentials.to_record())
-            .arg(format!("{:016x}", self.salt()?));
+            .arg(entity.to_record())
+            .arg(format!("{:016x}", rand::random::<u64>()));
         let answer = reply::one(self.wire.write(&keys, vec![command], Crowded::Wait).await?)?;
         Ok(if reply::int(&answer)? == 1 {
             Created::New
@@ -240,13 +219,5 @@ impl RedisStore {
         }
         found.truncate(limit);
         Ok(found)
-    }
-
-    /// A number that nobody can guess.
-    pub(crate) fn salt(&self) -> Result<u64, StoreError> {
-        let salt = self.salts.lock().mint();
-        salt.map_err(|error| {
-            StoreError::Unavailable(format!("the system gives no random numbers: {error}"))
-        })
     }
 }

@@ -8,13 +8,12 @@ use redis::{Cmd, Pipeline, Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{AccountCopy, DatumCopy, ExportAccounts, ImportAccounts};
 use rookery_storage::record::Record;
-use rookery_storage::{AccountStore, Created, Credentials, Datum, StoreError};
+use rookery_storage::{AccountStore, Created, Datum, Entity, StoreError};
 
 use crate::dial;
 use crate::directory::{self, List};
 use crate::failure::Failure;
 use crate::keys::Keys;
-use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::store::RedisStore;
 use crate::terms::{self, Entry, Terms};
@@ -80,9 +79,7 @@ impl ExportAccounts for RedisStore {
 #[async_trait]
 impl ImportAccounts for RedisStore {
     async fn put_account(&self, copy: AccountCopy) -> Result<Created, StoreError> {
-        self.wire
-            .measured(Operation::CreateAccounts, Box::pin(self.put(copy)))
-            .await
+        Box::pin(self.put(copy)).await
     }
 }
 
@@ -147,7 +144,7 @@ impl RedisStore {
         }
         let copy = AccountCopy {
             account: account.clone(),
-            credentials: Credentials::from_record(&credentials)?,
+            entity: Entity::from_record(account, &credentials)?,
             roster,
             data,
         };
@@ -166,7 +163,7 @@ impl RedisStore {
         }
         directory::enter(&self.wire, List::Accounts, account).await?;
         terms::enter(&self.wire, account, &entries).await?;
-        let request = format!("{:016x}", self.salt()?);
+        let request = format!("{:016x}", rand::random::<u64>());
         let command = putting(&copy, &keys, &kinds, &request);
         let answer = self.wire.write(&keys, vec![command], Crowded::Wait).await?;
         if reply::int(&reply::one(answer)?)? == 1 {
@@ -253,7 +250,7 @@ fn putting(copy: &AccountCopy, keys: &Keys, kinds: &[&str], request: &str) -> Cm
     let mut command = cmd("EVAL");
     command.arg(include_str!("scripts/backup_account.lua"));
     command.arg(names.len()).arg(names);
-    command.arg(copy.credentials.to_record()).arg(request);
+    command.arg(copy.entity.to_record()).arg(request);
     command.arg(roster.version).arg(roster.floor);
     command.arg(data.iter().map(bytes).sum::<usize>());
     for item in &roster.items {

@@ -8,7 +8,6 @@ use redis::{Value, cmd};
 use rookery_storage::{ClaimStore, StoreError};
 
 use crate::keys::Keys;
-use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::reply;
 use crate::store::RedisStore;
@@ -19,46 +18,37 @@ const ANNOUNCED: &str = "announced";
 #[async_trait]
 impl ClaimStore for RedisStore {
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError> {
-        let claim = async {
-            let keys = self.claims();
-            let key = keys.key(name);
-            let mut put = cmd("SET");
-            put.arg(&key).arg(value).arg("NX");
-            let mut get = cmd("GET");
-            get.arg(&key);
-            // Carried out twice it changes nothing: the value is there then.
-            let answers = self
-                .wire
-                .write(&keys, vec![put, get], Crowded::Refuse)
-                .await?;
-            let [_, now] = reply::exactly(answers)?;
-            reply::text(now)
-        };
-        self.wire.measured(Operation::Claim, claim).await
+        let keys = self.claims();
+        let key = keys.key(name);
+        let mut put = cmd("SET");
+        put.arg(&key).arg(value).arg("NX");
+        let mut get = cmd("GET");
+        get.arg(&key);
+        // Carried out twice it changes nothing: the value is there then.
+        let answers = self
+            .wire
+            .write(&keys, vec![put, get], Crowded::Refuse)
+            .await?;
+        let [_, now] = reply::exactly(answers)?;
+        reply::text(now)
     }
 
     async fn claimed(&self, name: &str) -> Result<Option<String>, StoreError> {
-        let claimed = async {
-            let keys = self.claims();
-            let mut get = cmd("GET");
-            get.arg(keys.key(name));
-            match reply::one(self.wire.read(&keys, vec![get]).await?)? {
-                Value::Nil => Ok(None),
-                value => reply::text(value).map(Some),
-            }
-        };
-        self.wire.measured(Operation::Claim, claimed).await
+        let keys = self.claims();
+        let mut get = cmd("GET");
+        get.arg(keys.key(name));
+        match reply::one(self.wire.read(&keys, vec![get]).await?)? {
+            Value::Nil => Ok(None),
+            value => reply::text(value).map(Some),
+        }
     }
 
     async fn release_claim(&self, name: &str, value: &str) -> Result<(), StoreError> {
-        let release = async {
-            let keys = self.claims();
-            let mut remove = self.wire.scripts.release_claim.call(&[keys.key(name)]);
-            remove.arg(value);
-            let removed = self.wire.write(&keys, vec![remove], Crowded::Refuse).await;
-            removed.map(drop)
-        };
-        self.wire.measured(Operation::Claim, release).await
+        let keys = self.claims();
+        let mut remove = self.wire.scripts.release_claim.call(&[keys.key(name)]);
+        remove.arg(value);
+        let removed = self.wire.write(&keys, vec![remove], Crowded::Refuse).await;
+        removed.map(drop)
     }
 
     async fn announce(
@@ -67,59 +57,53 @@ impl ClaimStore for RedisStore {
         value: &str,
         lifetime: Duration,
     ) -> Result<(), StoreError> {
-        let announce = async {
-            let keys = self.claims();
-            let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
-            let mut put = cmd("SET");
-            put.arg(keys.of_kind(ANNOUNCED, name))
-                .arg(value)
-                .arg("PX")
-                .arg(millis);
-            let mut list = cmd("SADD");
-            list.arg(keys.key(ANNOUNCED)).arg(name);
-            let written = self
-                .wire
-                .write(&keys, vec![put, list], Crowded::Refuse)
-                .await;
-            written.map(drop)
-        };
-        self.wire.measured(Operation::Claim, announce).await
+        let keys = self.claims();
+        let millis = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
+        let mut put = cmd("SET");
+        put.arg(keys.of_kind(ANNOUNCED, name))
+            .arg(value)
+            .arg("PX")
+            .arg(millis);
+        let mut list = cmd("SADD");
+        list.arg(keys.key(ANNOUNCED)).arg(name);
+        let written = self
+            .wire
+            .write(&keys, vec![put, list], Crowded::Refuse)
+            .await;
+        written.map(drop)
     }
 
     async fn announcements(&self) -> Result<BTreeMap<String, String>, StoreError> {
-        let read = async {
-            let keys = self.claims();
-            let mut list = cmd("SMEMBERS");
-            list.arg(keys.key(ANNOUNCED));
-            let names = reply::list(reply::one(self.wire.read(&keys, vec![list]).await?)?)?;
-            let names: Vec<String> = names
-                .into_iter()
-                .map(reply::text)
-                .collect::<Result<_, _>>()?;
-            if names.is_empty() {
-                return Ok(BTreeMap::new());
+        let keys = self.claims();
+        let mut list = cmd("SMEMBERS");
+        list.arg(keys.key(ANNOUNCED));
+        let names = reply::list(reply::one(self.wire.read(&keys, vec![list]).await?)?)?;
+        let names: Vec<String> = names
+            .into_iter()
+            .map(reply::text)
+            .collect::<Result<_, _>>()?;
+        if names.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let get = |name: &String| cmd("GET").arg(keys.of_kind(ANNOUNCED, name)).clone();
+        let values = self
+            .wire
+            .read(&keys, names.iter().map(get).collect())
+            .await?;
+        let (mut all, mut removals) = (BTreeMap::new(), Vec::new());
+        for (name, value) in names.into_iter().zip(values) {
+            if value == Value::Nil {
+                let both = [keys.key(ANNOUNCED), keys.of_kind(ANNOUNCED, &name)];
+                removals.push(self.wire.scripts.unlist.call(&both).arg(name).clone());
+            } else {
+                all.insert(name, reply::text(value)?);
             }
-            let get = |name: &String| cmd("GET").arg(keys.of_kind(ANNOUNCED, name)).clone();
-            let values = self
-                .wire
-                .read(&keys, names.iter().map(get).collect())
-                .await?;
-            let (mut all, mut removals) = (BTreeMap::new(), Vec::new());
-            for (name, value) in names.into_iter().zip(values) {
-                if value == Value::Nil {
-                    let both = [keys.key(ANNOUNCED), keys.of_kind(ANNOUNCED, &name)];
-                    removals.push(self.wire.scripts.unlist.call(&both).arg(name).clone());
-                } else {
-                    all.insert(name, reply::text(value)?);
-                }
-            }
-            if !removals.is_empty() {
-                // If this fails, the next reader tries again.
-                drop(self.wire.write(&keys, removals, Crowded::Refuse).await);
-            }
-            Ok(all)
-        };
-        self.wire.measured(Operation::Claim, read).await
+        }
+        if !removals.is_empty() {
+            // If this fails, the next reader tries again.
+            drop(self.wire.write(&keys, removals, Crowded::Refuse).await);
+        }
+        Ok(all)
     }
 }
 

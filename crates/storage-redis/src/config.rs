@@ -194,7 +194,7 @@ impl Config {
     }
 
     /// How long an operation is tried.
-    pub(crate) fn patience(&self) -> Duration {
+    pub fn patience(&self) -> Duration {
         Duration::from_millis(u64::from(self.patience_ms.get()))
     }
 

@@ -13,7 +13,6 @@ use rookery_storage::{
 use crate::directory;
 use crate::fence::digits;
 use crate::keys::Keys;
-use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::store::RedisStore;
 use crate::terms::{self, Entry, Terms};
@@ -29,9 +28,7 @@ impl DataStore for RedisStore {
         account: &BareJid,
         kinds: &[&'static str],
     ) -> Result<Option<AccountState>, StoreError> {
-        self.wire
-            .measured(Operation::LoadAccount, self.load(account, kinds))
-            .await
+        self.load(account, kinds).await
     }
 
     async fn read_data(
@@ -40,28 +37,25 @@ impl DataStore for RedisStore {
         kind: &'static str,
         name: Option<&str>,
     ) -> Result<Vec<Datum>, StoreError> {
-        let read = async {
-            let keys = self.wire.keys(account);
-            let answer = match name {
-                None => {
-                    let all = self.wire.read(&keys, vec![all_of(&keys, kind)]).await?;
-                    return records(kind, reply::one(all)?);
-                }
-                Some(name) => {
-                    let mut command = cmd("HGET");
-                    command.arg(keys.of_kind("data", kind)).arg(name);
-                    reply::one(self.wire.read(&keys, vec![command]).await?)?
-                }
-            };
-            let value = reply::maybe_bytes(answer)?;
-            let datum = |value| Datum {
-                kind: kind.to_owned(),
-                name: name.unwrap_or_default().to_owned(),
-                value,
-            };
-            Ok(value.map(datum).into_iter().collect())
+        let keys = self.wire.keys(account);
+        let answer = match name {
+            None => {
+                let all = self.wire.read(&keys, vec![all_of(&keys, kind)]).await?;
+                return records(kind, reply::one(all)?);
+            }
+            Some(name) => {
+                let mut command = cmd("HGET");
+                command.arg(keys.of_kind("data", kind)).arg(name);
+                reply::one(self.wire.read(&keys, vec![command]).await?)?
+            }
         };
-        self.wire.measured(Operation::ReadData, read).await
+        let value = reply::maybe_bytes(answer)?;
+        let datum = |value| Datum {
+            kind: kind.to_owned(),
+            name: name.unwrap_or_default().to_owned(),
+            value,
+        };
+        Ok(value.map(datum).into_iter().collect())
     }
 
     async fn update_data(
@@ -69,9 +63,7 @@ impl DataStore for RedisStore {
         update: DataUpdate,
         fence: Fence,
     ) -> Result<DataWritten, StoreError> {
-        self.wire
-            .measured(Operation::UpdateData, self.update(update, fence))
-            .await
+        self.update(update, fence).await
     }
 
     async fn find_data(
@@ -81,9 +73,7 @@ impl DataStore for RedisStore {
         terms: Vec<Term>,
         limit: usize,
     ) -> Result<Vec<(BareJid, Datum)>, StoreError> {
-        self.wire
-            .measured(Operation::FindData, self.find(host, kind, terms, limit))
-            .await
+        self.find(host, kind, terms, limit).await
     }
 }
 

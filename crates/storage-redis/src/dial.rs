@@ -40,9 +40,6 @@ pub enum OpenError {
     /// The library does not take an address.
     #[error("store.redis.urls cannot be used: {0}")]
     Address(String),
-    /// The system gives no random numbers.
-    #[error("the system gives no random numbers: {0}")]
-    Randomness(getrandom::Error),
     /// Tasks cannot be started.
     #[error(transparent)]
     Scope(#[from] rookery_lifecycle::ScopeClosed),

@@ -65,11 +65,13 @@ impl Health {
             faults.join("; ")
         });
         self.metrics
+            .gauges
             .up
             .of(Backend::Redis)
             .set(i64::from(fault.is_none()));
         if fault.is_none() {
             self.metrics
+                .gauges
                 .bytes
                 .of(Backend::Redis)
                 .set(i64::try_from(bytes).unwrap_or(i64::MAX));

@@ -46,9 +46,12 @@ mod wire;
 pub use address::{Address, AddressError};
 pub use config::{Config, ConfigError, Durability, Mode, Tls};
 pub use dial::OpenError;
+pub use metrics::Backend;
 pub use store::RedisStore;
 
 /// Has the registry know all metrics of this store, for the reference.
 pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::register(registry);
+    let no_store = std::sync::Arc::new(());
+    rookery_storage::Measured::new(no_store, Backend::Redis, std::time::Duration::MAX, registry);
 }

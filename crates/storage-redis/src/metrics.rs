@@ -2,91 +2,21 @@
 
 use std::time::Duration;
 
-use rookery_telemetry::{
-    Counter, CounterFamily3, Family, Gauge, GaugeFamily, Histogram, HistogramFamily2, Registry,
-    label,
-};
+use rookery_storage::metrics::Gauges;
+use rookery_telemetry::{Counter, Family, Histogram, Registry, label};
 
 label! {
-    /// Which adapter it is.
-    pub(crate) enum Backend("backend") {
-        /// This one.
+    /// The label of this adapter in the store's metrics.
+    pub enum Backend("backend") {
+        /// Its only value.
         Redis = "redis",
-    }
-}
-
-label! {
-    /// What the store was asked to do.
-    pub(crate) enum Operation("operation") {
-        /// Create accounts.
-        CreateAccounts = "create_accounts",
-        /// Read an account's credentials.
-        Credentials = "credentials",
-        /// Replace an account's credentials.
-        SetCredentials = "set_credentials",
-        /// Delete an account.
-        DeleteAccount = "delete_account",
-        /// Look whether there is an account.
-        AccountExists = "account_exists",
-        /// List accounts.
-        ListAccounts = "list_accounts",
-        /// Read an account's roster and the records that are kept in memory.
-        LoadAccount = "load_account",
-        /// Read records of an account.
-        ReadData = "read_data",
-        /// Change records of an account.
-        UpdateData = "update_data",
-        /// Search records of a host.
-        FindData = "find_data",
-        /// Change a roster.
-        UpdateRoster = "update_roster",
-        /// Open a message log.
-        OpenLog = "open_log",
-        /// Append to message logs.
-        AppendLog = "append_log",
-        /// Note that rows of a message log are not owed any more.
-        ConfirmLog = "confirm_log",
-        /// Read from a message log.
-        ReadLog = "read_log",
-        /// Replace a row of a message log, take old rows out of it, or remove it.
-        ChangeLog = "change_log",
-        /// Read or write a claim or an announcement of the cluster.
-        Claim = "claim",
-    }
-}
-
-label! {
-    /// For whom work waits.
-    pub(crate) enum Threads("queue") {
-        /// The way of the writes.
-        Writer = "writer",
-        /// The way of the reads.
-        Readers = "readers",
-    }
-}
-
-label! {
-    /// What came of it.
-    pub(crate) enum Outcome("result") {
-        /// It was done.
-        Ok = "ok",
-        /// It failed.
-        Error = "error",
-        /// It was tried for as long as it may be.
-        Timeout = "timeout",
-        /// It was refused without being tried, since too much waits already or the store is closed.
-        CircuitOpen = "circuit_open",
     }
 }
 
 /// Handles to the metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
-    pub(crate) up: GaugeFamily<Backend>,
-    pub(crate) operations: CounterFamily3<Backend, Operation, Outcome>,
-    pub(crate) duration: HistogramFamily2<Backend, Operation>,
-    pub(crate) bytes: GaugeFamily<Backend>,
-    pub(crate) waiting: Family<Gauge, (Backend, Threads)>,
+    pub(crate) gauges: Gauges<Backend>,
     pub(crate) reconnects: Family<Counter, (Backend,)>,
     pub(crate) degraded: Family<Counter, (Backend,)>,
     rows: Counter,
@@ -98,20 +28,7 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
         Self {
-            up: registry.gauges("store_up", "Is the store reachable and writable?"),
-            operations: registry.counters3(
-                "store_operations_total",
-                "What is the store asked, and does it work?",
-            ),
-            duration: registry.histograms2(
-                "store_operation_duration_seconds",
-                "Which operation of the store is slow?",
-            ),
-            bytes: registry.gauges("store_bytes", "How large is the store?"),
-            waiting: registry.family(
-                "store_queue_operations",
-                "How many operations wait for a thread of the store?",
-            ),
+            gauges: Gauges::register(registry),
             reconnects: registry.counters(
                 "store_reconnects_total",
                 "How often is a connection to the store made anew?",

@@ -9,7 +9,6 @@ use rookery_storage::{
 };
 
 use crate::fence::digits;
-use crate::metrics::Operation;
 use crate::queue::Crowded;
 use crate::reply;
 use crate::store::RedisStore;
@@ -17,35 +16,32 @@ use crate::store::RedisStore;
 #[async_trait]
 impl RosterStore for RedisStore {
     async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError> {
-        let work = async {
-            let keys = self.wire.keys(&update.account);
-            let names = ["account", "roster", "tombstones", "home"].map(|name| keys.key(name));
-            let mut command = self.wire.scripts.update_roster.call(&names);
-            command.arg(digits(fence.epoch().unwrap_or(u64::MAX)));
-            command.arg(update.version).arg(update.floor);
-            for write in &update.writes {
-                match write {
-                    RosterWrite::Put(item) => command
-                        .arg("p")
-                        .arg(item.jid.as_str())
-                        .arg(item.to_record()),
-                    RosterWrite::Forget(jid) => command.arg("f").arg(jid.as_str()),
-                    RosterWrite::Remove(gone) => {
-                        command.arg("r").arg(gone.jid.as_str()).arg(gone.removed)
-                    }
-                };
-            }
-            let answer = reply::one(
-                self.wire
-                    .write(&keys, vec![command], Crowded::Refuse)
-                    .await?,
-            )?;
-            match reply::int(&answer)? {
-                2 => Err(StoreError::Fenced),
-                done => Ok(done == 1),
-            }
-        };
-        self.wire.measured(Operation::UpdateRoster, work).await
+        let keys = self.wire.keys(&update.account);
+        let names = ["account", "roster", "tombstones", "home"].map(|name| keys.key(name));
+        let mut command = self.wire.scripts.update_roster.call(&names);
+        command.arg(digits(fence.epoch().unwrap_or(u64::MAX)));
+        command.arg(update.version).arg(update.floor);
+        for write in &update.writes {
+            match write {
+                RosterWrite::Put(item) => command
+                    .arg("p")
+                    .arg(item.jid.as_str())
+                    .arg(item.to_record()),
+                RosterWrite::Forget(jid) => command.arg("f").arg(jid.as_str()),
+                RosterWrite::Remove(gone) => {
+                    command.arg("r").arg(gone.jid.as_str()).arg(gone.removed)
+                }
+            };
+        }
+        let answer = reply::one(
+            self.wire
+                .write(&keys, vec![command], Crowded::Refuse)
+                .await?,
+        )?;
+        match reply::int(&answer)? {
+            2 => Err(StoreError::Fenced),
+            done => Ok(done == 1),
+        }
     }
 }
 

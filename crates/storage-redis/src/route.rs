@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use redis::aio::MultiplexedConnection;
 use rookery_lifecycle::TaskScope;
+use rookery_storage::metrics::Threads;
 use tokio::sync::Mutex as Turn;
 use tokio::time::Instant;
 
@@ -16,7 +17,7 @@ use crate::dial::{Dialer, Target};
 use crate::failure::Failure;
 use crate::keys::Keys;
 use crate::lane::{LANES, Lane, Mark};
-use crate::metrics::{Backend, Metrics, Threads};
+use crate::metrics::{Backend, Metrics};
 use crate::queue::Queue;
 use crate::reads::Reads;
 use crate::slot::SLOTS;
@@ -144,6 +145,7 @@ impl Routes {
         }
         let waiting = self
             .metrics
+            .gauges
             .waiting
             .of(Backend::Redis, Threads::Writer)
             .clone();

@@ -4,10 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use rookery_lifecycle::TaskScope;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::Salts;
 use rookery_telemetry::Registry;
 use tokio::runtime::Handle;
 
@@ -28,7 +26,6 @@ const TASKS: usize = 1024;
 /// future, the write is done all the same.
 pub struct RedisStore {
     pub(crate) wire: Wire,
-    pub(crate) salts: Mutex<Salts>,
     health: Arc<Health>,
     scope: TaskScope,
 }
@@ -52,8 +49,6 @@ impl RedisStore {
         let scope = TaskScope::new("redis", runtime, TASKS);
         let routes = Routes::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
         let health = Health::new(metrics.clone());
-        let mut salts = Salts::default();
-        salts.mint().map_err(OpenError::Randomness)?;
         // The first look is taken before anybody is served.
         health::look(&dialer, &routes, &health).await;
         let watch = health::watch(
@@ -64,7 +59,6 @@ impl RedisStore {
         scope.spawn("redis-health", watch)?;
         Ok(Arc::new(Self {
             wire: Wire::new(dialer, routes, scripts, metrics),
-            salts: Mutex::new(salts),
             health,
             scope,
         }))

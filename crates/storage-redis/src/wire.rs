@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 use rookery_storage::StoreError;
+use rookery_storage::metrics::Threads;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -13,7 +14,7 @@ use crate::dial::{self, Dialer};
 use crate::failure::{self, Failure};
 use crate::keys::Keys;
 use crate::lane::Job;
-use crate::metrics::{Backend, Metrics, Operation, Outcome, Threads};
+use crate::metrics::{Backend, Metrics};
 use crate::queue::{Crowded, Refused};
 use crate::route::Routes;
 use crate::scripts::Scripts;
@@ -64,35 +65,6 @@ impl Wire {
     /// The keys of a part of a host's lists.
     pub(crate) fn part(&self, host: &str, part: u8) -> Keys {
         Keys::of_part(&self.dialer.config().prefix, host, part)
-    }
-
-    /// Measures an operation.
-    pub(crate) async fn measured<T>(
-        &self,
-        operation: Operation,
-        work: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        let started = Instant::now();
-        let result = work.await;
-        let outcome = match &result {
-            Ok(_) => Outcome::Ok,
-            Err(StoreError::Unavailable(why))
-                if why.as_str() == CROWDED || why.as_str() == CLOSED =>
-            {
-                Outcome::CircuitOpen
-            }
-            Err(_) if started.elapsed() >= self.dialer.config().patience() => Outcome::Timeout,
-            Err(_) => Outcome::Error,
-        };
-        self.metrics
-            .operations
-            .of(Backend::Redis, operation, outcome)
-            .increment();
-        self.metrics
-            .duration
-            .of(Backend::Redis, operation)
-            .observe(started.elapsed());
-        result
     }
 
     /// Has commands carried out that write; they may be carried out more than once.
@@ -163,9 +135,9 @@ impl Wire {
                 Refused::Crowded => CROWDED,
                 Refused::Closed => CLOSED,
             };
-            Failure::Refused(StoreError::Unavailable(why.to_owned()))
+            Failure::Refused(StoreError::Rejected(why.to_owned()))
         })?;
-        let closed = |_| Failure::Refused(StoreError::Unavailable(CLOSED.to_owned()));
+        let closed = |_| Failure::Refused(StoreError::Rejected(CLOSED.to_owned()));
         let mut values = answer.await.map_err(closed)??;
         if asking {
             let mut nth = 0;
@@ -192,8 +164,12 @@ impl Wire {
         commands: Vec<Cmd>,
     ) -> Result<Vec<Value>, StoreError> {
         let permit = self.reads.try_acquire();
-        let _permit = permit.map_err(|_| StoreError::Unavailable(CROWDED.to_owned()))?;
-        let under_way = self.metrics.waiting.of(Backend::Redis, Threads::Readers);
+        let _permit = permit.map_err(|_| StoreError::Rejected(CROWDED.to_owned()))?;
+        let under_way = self
+            .metrics
+            .gauges
+            .waiting
+            .of(Backend::Redis, Threads::Readers);
         under_way.add(1);
         let result = self.ask(keys, commands).await;
         under_way.add(-1);

@@ -1,9 +1,10 @@
-//! Accounts and what they authenticate with.
+//! The port for entities, and for the credentials of accounts.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
 use crate::credentials::Credentials;
+use crate::entity::Entity;
 use crate::error::StoreError;
 
 /// What came of creating an account.
@@ -15,17 +16,35 @@ pub enum Created {
     Exists,
 }
 
-/// The accounts of all hosts.
+/// The entities of all domains.
 #[async_trait]
 pub trait AccountStore: Send + Sync {
-    /// Creates accounts, all in one step; the answers are in the order of the accounts.
+    /// Creates entities, all in one step; the results are in their order.
+    async fn create_entities(
+        &self,
+        entities: Vec<(BareJid, Entity)>,
+    ) -> Result<Vec<Created>, StoreError>;
+
+    /// The entity at this address, if there is one.
+    async fn entity(&self, address: &BareJid) -> Result<Option<Entity>, StoreError>;
+
+    /// [`Self::create_entities`] for accounts. Adapters do not implement this.
     async fn create_accounts(
         &self,
         accounts: Vec<(BareJid, Credentials)>,
-    ) -> Result<Vec<Created>, StoreError>;
+    ) -> Result<Vec<Created>, StoreError> {
+        let entity = |(address, credentials)| (address, Entity::Account(credentials));
+        let entities = accounts.into_iter().map(entity).collect();
+        self.create_entities(entities).await
+    }
 
-    /// The credentials of an account, or `None` when there is no such account.
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError>;
+    /// The credentials of an account; `None` if there is no account at this address. Adapters do not implement this.
+    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
+        Ok(match self.entity(account).await? {
+            Some(Entity::Account(credentials)) => Some(credentials),
+            _ => None,
+        })
+    }
 
     /// Replaces the credentials of an account; `false` when there is no such account.
     async fn set_credentials(

@@ -9,8 +9,8 @@ use futures_util::stream::BoxStream;
 use rookery_stanza::BareJid;
 
 use crate::account::Created;
-use crate::credentials::Credentials;
 use crate::data::Datum;
+use crate::entity::Entity;
 use crate::error::StoreError;
 use crate::message_log::{Origin, Row, RowId};
 use crate::roster::Roster;
@@ -20,8 +20,8 @@ use crate::roster::Roster;
 pub struct AccountCopy {
     /// The account.
     pub account: BareJid,
-    /// What it authenticates with.
-    pub credentials: Credentials,
+    /// Its kind, and the credentials of an account.
+    pub entity: Entity,
     /// Its roster.
     pub roster: Roster,
     /// Its records of all kinds, in the order of kind and name.

@@ -4,14 +4,12 @@
 //! with a later epoch has opened the entity, because that home has already read it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rookery_stanza::BareJid;
 
-use crate::message_log::{Appended, MessageLog, NewMessage, Opened, RowId, Tail};
-use crate::{
-    AccountState, Created, Credentials, DataUpdate, DataWrite, DataWritten, Store, StoreError,
-};
+use crate::message_log::{Appended, LogWriter, MessageLog, NewMessage, Opened, RowId, Tail};
+use crate::{AccountState, Created, DataUpdate, DataWrite, DataWritten, Entity, Store, StoreError};
 
 /// The condition under which the store accepts a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,9 +46,10 @@ pub struct Handle(Arc<Inner>);
 struct Inner {
     entities: Entities,
     entity: BareJid,
+    kind: Entity,
     fence: Fence,
-    /// The epoch that appends name. A node without a cluster adopts the one that a former cluster left in the log.
-    log_epoch: AtomicU64,
+    /// A node without a cluster adopts the epoch that a former cluster left in the log.
+    writer: Mutex<LogWriter>,
 }
 
 // === impl Fence ===
@@ -83,12 +82,21 @@ impl Entities {
         fence: Fence,
         kinds: &[&'static str],
     ) -> Result<Opening, StoreError> {
+        // Opening a log creates it, and anybody can send to a name that does not exist.
+        if fence != Fence::NONE && !self.store.account_exists(entity).await? {
+            return Ok(Opening::Missing);
+        }
+        self.read(entity, fence, kinds).await
+    }
+
+    async fn read(
+        &self,
+        entity: &BareJid,
+        fence: Fence,
+        kinds: &[&'static str],
+    ) -> Result<Opening, StoreError> {
         let mut tail = None;
         if let Some(epoch) = fence.epoch() {
-            // Opening a log creates it, and anybody can send to a name that does not exist.
-            if !self.store.account_exists(entity).await? {
-                return Ok(Opening::Missing);
-            }
             match self.log.open(entity, epoch).await? {
                 Opened::Home(end) => tail = Some(end),
                 Opened::Fenced { epoch } => return Ok(Opening::Fenced { epoch }),
@@ -108,26 +116,33 @@ impl Entities {
 // === impl Handle ===
 
 impl Handle {
-    /// Opens an entity, and returns its state unless it does not exist.
+    /// Opens an entity of this kind, and returns its state unless it does not exist.
     ///
     /// # Errors
-    /// The store fails, or a later home has opened the entity.
+    /// The store fails, a later home has opened the entity, or the address belongs to an entity of another kind.
     pub async fn open(
         entities: Entities,
         entity: BareJid,
+        kind: Entity,
         fence: Fence,
-        kinds: &[&'static str],
+        records: &[&'static str],
     ) -> Result<(Self, Option<AccountState>), StoreError> {
-        let state = match entities.open(&entity, fence, kinds).await? {
-            Opening::Found(state, _) => Some(state),
-            Opening::Missing => None,
+        let opening = match entities.store.entity(&entity).await? {
+            None => Opening::Missing,
+            Some(found) if found == kind => entities.read(&entity, fence, records).await?,
+            Some(found) => return Err(StoreError::Corrupt(format!("it is {found}, not {kind}"))),
+        };
+        let (state, last) = match opening {
+            Opening::Found(state, tail) => (Some(state), tail.last),
+            Opening::Missing => (None, None),
             Opening::Fenced { .. } => return Err(StoreError::Fenced),
         };
         let inner = Inner {
             entities,
             entity,
+            kind,
             fence,
-            log_epoch: AtomicU64::new(fence.0),
+            writer: Mutex::new(LogWriter::new(fence, last)),
         };
         Ok((Self(Arc::new(inner)), state))
     }
@@ -142,9 +157,10 @@ impl Handle {
     /// # Errors
     /// The store fails, this home is fenced, or somebody else has created the entity since.
     pub async fn create(&self) -> Result<(), StoreError> {
-        self.renew_fence().await?;
-        let entity = vec![(self.0.entity.clone(), Credentials::default())];
-        match self.0.entities.store.create_accounts(entity).await?[..] {
+        let tail = self.renew_fence().await?;
+        self.0.writer.lock().continue_after(tail.last);
+        let entity = vec![(self.0.entity.clone(), self.0.kind.clone())];
+        match self.0.entities.store.create_entities(entity).await?[..] {
             [Created::New] => Ok(()),
             _ => Err(unavailable("it was created by another writer")),
         }
@@ -158,7 +174,7 @@ impl Handle {
         self.renew_fence().await?;
         let Entities { store, log } = &self.0.entities;
         log.erase(&self.0.entity).await?;
-        self.0.log_epoch.store(self.0.fence.0, Ordering::Relaxed);
+        self.0.writer.lock().set_epoch(self.0.fence.0);
         store.delete_account(&self.0.entity).await.map(drop)
     }
 
@@ -186,34 +202,42 @@ impl Handle {
     /// The store fails, or this home is fenced. Any of the messages may have been appended.
     pub async fn append(
         &self,
-        mut messages: Vec<NewMessage>,
+        messages: Vec<NewMessage>,
     ) -> Result<Vec<(RowId, bool)>, StoreError> {
         loop {
-            let own = self.0.log_epoch.load(Ordering::Relaxed);
-            let rows = messages.iter_mut().flat_map(|it| &mut it.rows);
-            rows.for_each(|row| row.epoch = own);
-            let appended = self.0.entities.log.append(messages.clone()).await?;
-            let rows = appended.into_iter().map(|row| match row {
-                Appended::At(id) => Ok((id, false)),
-                Appended::Repeat(id) => Ok((id, true)),
-                Appended::Fenced { epoch } => Err(epoch),
-            });
-            match rows.collect() {
-                Ok(rows) => return Ok(rows),
+            let (own, rows) = {
+                let mut writer = self.0.writer.lock();
+                let row = |message| writer.row(self.0.entity.clone(), message);
+                let rows = messages.iter().cloned().map(row).collect();
+                (writer.epoch(), rows)
+            };
+            let mut appended = Vec::with_capacity(messages.len());
+            let mut fenced = None;
+            for result in self.0.entities.log.append(rows).await? {
+                match result {
+                    Appended::At(id) => appended.push((id, false)),
+                    Appended::Repeat(id) => appended.push((id, true)),
+                    Appended::Fenced { epoch } => fenced = Some(epoch),
+                    Appended::OutOfOrder { .. } => return Err(unavailable("its log has changed")),
+                }
+            }
+            match fenced {
+                None => return Ok(appended),
                 // After a failover the store may have an older epoch. Opening again restores it.
-                Err(epoch) if epoch <= own => return Err(unavailable("its epoch was lost")),
-                Err(_) if self.0.fence != Fence::NONE => return Err(StoreError::Fenced),
-                Err(epoch) => self.0.log_epoch.store(epoch, Ordering::Relaxed),
+                Some(epoch) if epoch <= own => return Err(unavailable("its epoch was lost")),
+                Some(_) if self.0.fence != Fence::NONE => return Err(StoreError::Fenced),
+                Some(epoch) => self.0.writer.lock().set_epoch(epoch),
             }
         }
     }
 
-    async fn renew_fence(&self) -> Result<(), StoreError> {
+    async fn renew_fence(&self) -> Result<Tail, StoreError> {
+        let log = &self.0.entities.log;
         let Some(epoch) = self.0.fence.epoch() else {
-            return Ok(());
+            return log.tail(&self.0.entity).await;
         };
-        match self.0.entities.log.open(&self.0.entity, epoch).await? {
-            Opened::Home(_) => Ok(()),
+        match log.open(&self.0.entity, epoch).await? {
+            Opened::Home(tail) => Ok(tail),
             Opened::Fenced { .. } => Err(StoreError::Fenced),
         }
     }
@@ -227,7 +251,7 @@ fn unavailable(why: &str) -> StoreError {
 mod tests {
     use super::*;
     use crate::memory::MemoryStore;
-    use crate::message_log::{IngressId, MemoryLog, NewRow, Purpose};
+    use crate::message_log::{IngressId, MemoryLog, Purpose};
 
     fn room() -> BareJid {
         BareJid::parse("hall@rooms.example").unwrap()
@@ -241,7 +265,11 @@ mod tests {
     }
 
     async fn open(entities: &Entities, fence: Fence) -> Result<Handle, StoreError> {
-        Ok(Handle::open(entities.clone(), room(), fence, &[]).await?.0)
+        Ok(
+            Handle::open(entities.clone(), room(), Entity::Room, fence, &[])
+                .await?
+                .0,
+        )
     }
 
     async fn append(handle: &Handle, count: u64) -> Result<usize, StoreError> {
@@ -250,12 +278,8 @@ mod tests {
             received: 1000,
             origin: None,
             payload: "<message/>".into(),
-            rows: vec![NewRow {
-                account: room(),
-                epoch: 0,
-                with: room().to_jid(),
-                purpose: Purpose::Archive,
-            }],
+            with: room().to_jid(),
+            purpose: Purpose::Archive,
         };
         Ok(handle.append(vec![message]).await?.len())
     }
@@ -280,6 +304,29 @@ mod tests {
         let again = open(&entities, Fence::at(5)).await;
         assert_eq!(again.err(), Some(StoreError::Fenced));
         assert_eq!(append(&later, 2).await, Ok(1));
+    }
+
+    #[tokio::test]
+    async fn an_account_is_not_opened_as_a_room() {
+        let entities = entities();
+        let account = vec![(room(), crate::Credentials::default())];
+        entities.store.create_accounts(account).await.unwrap();
+        let refused = open(&entities, Fence::at(5)).await.unwrap_err();
+        let why = "it is an account, not a room".to_owned();
+        assert_eq!(refused, StoreError::Corrupt(why));
+    }
+
+    #[tokio::test]
+    async fn a_home_that_missed_a_write_fails_until_it_opens_again() {
+        let entities = entities();
+        let stale = open(&entities, Fence::NONE).await.unwrap();
+        stale.create().await.unwrap();
+        let other = open(&entities, Fence::NONE).await.unwrap();
+        assert_eq!(append(&other, 1).await, Ok(1));
+        let refused = append(&stale, 2).await;
+        assert!(matches!(refused, Err(StoreError::Unavailable(_))));
+        let again = open(&entities, Fence::NONE).await.unwrap();
+        assert_eq!(append(&again, 2).await, Ok(1));
     }
 
     #[tokio::test]

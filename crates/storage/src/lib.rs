@@ -10,11 +10,14 @@ mod claims;
 mod client;
 mod credentials;
 mod data;
+mod entity;
 mod error;
 mod handle;
 pub mod kinds;
+mod measured;
 pub mod memory;
 pub mod message_log;
+pub mod metrics;
 pub mod record;
 pub mod records;
 pub mod removal;
@@ -28,8 +31,10 @@ pub use claims::ClaimStore;
 pub use client::{Client, Token};
 pub use credentials::{Credentials, ScramHash, ScramKeys};
 pub use data::{AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
+pub use entity::Entity;
 pub use error::StoreError;
 pub use handle::{Entities, Fence, Handle, Opening};
+pub use measured::Measured;
 pub use removal::Belongings;
 pub use roster::{
     Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Subscription, Tombstone,

@@ -133,7 +133,9 @@ pub fn answer(written: DataWritten) -> Result<(), StanzaError> {
 /// What a requester is told when the store fails.
 pub fn refusal(error: &StoreError) -> StanzaError {
     match error {
-        StoreError::Unavailable(_) | StoreError::Fenced => Condition::ResourceConstraint.into(),
+        StoreError::Unavailable(_) | StoreError::Rejected(_) | StoreError::Fenced => {
+            Condition::ResourceConstraint.into()
+        }
         StoreError::Corrupt(_) => Condition::InternalServerError.into(),
     }
 }

@@ -1,7 +1,7 @@
 //! Labels as enums: a closed set of values, known when the program is built.
 
 /// A label with a closed set of values; implemented by [`label!`](crate::label).
-pub trait Label: Copy + 'static {
+pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
     /// The label's name, such as `reason`.
     const NAME: &'static str;
     /// All values, in the order of [`Label::index`].

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_stanza::{BareJid, RowId, Stanza};
 use rookery_storage::message_log::{
-    Appended, MemoryLog, MessageLog as _, NewMessage, PageQuery, Paged, Row,
+    Appended, LogReads as _, MemoryLog, MessageLog as _, NewRow, PageQuery, Paged, Row,
 };
 
 use crate::reading;
@@ -37,7 +37,7 @@ pub(crate) struct Kept {
 
 #[derive(Clone, Debug)]
 enum Change {
-    Append(Vec<NewMessage>),
+    Append(Vec<NewRow>),
     Confirm(BareJid, Vec<RowId>),
 }
 
@@ -49,7 +49,7 @@ impl Disk {
         Arc::clone(&self.0.lock().log)
     }
 
-    pub(crate) fn append(&self, messages: Vec<NewMessage>, is_durable: bool) -> Vec<Appended> {
+    pub(crate) fn append(&self, messages: Vec<NewRow>, is_durable: bool) -> Vec<Appended> {
         self.0.lock().change(Change::Append(messages), is_durable)
     }
 
@@ -134,13 +134,10 @@ impl State {
         match change {
             Change::Append(messages) => {
                 let appended = now(self.log.append(messages.clone()));
-                let rows = messages.iter().flat_map(|message| {
-                    let number = reading::number_in(&message.payload);
-                    message.rows.iter().map(move |row| (number, row))
-                });
-                for ((number, row), answer) in rows.zip(&appended) {
+                for (row, answer) in messages.iter().zip(&appended) {
+                    let number = reading::number_in(&row.message.payload);
                     if let (Appended::At(id), Some(number)) = (answer, number) {
-                        let is_owed = row.purpose.is_owed();
+                        let is_owed = row.message.purpose.is_owed();
                         let kept = Kept {
                             number,
                             is_owed,

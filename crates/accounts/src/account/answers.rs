@@ -40,10 +40,11 @@ impl Answers {
             Appended::Fenced { epoch } => Some(*epoch),
             _ => None,
         });
+        let is_refused = |row: &Appended| !matches!(row, Appended::At(_) | Appended::Repeat(_));
         Self {
+            uncertain: rows.iter().any(is_refused),
             appended: rows.into_iter(),
             fenced,
-            uncertain: fenced.is_some(),
             ..Self::default()
         }
     }
@@ -60,7 +61,7 @@ impl Answers {
                 Some(Appended::At(row)) => Stored::At(row),
                 Some(Appended::Repeat(row)) => Stored::Again(row),
                 Some(Appended::Fenced { .. }) => Stored::Fenced,
-                None => Stored::Failed,
+                Some(Appended::OutOfOrder { .. }) | None => Stored::Failed,
             },
             Change::Data(_) => match self.data.pop_front() {
                 // An account that was removed meanwhile needs no records.

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use rookery_archive::{Push, Side, Treatment};
 use rookery_delivery::{Custody, Limit, SessionId, SessionKey};
 use rookery_stanza::payload::stanza_id::StanzaId;
-use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza, StanzaError};
-use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpose};
+use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError};
+use rookery_storage::message_log::{IngressId, NewMessage, Origin, Purpose};
 
 use super::effect::{Change, Effect, Effects, Step, Write};
 use super::session::Session;
@@ -90,19 +90,15 @@ impl Ingress {
 // === impl Append ===
 
 impl Append {
-    /// For the log of `account`, whose home has this epoch.
-    pub(crate) fn to_message(&self, account: &BareJid, epoch: u64) -> NewMessage {
+    /// The message for the log.
+    pub(crate) fn to_message(&self) -> NewMessage {
         NewMessage {
             ingress: self.ingress,
             received: self.received,
             origin: self.stanza.id.as_deref().map(Origin::of),
+            with: self.with.clone(),
+            purpose: self.purpose.clone(),
             payload: Bytes::from(durable::write(&self.stanza)),
-            rows: vec![NewRow {
-                account: account.clone(),
-                epoch,
-                with: self.with.clone(),
-                purpose: self.purpose.clone(),
-            }],
         }
     }
 

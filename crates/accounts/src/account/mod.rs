@@ -59,7 +59,7 @@ use rookery_extension::{FeatureState, Features, Host, Hosts};
 use rookery_lifecycle::Settings;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::AccountState;
-use rookery_storage::message_log::Tail;
+use rookery_storage::message_log::{LogWriter, Tail};
 
 pub use answers::Answers;
 pub(crate) use appending::Append;
@@ -136,8 +136,8 @@ pub struct Account {
     /// The messages of late that were copied to other clients, once there were any.
     copied: Option<Box<CopiedMessages>>,
     ingress: Ingress,
-    /// What fences its earlier homes on other nodes; 0 where there is one node.
-    epoch: u64,
+    /// The epoch and the ids of its rows.
+    pub(crate) writer: LogWriter,
     /// What the features keep for it.
     kept: FeatureState,
     /// How many roster pushes were made.
@@ -162,7 +162,7 @@ impl Account {
             directed: directed::Directed::default(),
             copied: None,
             ingress: Ingress::new(ingress),
-            epoch: 0,
+            writer: LogWriter::default(),
             kept: FeatureState::default(),
             pushes: 0,
             last_unavailable: None,
@@ -188,18 +188,19 @@ impl Account {
             self.roster = Roster::from(state.roster);
             self.directed = directed::Directed::read(&self.jid, &state.data);
             self.owed.found(tail);
+            self.writer.continue_after(tail.last);
             self.kept.read_again(kept);
         }
     }
 
     /// Its log was opened with this epoch.
     pub fn begin_epoch(&mut self, epoch: u64) {
-        self.epoch = epoch;
+        self.writer.set_epoch(epoch);
     }
 
     /// What its appends say of when this became its home.
     pub fn epoch(&self) -> u64 {
-        self.epoch
+        self.writer.epoch()
     }
 
     /// Whether its data have been read.

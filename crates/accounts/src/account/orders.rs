@@ -16,7 +16,7 @@ impl Account {
     pub(super) fn view(&self, cx: &Context<'_>) -> AccountView<'_> {
         AccountView {
             jid: &self.jid,
-            fence: Fence::at(self.epoch),
+            fence: Fence::at(self.epoch()),
             kept: &self.kept,
             roster: &self.roster,
             sessions: &self.sessions,

@@ -12,7 +12,7 @@ use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::payload::archive::{Metadata, Query, form};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::MessageLog;
+use rookery_storage::message_log::{LogReads as _, MessageLog};
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 

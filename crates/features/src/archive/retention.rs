@@ -8,7 +8,7 @@ use rookery_delivery::Lost;
 use rookery_lifecycle::{Clock, ScopeClosed, Settings, TaskScope};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{MessageLog, Retention, RowId, Trimmed};
+use rookery_storage::message_log::{LogReads as _, MessageLog, Retention, RowId, Trimmed};
 use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
 use tokio::time::sleep;
 

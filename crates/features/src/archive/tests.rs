@@ -9,9 +9,8 @@ use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::payload::archive::{Finish, Metadata, Policy, Preferences, QueryResult};
 use rookery_stanza::{Condition, Stanza, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{
-    Appended, Filter, IngressId, MemoryLog, MessageLog, NewMessage, NewRow, Purpose,
-};
+use rookery_storage::message_log::{Appended, Filter, IngressId, MemoryLog, MessageLog, Purpose};
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use rookery_xml::Element;
 
@@ -32,7 +31,7 @@ fn scene() -> Scene {
 /// Appends a message from romeo to juliet's log.
 fn append(log: &MemoryLog, count: u64, received: u64, purpose: Purpose) -> String {
     let body = format!("<body>{count}</body>");
-    let message = NewMessage {
+    let message = Draft {
         ingress: IngressId { session: 1, count },
         received,
         origin: None,
@@ -40,14 +39,17 @@ fn append(log: &MemoryLog, count: u64, received: u64, purpose: Purpose) -> Strin
             "<message from='romeo@montague.lit/orchard' to='juliet@montague.lit' type='chat'>{body}</message>"
         )
         .into(),
-        rows: vec![NewRow {
-            account: juliet(),
+        account: juliet(),
             epoch: 0,
             with: "romeo@montague.lit/orchard".parse().unwrap(),
             purpose,
-        }],
     };
-    match log.append(vec![message]).now_or_never().unwrap().unwrap()[..] {
+    match log
+        .append_drafts(vec![message])
+        .now_or_never()
+        .unwrap()
+        .unwrap()[..]
+    {
         [Appended::At(id)] => id.to_string(),
         ref other => panic!("{other:?}"),
     }

@@ -6,7 +6,7 @@ use rookery_extension::Asker;
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaError, ns};
-use rookery_storage::message_log::{MessageLog, Row};
+use rookery_storage::message_log::{LogReads as _, MessageLog, Row};
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 

@@ -4,9 +4,8 @@ use futures_util::FutureExt;
 use rookery_extension::{Order, Relation};
 use rookery_stanza::{Condition, RowId, Stanza, ns};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{
-    Appended, IngressId, MessageLog, NewMessage, NewRow, Purpose, Row,
-};
+use rookery_storage::message_log::{Appended, IngressId, LogReads as _, Purpose, Row};
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
 
 use super::request::OfflineRequest;
@@ -20,7 +19,7 @@ const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node=
 fn scene(messages: u64) -> (Scene, Vec<RowId>) {
     let scene = Scene::new();
     let append = |count: u64, purpose| {
-        let message = NewMessage {
+        let message = Draft {
             ingress: IngressId { session: 1, count },
             received: 1_700_000_000_000 + count * 1000,
             origin: None,
@@ -28,16 +27,14 @@ fn scene(messages: u64) -> (Scene, Vec<RowId>) {
                 "<message from='mercutio@shakespeare.lit/pda' to='juliet@montague.lit'><body>{count}</body></message>"
             )
             .into(),
-            rows: vec![NewRow {
-                account: juliet(),
+            account: juliet(),
                 epoch: 0,
                 with: "mercutio@shakespeare.lit/pda".parse().unwrap(),
                 purpose,
-            }],
         };
         match scene
             .log
-            .append(vec![message])
+            .append_drafts(vec![message])
             .now_or_never()
             .unwrap()
             .unwrap()[..]

@@ -203,7 +203,8 @@ impl<E: Entity> HomeActor<E> {
                 // Only the owner has an epoch.
                 Some(epoch) => Fence::at(epoch.ok_or(StoreError::Fenced)?),
             };
-            let (handle, state) = Handle::open(environment.entities, key, fence, E::KINDS).await?;
+            let (handle, state) =
+                Handle::open(environment.entities, key, E::KIND, fence, E::RECORDS).await?;
             let opened = Opened {
                 handle,
                 state,

@@ -28,8 +28,10 @@ pub trait Entity: Sized + Unpin + 'static {
     /// The result of a write.
     type Written: Unpin + 'static;
 
+    /// Its kind in the store.
+    const KIND: rookery_storage::Entity;
     /// The kinds of records that it is opened with.
-    const KINDS: &'static [&'static str];
+    const RECORDS: &'static [&'static str];
     /// Stanzas that may wait for one entity. Further senders get `remote-server-timeout`.
     const MAX_QUEUED: usize;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::{BareJid, IqType, Jid, Stanza};
-use rookery_storage::{Created, Credentials, DataUpdate, DataWritten, Fence, Store, StoreError};
+use rookery_storage::{Created, DataUpdate, DataWritten, Entity, Fence, Store, StoreError};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
@@ -109,7 +109,7 @@ impl Rooms {
         let mut step = Step::default();
         new.found(owner, name, &mut step);
         let store: &dyn Store = &*world.store.store;
-        let created = store.create_accounts(vec![(room.clone(), Credentials::default())]);
+        let created = store.create_entities(vec![(room.clone(), Entity::Room)]);
         if created.await?.first() == Some(&Created::Exists) {
             return Err(NotDone::Exists(room.clone()));
         }

@@ -6,7 +6,7 @@ use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::payload::archive::{Query, form};
 use rookery_stanza::{BareJid, Condition, IqType, Kind, Stanza, StanzaError, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{End, Page, Paged, Row};
+use rookery_storage::message_log::{End, LogReads as _, Page, Paged, Row};
 use rookery_xml::Element;
 
 use super::World;

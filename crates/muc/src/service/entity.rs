@@ -108,7 +108,8 @@ impl Entity for RoomEntity {
     type Step = RoomStep;
     type Written = Vec<RowId>;
 
-    const KINDS: &'static [&'static str] = record::KINDS;
+    const KIND: rookery_storage::Entity = rookery_storage::Entity::Room;
+    const RECORDS: &'static [&'static str] = record::KINDS;
     /// The senders' credit bounds the queue, too.
     const MAX_QUEUED: usize = 65_536;
 

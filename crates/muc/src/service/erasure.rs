@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
 use rookery_xml::Element;
 
 use super::store::RoomStore;

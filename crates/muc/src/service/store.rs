@@ -1,11 +1,11 @@
-//! A room in the store: an account without a password, its records and its log.
+//! A room in the store: its records and its log.
 
 use std::sync::Arc;
 
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
 use rookery_storage::message_log::{
-    End, MessageLog, NewMessage, NewRow, PageQuery, Paged, Purpose, Row,
+    End, LogReads as _, MessageLog, NewMessage, PageQuery, Paged, Purpose, Row,
 };
 use rookery_storage::record::Record as _;
 use rookery_storage::{DataWritten, Handle, Store, StoreError};
@@ -152,7 +152,7 @@ async fn append(
     let own_ids = (first.count..).map(|count| IngressId { count, ..first });
     let messages = messages.into_iter().zip(own_ids.clone());
     let messages: Vec<NewMessage> = messages
-        .map(|(said, own)| new_message(handle.entity(), said.ingress.unwrap_or(own), said))
+        .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
     // Messages from other servers are recognised by their content, which a new one may have too.
     let by_content = messages.iter();
@@ -170,7 +170,7 @@ async fn append(
     Ok(rows)
 }
 
-fn new_message(room: &BareJid, ingress: IngressId, said: Said) -> NewMessage {
+fn new_message(ingress: IngressId, said: Said) -> NewMessage {
     let Said {
         append, received, ..
     } = said;
@@ -181,12 +181,8 @@ fn new_message(room: &BareJid, ingress: IngressId, said: Said) -> NewMessage {
         received,
         origin: None,
         payload: payload.into(),
-        rows: vec![NewRow {
-            account: room.clone(),
-            epoch: 0,
-            with: append.with,
-            purpose: Purpose::Archive,
-        }],
+        with: append.with,
+        purpose: Purpose::Archive,
     }
 }
 

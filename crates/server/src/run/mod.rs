@@ -71,7 +71,7 @@ pub use federation::{check as check_federation, check_files as check_federation_
 pub use files::{
     check as check_files, open as open_files, open_with_secret as open_files_with_secret,
 };
-pub use stores::Stores;
+pub use stores::{Adapter, Stores};
 pub use threads::control_runtime;
 pub use traces::check as check_tracing;
 

@@ -1,9 +1,10 @@
 //! The store that the configuration names, whichever it is, with its message log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rookery_storage::message_log::MessageLog;
-use rookery_storage::{ClaimStore, Store, StoreError};
+use rookery_storage::{ClaimStore, Measured, Store, StoreError};
 use rookery_storage_embedded::{EmbeddedLog, EmbeddedStore};
 use rookery_storage_redis::RedisStore;
 use rookery_telemetry::Registry;
@@ -13,9 +14,18 @@ use super::directory::DataDirectory;
 use super::error::StartError;
 use crate::config::{self, StoreKind};
 
-/// Everything that is kept: what the parts of a node are given, and what closes it.
+/// The configured store: its ports with metrics, and the adapter behind them.
 #[derive(Clone, Debug)]
-pub enum Stores {
+pub struct Stores {
+    store: Arc<dyn Store>,
+    log: Arc<dyn MessageLog>,
+    claims: Option<Arc<dyn ClaimStore>>,
+    adapter: Adapter,
+}
+
+/// An adapter, for what is not part of a port.
+#[derive(Clone, Debug)]
+pub enum Adapter {
     /// In files in `data_dir`.
     Embedded(Arc<EmbeddedStore>, Arc<EmbeddedLog>),
     /// In Redis.
@@ -39,7 +49,20 @@ impl Stores {
             StoreKind::Embedded => Self::open_files(config, directory, runtime, registry).await,
             StoreKind::Redis => {
                 let store = RedisStore::open(&config.redis, runtime.clone(), registry).await?;
-                Ok(Self::Redis(store))
+                let timeout = config.redis.patience();
+                let measured = Measured::new(
+                    Arc::clone(&store),
+                    rookery_storage_redis::Backend::Redis,
+                    timeout,
+                    registry,
+                );
+                let measured = Arc::new(measured);
+                Ok(Self {
+                    store: measured.clone(),
+                    log: measured.clone(),
+                    claims: Some(measured),
+                    adapter: Adapter::Redis(store),
+                })
             }
         }
     }
@@ -55,7 +78,18 @@ impl Stores {
         let open = move || -> Result<Self, StartError> {
             let store = EmbeddedStore::open(&path, &config.embedded, &registry)?;
             let log = EmbeddedLog::open(&messages, &config.log, &registry)?;
-            Ok(Self::Embedded(store, log))
+            let measured = Measured::new(
+                Arc::clone(&store),
+                rookery_storage_embedded::Backend::Embedded,
+                Duration::MAX,
+                &registry,
+            );
+            Ok(Self {
+                log: Arc::new(measured.and(Arc::clone(&log))),
+                store: Arc::new(measured),
+                claims: None,
+                adapter: Adapter::Embedded(store, log),
+            })
         };
         let opened = runtime.spawn_blocking(open).await;
         opened.map_err(|error| StartError::Threads(error.into()))?
@@ -63,34 +97,30 @@ impl Stores {
 
     /// Moves what an earlier version kept elsewhere to where it is looked for.
     pub(super) async fn bring_up_to_date(&self) -> Result<(), StartError> {
-        match self {
-            Self::Embedded(store, log) => Ok(store.move_earlier_messages(&**log).await?),
-            Self::Redis(_) => Ok(()),
+        match &self.adapter {
+            Adapter::Embedded(store, log) => Ok(store.move_earlier_messages(&**log).await?),
+            Adapter::Redis(_) => Ok(()),
         }
     }
 
     /// Accounts, rosters, records of features.
     pub fn store(&self) -> Arc<dyn Store> {
-        match self {
-            Self::Embedded(store, _) => store.clone(),
-            Self::Redis(store) => store.clone(),
-        }
+        Arc::clone(&self.store)
     }
 
     /// The message log.
     pub fn log(&self) -> Arc<dyn MessageLog> {
-        match self {
-            Self::Embedded(_, log) => log.clone(),
-            Self::Redis(store) => store.clone(),
-        }
+        Arc::clone(&self.log)
     }
 
     /// What the nodes of a cluster agree through before they know each other, if they can share the store.
     pub fn claims(&self) -> Option<Arc<dyn ClaimStore>> {
-        match self {
-            Self::Embedded(..) => None,
-            Self::Redis(store) => Some(store.clone()),
-        }
+        self.claims.clone()
+    }
+
+    /// The adapter.
+    pub fn adapter(&self) -> &Adapter {
+        &self.adapter
     }
 
     /// Whether it can be worked with: what a readiness probe asks.
@@ -98,20 +128,20 @@ impl Stores {
     /// # Errors
     /// What is the matter with it.
     pub fn health(&self) -> Result<(), StoreError> {
-        match self {
-            Self::Embedded(store, log) => store.health().and_then(|()| log.health()),
-            Self::Redis(store) => store.health(),
+        match &self.adapter {
+            Adapter::Embedded(store, log) => store.health().and_then(|()| log.health()),
+            Adapter::Redis(store) => store.health(),
         }
     }
 
     /// Takes no more work and does what waits.
     pub async fn close(&self) {
-        match self {
-            Self::Embedded(store, log) => {
+        match &self.adapter {
+            Adapter::Embedded(store, log) => {
                 log.close().await;
                 store.close().await;
             }
-            Self::Redis(store) => store.close().await,
+            Adapter::Redis(store) => store.close().await,
         }
     }
 }

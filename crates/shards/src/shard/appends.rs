@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_accounts::Answers;
-use rookery_storage::message_log::{Appended, NewMessage};
+use rookery_storage::message_log::{Appended, NewRow};
 use rookery_telemetry::Span;
 use tokio::time::timeout;
 
@@ -26,7 +26,7 @@ pub(super) struct Appends(Mutex<VecDeque<Batch>>);
 
 #[derive(Debug, Default)]
 struct Batch {
-    messages: Vec<NewMessage>,
+    messages: Vec<NewRow>,
     bytes: usize,
     /// Whose they are, in order.
     parts: Vec<Part>,
@@ -48,7 +48,7 @@ impl StoreJobs {
         &self,
         place: SlotIndex,
         number: u64,
-        messages: Vec<NewMessage>,
+        messages: Vec<NewRow>,
         span: Option<Span>,
     ) -> Option<Written> {
         let part = Part {
@@ -69,7 +69,7 @@ impl StoreJobs {
             else {
                 return;
             };
-            let appended = timeout(STORE_TIME, log.append_together(messages)).await;
+            let appended = timeout(STORE_TIME, log.append(messages)).await;
             let appended = appended.ok().and_then(Result::ok);
             shards.tell(index, written(parts, appended)).await;
         };
@@ -85,7 +85,7 @@ impl StoreJobs {
 
 impl Appends {
     /// Adds the messages of a job. Whether there is a task for them; otherwise they have begun a batch that needs one.
-    fn add(&self, part: Part, mut messages: Vec<NewMessage>) -> bool {
+    fn add(&self, part: Part, mut messages: Vec<NewRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);
         if let Some(batch) = batches.back_mut()
@@ -116,8 +116,8 @@ impl Appends {
     }
 }
 
-fn size(messages: &[NewMessage]) -> usize {
-    messages.iter().map(|message| message.payload.len()).sum()
+fn size(rows: &[NewRow]) -> usize {
+    rows.iter().map(|row| row.message.payload.len()).sum()
 }
 
 /// What each job is told: what became of its rows, or that nothing is known of them.
@@ -125,7 +125,6 @@ fn written(parts: Vec<Part>, appended: Option<Vec<Appended>>) -> Written {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {
         let answers = match &mut appended {
-            // Each message has one row.
             Some(rows) => Answers::appended(rows.take(part.count).collect()),
             None => Answers::none(),
         };

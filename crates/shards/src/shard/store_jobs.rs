@@ -86,7 +86,7 @@ impl StoreJobs {
     ) {
         self.count += 1;
         let number = self.count;
-        let mut job = Job::of(&slot.home.account, &mut steps);
+        let mut job = Job::of(&mut slot.home.account, &mut steps);
         let confirming = job.reads().then(|| slot.confirming());
         if confirming.is_some() {
             self.gathered.hurry();

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{Appended, End, MessageLog, PageQuery, RowId};
+use rookery_storage::message_log::{Appended, End, LogReads as _, MessageLog, PageQuery, RowId};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
@@ -82,8 +82,8 @@ fn word<T: std::str::FromStr>(name: &str) -> Option<T> {
 }
 
 async fn append(log: &EmbeddedLog, traffic: &Traffic) -> Option<(BareJid, RowId)> {
-    let (to, message) = traffic.message();
-    let appended = log.append(vec![message]).await.expect("room");
+    let (to, rows) = traffic.message();
+    let appended = log.append(rows).await.expect("room");
     match appended.last() {
         Some(Appended::At(id)) => Some((to, *id)),
         _ => None,

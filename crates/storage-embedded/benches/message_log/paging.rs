@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    Appended, End, Filter, IngressId, MessageLog, NewMessage, NewRow, PageQuery, Paged, Purpose,
-    RowId,
+    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, Paged, Purpose, RowId,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::EmbeddedLog;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
             number if number % (rows / 3).max(1) == 7 => format!("{RARE}/balcony"),
             number => format!("friend{}@capulet.example/{}", number % 50, number % 3),
         };
-        NewMessage {
+        Draft {
             ingress: IngressId {
                 session: number % 50,
                 count: number,
@@ -31,19 +31,17 @@ async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
             received: START + number * 1000,
             origin: None,
             payload: payload.clone(),
-            rows: vec![NewRow {
-                account: account(0),
-                epoch: 0,
-                with: Jid::parse(&with).expect("a valid address"),
-                purpose: Purpose::Archive,
-            }],
+            account: account(0),
+            epoch: 0,
+            with: Jid::parse(&with).expect("a valid address"),
+            purpose: Purpose::Archive,
         }
     };
     let mut ids = Vec::new();
     let mut number = 0;
     while number < rows {
         let batch = (number..rows.min(number + 4096)).map(message);
-        let appended = log.append(batch.collect()).await.expect("room");
+        let appended = log.append_drafts(batch.collect()).await.expect("room");
         number += appended.len() as u64;
         ids.extend(appended.iter().filter_map(|appended| match appended {
             Appended::At(id) => Some(*id),

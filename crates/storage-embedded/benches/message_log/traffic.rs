@@ -1,10 +1,10 @@
 //! Messages between many accounts.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Purpose};
+use rookery_storage::message_log::{IngressId, LogWriter, NewMessage, NewRow, Purpose};
 use tokio::time::Instant;
 
 /// Accounts that messages are spread over.
@@ -19,6 +19,7 @@ pub(crate) struct Traffic {
     accounts: Vec<BareJid>,
     addresses: Vec<Jid>,
     next: Cell<u64>,
+    writer: RefCell<LogWriter>,
     payload: Bytes,
     begun: Instant,
 }
@@ -31,6 +32,7 @@ impl Traffic {
             addresses: accounts.iter().map(address).collect(),
             accounts,
             next: Cell::new(0),
+            writer: RefCell::default(),
             payload: vec![b'x'; PAYLOAD].into(),
             begun: Instant::now(),
         }
@@ -48,29 +50,30 @@ impl Traffic {
     }
 
     /// The next message, with a row for its sender and one that its recipient is owed.
-    pub(crate) fn message(&self) -> (BareJid, NewMessage) {
+    pub(crate) fn message(&self) -> (BareJid, Vec<NewRow>) {
         let (number, from, to) = self.pair();
-        let row = |of: usize, with: usize, purpose| NewRow {
-            account: self.accounts.get(of).expect("an account").clone(),
-            epoch: 0,
-            with: self.addresses.get(with).expect("an address").clone(),
-            purpose,
-        };
         let received = self.begun.elapsed().as_millis();
-        let message = NewMessage {
-            ingress: IngressId {
-                session: from as u64,
-                count: number,
-            },
-            received: START + u64::try_from(received).unwrap_or_default(),
-            origin: None,
-            payload: self.payload.clone(),
-            rows: vec![
-                row(from, to, Purpose::Archive),
-                row(to, from, Purpose::Both(vec!["phone".to_owned()])),
-            ],
+        let row = |of: usize, with: usize, purpose| {
+            let message = NewMessage {
+                ingress: IngressId {
+                    session: from as u64,
+                    count: number,
+                },
+                received: START + u64::try_from(received).unwrap_or_default(),
+                origin: None,
+                with: self.addresses.get(with).expect("an address").clone(),
+                purpose,
+                payload: self.payload.clone(),
+            };
+            let account = self.accounts.get(of).expect("an account").clone();
+            // One writer for all logs: its ids rise in each of them.
+            self.writer.borrow_mut().row(account, message)
         };
-        (self.accounts.get(to).expect("an account").clone(), message)
+        let rows = vec![
+            row(from, to, Purpose::Archive),
+            row(to, from, Purpose::Both(vec!["phone".to_owned()])),
+        ];
+        (self.accounts.get(to).expect("an account").clone(), rows)
     }
 }
 

@@ -183,9 +183,10 @@ impl LogFiles {
     ) -> Result<LogPart, ReadError> {
         let archive = PageQuery {
             after,
+            limit: ROWS,
             ..PageQuery::default()
         };
-        let mut found = view.page(&archive, ROWS)?;
+        let mut found = view.page(&archive)?;
         found.extend(view.owed(after, ROWS)?);
         found.sort_unstable_by_key(|found| found.id);
         found.dedup_by_key(|found| found.id);
@@ -240,7 +241,7 @@ impl EmbeddedLog {
             let bytes = entry.payload.len();
             let event = Event::Message(entry);
             let job = Job::Keep { event, caller };
-            self.entrance.enter_together(job, bytes).await?;
+            self.entrance.enter(job, bytes).await?;
             answers.push(answer);
         }
         for answer in answers {

@@ -173,14 +173,15 @@ impl Event {
 // === impl MessageEntry ===
 
 impl MessageEntry {
-    /// The record of a message, without rows.
-    pub(crate) fn of(message: &NewMessage) -> Self {
+    /// The record of a new row.
+    pub(crate) fn of(row: NewRow) -> Self {
+        let (rows, message) = (vec![RowEntry::of(&row)], row.message);
         Self {
             session: message.ingress.session,
             count: message.ingress.count,
             received: message.received,
-            payload: message.payload.clone(),
-            rows: Vec::with_capacity(message.rows.len()),
+            payload: message.payload,
+            rows,
             instead: None,
             origin: message.origin.map(Origin::bits),
         }
@@ -235,15 +236,16 @@ impl MessageEntry {
 // === impl RowEntry ===
 
 impl RowEntry {
-    pub(crate) fn of(row: &NewRow, id: RowId) -> Self {
+    fn of(row: &NewRow) -> Self {
+        let NewMessage { with, purpose, .. } = &row.message;
         Self {
             account: row.account.as_str().to_owned(),
-            order: id.order(),
-            salt: id.salt(),
-            with: row.with.as_str().to_owned(),
-            archived: row.purpose.is_archived(),
-            owed: row.purpose.is_owed(),
-            routed: row.purpose.routed().unwrap_or_default().to_vec(),
+            order: row.id.order(),
+            salt: row.id.salt(),
+            with: with.as_str().to_owned(),
+            archived: purpose.is_archived(),
+            owed: purpose.is_owed(),
+            routed: purpose.routed().unwrap_or_default().to_vec(),
         }
     }
 
@@ -251,17 +253,6 @@ impl RowEntry {
     pub(crate) fn be(&mut self, found: FoundRow) {
         self.archived = found.archived;
         self.owed = found.owed;
-    }
-
-    /// Keeps the row for one more reason.
-    pub(crate) fn merge(&mut self, purpose: &Purpose) {
-        self.archived |= purpose.is_archived();
-        self.owed |= purpose.is_owed();
-        for resource in purpose.routed().unwrap_or_default() {
-            if !self.routed.contains(resource) {
-                self.routed.push(resource.clone());
-            }
-        }
     }
 
     pub(crate) fn id(&self) -> RowId {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewMessage, Opened, RowId};
+use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::sync::oneshot;
 
 use super::entrance::Ticket;
@@ -16,7 +16,7 @@ pub(crate) type Caller<T> = oneshot::Sender<Result<T, StoreError>>;
 /// Something for the writer to do.
 pub(crate) enum Job {
     Append {
-        messages: Vec<NewMessage>,
+        rows: Vec<NewRow>,
         caller: Caller<Vec<Appended>>,
     },
     Confirm {

@@ -44,9 +44,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::Salts;
 use rookery_telemetry::Registry;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -127,7 +125,6 @@ impl EmbeddedLog {
             preparer,
             health: Arc::clone(&health),
             metrics,
-            salts: Salts::default(),
             buffer: Vec::new(),
         };
         let indexer = Indexer {
@@ -178,13 +175,11 @@ impl EmbeddedLog {
     /// Has the writer do something for this account that takes so many bytes, and waits for the answer.
     async fn write<T>(
         &self,
-        account: &BareJid,
         bytes: usize,
         job: impl FnOnce(Caller<T>) -> Job,
     ) -> Result<T, StoreError> {
         let (caller, answer) = oneshot::channel();
-        let account = account.as_str();
-        self.entrance.enter(job(caller), account, bytes).await?;
+        self.entrance.enter(job(caller), bytes).await?;
         answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
     }
 

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, Header, MessageLog, NewMessage, Opened, Origin, PageQuery, Paged, Retention,
-    Row, RowId, Span, Tail, Trimmed,
+    Appended, Batch, Filter, MessageLog, NewRow, Opened, Retention, Row, RowId, RowSet, Scan, Span,
+    Tail, Trimmed,
 };
 use tokio::sync::oneshot;
 
@@ -19,12 +19,6 @@ use crate::queue::Refused;
 
 /// What a message takes in the queue beside its payload, roughly.
 const OVERHEAD: usize = 256;
-
-/// What messages take in the queue.
-fn size(messages: &[NewMessage]) -> usize {
-    let sizes = messages.iter().map(|it| it.payload.len() + OVERHEAD);
-    sizes.sum()
-}
 
 impl EmbeddedLog {
     /// Reads from the log of an account.
@@ -44,7 +38,7 @@ impl EmbeddedLog {
 #[async_trait]
 impl MessageLog for EmbeddedLog {
     async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError> {
-        self.write(account, OVERHEAD, |caller| Job::Open {
+        self.write(OVERHEAD, |caller| Job::Open {
             account: account.clone(),
             epoch,
             caller,
@@ -56,29 +50,17 @@ impl MessageLog for EmbeddedLog {
         self.read_from(account, |reading| Ok(reading.tail()?)).await
     }
 
-    async fn append(&self, messages: Vec<NewMessage>) -> Result<Vec<Appended>, StoreError> {
-        let bytes = size(&messages);
-        let first = messages.iter().flat_map(|message| &message.rows).next();
-        let Some(account) = first.map(|row| row.account.clone()) else {
+    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
+        if rows.is_empty() {
             return Ok(Vec::new());
-        };
-        self.write(&account, bytes, |caller| Job::Append { messages, caller })
+        }
+        let sizes = rows.iter().map(|row| row.message.payload.len() + OVERHEAD);
+        self.write(sizes.sum(), |caller| Job::Append { rows, caller })
             .await
     }
 
     fn syncs_together(&self) -> bool {
         true
-    }
-
-    async fn append_together(
-        &self,
-        messages: Vec<NewMessage>,
-    ) -> Result<Vec<Appended>, StoreError> {
-        let (caller, answer) = oneshot::channel();
-        let bytes = size(&messages);
-        let job = Job::Append { messages, caller };
-        self.entrance.enter_together(job, bytes).await?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
     }
 
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
@@ -93,58 +75,31 @@ impl MessageLog for EmbeddedLog {
         answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
     }
 
-    async fn read_owed(
+    async fn scan(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        scan: Scan,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        self.read_from(account, move |reading| reading.owed(after, limit))
+        bytes: usize,
+    ) -> Result<Batch, StoreError> {
+        self.read_from(account, move |reading| reading.scan(&scan, limit, bytes))
             .await
     }
 
-    async fn list_owed(
+    async fn get(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, StoreError> {
-        self.read_from(account, move |reading| reading.owed_headers(after, limit))
+        set: RowSet,
+        ids: &[RowId],
+        bytes: usize,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let ids = ids.to_vec();
+        self.read_from(account, move |reading| reading.get(set, &ids, bytes))
             .await
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError> {
         self.read_from(account, |reading| Ok(reading.owed_bytes()? as u64))
-            .await
-    }
-
-    async fn owed_rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        self.read_from(account, move |reading| {
-            reading::some_of(&ids, |id| reading.owed_by_id(id))
-        })
-        .await
-    }
-
-    async fn by_origin(
-        &self,
-        account: &BareJid,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let with = with.clone();
-        self.read_from(account, move |reading| {
-            reading.by_origin(&with, origin, limit)
-        })
-        .await
-    }
-
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError> {
-        self.read_from(account, move |reading| reading.page(&query))
             .await
     }
 
@@ -158,17 +113,6 @@ impl MessageLog for EmbeddedLog {
             .await
     }
 
-    async fn rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        self.read_from(account, move |reading| {
-            reading::some_of(&ids, |id| reading.by_id(id))
-        })
-        .await
-    }
-
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
         self.read_from(account, |reading| Ok(reading.span()?)).await
     }
@@ -179,7 +123,7 @@ impl MessageLog for EmbeddedLog {
         row: RowId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
-        self.write(account, payload.len() + OVERHEAD, |caller| Job::Replace {
+        self.write(payload.len() + OVERHEAD, |caller| Job::Replace {
             account: account.clone(),
             row,
             payload,
@@ -218,7 +162,7 @@ impl MessageLog for EmbeddedLog {
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {
-        self.write(account, OVERHEAD, |caller| Job::Erase {
+        self.write(OVERHEAD, |caller| Job::Erase {
             account: account.clone(),
             caller,
         })

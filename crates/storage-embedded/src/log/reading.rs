@@ -6,8 +6,7 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Filter, Header, IngressId, Origin, PAGE_BYTES, Page, PageQuery, Paged, Purpose, Row, RowId,
-    Span, Tail as LogTail,
+    Batch, Filter, IngressId, PageQuery, Purpose, Row, RowId, RowSet, Scan, Span, Tail as LogTail,
 };
 use rusqlite::Connection;
 
@@ -70,37 +69,6 @@ pub(crate) fn read<T>(
     result.map_err(Failure::from)
 }
 
-/// What is read for the first of these ids, until the payloads are enough for a page.
-pub(crate) fn some_of(
-    ids: &[RowId],
-    read: impl Fn(RowId) -> Result<Option<Row>, ReadError>,
-) -> Result<Vec<Option<Row>>, ReadError> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
-    for id in ids {
-        if bytes >= PAGE_BYTES {
-            break;
-        }
-        let row = read(*id)?;
-        bytes += row.as_ref().map_or(0, |row| row.payload.len());
-        rows.push(row);
-    }
-    Ok(rows)
-}
-
-/// The first rows, until their payloads are enough for a page.
-fn take_some(rows: impl Iterator<Item = Result<Row, ReadError>>) -> Result<Vec<Row>, ReadError> {
-    let (mut some, mut bytes) = (Vec::new(), 0);
-    for row in rows {
-        let row = row?;
-        bytes += row.payload.len();
-        some.push(row);
-        if bytes >= PAGE_BYTES {
-            break;
-        }
-    }
-    Ok(some)
-}
-
 // === impl Reading ===
 
 impl Reading<'_> {
@@ -108,44 +76,61 @@ impl Reading<'_> {
         self.view.tail()
     }
 
-    pub(crate) fn page(&self, query: &PageQuery) -> Result<Paged, ReadError> {
-        for id in query.after.iter().chain(&query.before) {
-            if self.archived(*id)?.is_none() {
-                return Ok(Paged::NoSuchRow(*id));
+    pub(crate) fn scan(&self, scan: &Scan, limit: usize, bytes: usize) -> Result<Batch, ReadError> {
+        // One more shows whether there are more.
+        let wanted = limit.saturating_add(1);
+        let (set, found) = match scan {
+            Scan::Owed { after } => (RowSet::Owed, self.view.owed(*after, wanted)?),
+            Scan::Archive {
+                filter,
+                after,
+                before,
+                end,
+            } => {
+                let query = PageQuery {
+                    filter: filter.clone(),
+                    after: *after,
+                    before: *before,
+                    end: *end,
+                    limit: wanted,
+                };
+                (RowSet::Archived, self.view.page(&query)?)
             }
-        }
-        let one_more = query.limit.saturating_add(1);
-        let mut found = self.view.page(query, one_more)?;
+            Scan::Origin { with, origin } => {
+                let found = self.view.by_origin(with, *origin, wanted)?;
+                (RowSet::Archived, found)
+            }
+        };
         let all = found.len();
-        found.truncate(query.limit);
-        let mut rows = self.some(found)?;
-        let complete = rows.len() == all;
-        // They came from the end that was asked for.
-        rows.sort_unstable_by_key(|row| row.id);
-        Ok(Paged::Page(Page { rows, complete }))
+        let found = found.into_iter().take(limit).map(|it| Ok(Some(it)));
+        let rows: Vec<Row> = self
+            .read_rows(set, found, bytes)?
+            .into_iter()
+            .flatten()
+            .collect();
+        let is_last = rows.len() == all;
+        Ok(Batch { rows, is_last })
+    }
+
+    pub(crate) fn get(
+        &self,
+        set: RowSet,
+        ids: &[RowId],
+        bytes: usize,
+    ) -> Result<Vec<Option<Row>>, ReadError> {
+        let is_in_set = |found: &FoundRow| match set {
+            RowSet::Archived => found.archived,
+            RowSet::Owed => found.owed,
+        };
+        let find = |id: &RowId| Ok(self.view.by_id(*id)?.filter(is_in_set));
+        self.read_rows(set, ids.iter().map(find), bytes)
     }
 
     pub(crate) fn count(&self, filter: &Filter, limit: usize) -> Result<usize, ReadError> {
         Ok(self.view.count(filter, limit)?)
     }
 
-    pub(crate) fn owed(&self, after: Option<RowId>, limit: usize) -> Result<Vec<Row>, ReadError> {
-        let found = self.view.owed(after, limit)?;
-        take_some(found.into_iter().map(|found| self.owed_row(found)))
-    }
-
-    /// The same without their payloads, one of which is in memory at a time.
-    pub(crate) fn owed_headers(
-        &self,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, ReadError> {
-        let owed = self.view.owed(after, limit)?.into_iter();
-        owed.map(|found| Ok(self.owed_row(found)?.into_header()))
-            .collect()
-    }
-
-    /// How many bytes their records have.
+    /// How many bytes the records of the owed rows have.
     pub(crate) fn owed_bytes(&self) -> Result<usize, ReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
         let size = |found: FoundRow| match self.segments.size(found.place) {
@@ -155,36 +140,31 @@ impl Reading<'_> {
         owed.map(size).sum()
     }
 
-    pub(crate) fn owed_by_id(&self, id: RowId) -> Result<Option<Row>, ReadError> {
-        let owed = self.view.by_id(id)?.filter(|found| found.owed);
-        owed.map(|found| self.owed_row(found)).transpose()
-    }
-
-    pub(crate) fn by_origin(
-        &self,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Result<Vec<Row>, ReadError> {
-        self.rows(self.view.by_origin(with, origin, limit)?)
-    }
-
-    pub(crate) fn by_id(&self, id: RowId) -> Result<Option<Row>, ReadError> {
-        let found = self.archived(id)?;
-        found.map(|found| self.row(found)).transpose()
-    }
-
     pub(crate) fn span(&self) -> rusqlite::Result<Option<Span>> {
         self.view.span()
     }
 
-    fn archived(&self, id: RowId) -> Result<Option<FoundRow>, ReadError> {
-        Ok(self.view.by_id(id)?.filter(|found| found.archived))
-    }
-
-    /// The first of the rows, until their payloads are enough for a page.
-    fn some(&self, found: Vec<FoundRow>) -> Result<Vec<Row>, ReadError> {
-        take_some(found.into_iter().map(|found| self.row(found)))
+    /// Reads the records of rows until their payloads reach `bytes`.
+    fn read_rows(
+        &self,
+        set: RowSet,
+        found: impl Iterator<Item = rusqlite::Result<Option<FoundRow>>>,
+        bytes: usize,
+    ) -> Result<Vec<Option<Row>>, ReadError> {
+        let read = |found| match set {
+            RowSet::Archived => self.row(found),
+            RowSet::Owed => self.owed_row(found),
+        };
+        let (mut rows, mut size) = (Vec::new(), 0);
+        for found in found {
+            let row = found?.map(read).transpose()?;
+            size += row.as_ref().map_or(0, |row| row.payload.len());
+            rows.push(row);
+            if size >= bytes {
+                break;
+            }
+        }
+        Ok(rows)
     }
 
     /// A row that is owed. One whose record is damaged is empty, so that whoever hands it over gives it up, and goes on: no other
@@ -209,10 +189,6 @@ impl Reading<'_> {
             purpose: purpose.ok_or(JournalError::Damaged(place))?,
             payload: Bytes::new(),
         })
-    }
-
-    fn rows(&self, found: Vec<FoundRow>) -> Result<Vec<Row>, ReadError> {
-        found.into_iter().map(|found| self.row(found)).collect()
     }
 
     fn row(&self, found: FoundRow) -> Result<Row, ReadError> {

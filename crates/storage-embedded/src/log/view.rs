@@ -122,8 +122,9 @@ impl View<'_> {
         Ok(owed)
     }
 
-    /// Up to `limit` rows of a page, from the end on that is asked for.
-    pub(crate) fn page(&self, query: &PageQuery, limit: usize) -> Result<Vec<FoundRow>> {
+    /// The rows of a page, beginning at the end that is asked for.
+    pub(crate) fn page(&self, query: &PageQuery) -> Result<Vec<FoundRow>> {
+        let limit = query.limit;
         let mut found = self
             .standing
             .rows(self.connection, &Wanted::page(query), limit)?;
@@ -175,9 +176,10 @@ impl View<'_> {
         let end = |end| -> Result<Option<RowId>> {
             let query = PageQuery {
                 end,
+                limit: 1,
                 ..PageQuery::default()
             };
-            Ok(self.page(&query, 1)?.first().map(|found| found.id))
+            Ok(self.page(&query)?.first().map(|found| found.id))
         };
         let ends = end(End::Oldest)?.zip(end(End::Newest)?);
         Ok(ends.map(|(first, last)| Span { first, last }))

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewMessage, NewRow, Opened, RowId, Salts};
+use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::time::Instant;
 
 use super::entrance::Ticket;
-use super::entry::{Confirmed, Entry, Erased, Event, MessageEntry, OpenedBy, RowEntry};
+use super::entry::{Confirmed, Entry, Erased, Event, MessageEntry, OpenedBy};
 use super::failure;
 use super::frame::RecordPosition;
 use super::group::{Answer, Group, Job};
@@ -53,7 +53,6 @@ pub(crate) struct Writer {
     pub(crate) preparer: Preparer,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Metrics,
-    pub(crate) salts: Salts,
     pub(crate) buffer: Vec<u8>,
 }
 
@@ -132,8 +131,8 @@ impl Writer {
         }
         group.room.push(ticket);
         match job {
-            Job::Append { messages, caller } => {
-                let appended = self.append(group, &messages);
+            Job::Append { rows, caller } => {
+                let appended = self.append(group, rows);
                 group.finish(appended, caller, Answer::Appended);
             }
             Job::Confirm {
@@ -183,53 +182,35 @@ impl Writer {
         }
     }
 
-    /// Adds messages to the group.
+    /// Adds rows to the group.
     fn append(
         &mut self,
         group: &mut Group,
-        messages: &[NewMessage],
+        rows: Vec<NewRow>,
     ) -> Result<Vec<Appended>, StoreError> {
-        let rows = messages.iter().map(|message| message.rows.len()).sum();
-        let mut appended = Vec::with_capacity(rows);
-        for message in messages {
-            let mut entry = MessageEntry::of(message);
-            for row in &message.rows {
-                let answer = self.row(group, &mut entry, message, row)?;
-                if let Appended::At(id) = answer {
-                    entry.rows.push(RowEntry::of(row, id));
-                }
-                appended.push(answer);
-            }
-            if !entry.rows.is_empty() {
-                group.rows += entry.rows.len() as u64;
-                self.stage(group, Event::Message(entry))?;
-            }
-        }
         // A repeat is no more durable than the row that it repeats.
         group.durable = true;
-        let mut rows = messages.iter().flat_map(|message| &message.rows);
-        group.urgent |= rows.any(|row| row.purpose.is_owed());
+        let mut appended = Vec::with_capacity(rows.len());
+        for row in rows {
+            group.urgent |= row.message.purpose.is_owed();
+            let result = self.admit(group, &row)?;
+            if let Appended::At(_) = result {
+                group.rows += 1;
+                self.stage(group, Event::Message(MessageEntry::of(row)))?;
+            }
+            appended.push(result);
+        }
         Ok(appended)
     }
 
-    /// Decides what becomes of a row.
-    fn row(
-        &mut self,
-        group: &Group,
-        entry: &mut MessageEntry,
-        message: &NewMessage,
-        row: &NewRow,
-    ) -> Result<Appended, StoreError> {
+    /// Checks the epoch, the ingress id and the order of a row.
+    fn admit(&mut self, group: &Group, row: &NewRow) -> Result<Appended, StoreError> {
+        let (id, message) = (row.id, &row.message);
         let now = message.received;
         let IngressId { session, count } = message.ingress;
         let home = self.homes.get(&row.account, now)?;
         if home.epoch != row.epoch {
             return Ok(Appended::Fenced { epoch: home.epoch });
-        }
-        let mut others = entry.rows.iter_mut();
-        if let Some(own) = others.find(|own| own.account == row.account.as_str()) {
-            own.merge(&row.purpose);
-            return Ok(Appended::Repeat(own.id()));
         }
         if home
             .arrivals
@@ -245,10 +226,10 @@ impl Writer {
                 return Ok(Appended::Repeat(id));
             }
         }
-        let salt = self.salts.mint();
-        let salt = salt.map_err(|error| StoreError::Unavailable(error.to_string()))?;
         let home = self.homes.get(&row.account, now)?;
-        let id = RowId::next(home.last, now, salt);
+        if let Some(last) = home.last.filter(|last| last.order() >= id.order()) {
+            return Ok(Appended::OutOfOrder { last });
+        }
         home.last = Some(id);
         let highest = home.arrivals.entry(session).or_default();
         *highest = count.max(*highest);

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{
-    IngressId, MessageLog, NewMessage, NewRow, PageQuery, Paged, Purpose,
-};
+use rookery_storage::message_log::{IngressId, LogReads as _, PageQuery, Paged, Purpose};
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig};
 use rookery_telemetry::Registry;
@@ -162,7 +161,7 @@ async fn fills_the_disk_with_messages() {
     let (mut appended, mut failed) = (Vec::new(), Vec::new());
     while failed.len() < 100 {
         let first = u64::try_from(appended.len() + failed.len()).unwrap();
-        let some = (first..first + 16).map(|mark| log.append(vec![archived(mark)]));
+        let some = (first..first + 16).map(|mark| log.append_drafts(vec![archived(mark)]));
         for (mark, result) in (first..).zip(join_all(some).await) {
             match result {
                 Ok(_) => appended.push(mark),
@@ -192,7 +191,9 @@ async fn fills_the_disk_with_messages() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert!(up(1));
-    log.append(vec![archived(u64::MAX >> 1)]).await.unwrap();
+    log.append_drafts(vec![archived(u64::MAX >> 1)])
+        .await
+        .unwrap();
     appended.push(u64::MAX >> 1);
     assert!(
         marks(&log).await == appended,
@@ -208,8 +209,8 @@ async fn fills_the_disk_with_messages() {
 }
 
 /// A message for an archive, of a size of its own.
-fn archived(mark: u64) -> NewMessage {
-    NewMessage {
+fn archived(mark: u64) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 1,
             count: mark,
@@ -217,12 +218,10 @@ fn archived(mark: u64) -> NewMessage {
         origin: None,
         received: mark,
         payload: text(mark).into(),
-        rows: vec![NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: romeo().to_jid(),
-            purpose: Purpose::Archive,
-        }],
+        account: romeo(),
+        epoch: 0,
+        with: romeo().to_jid(),
+        purpose: Purpose::Archive,
     }
 }
 

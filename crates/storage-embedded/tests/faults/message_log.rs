@@ -12,9 +12,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, IngressId, MessageLog, NewMessage, NewRow, Opened, Page, PageQuery, Paged,
-    Purpose, Retention, Row, RowId,
+    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, Paged, Purpose,
+    Retention, Row, RowId,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError};
 use rookery_telemetry::Registry;
 use rookery_testkit::{Disk, Survivors};
@@ -66,14 +67,8 @@ fn payload(sender: u64, mark: u64) -> Bytes {
 }
 
 /// The message that a sender writes to the next account, with rows for both.
-fn message(sender: u64, mark: u64, epochs: &[u64]) -> NewMessage {
-    let row = |of: u64, with: u64, purpose| NewRow {
-        account: account(of),
-        epoch: epochs[usize::try_from(of % ACCOUNTS).unwrap()],
-        with: full(with),
-        purpose,
-    };
-    NewMessage {
+fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
+    let row = |of: u64, with: u64, purpose| Draft {
         ingress: IngressId {
             session: sender,
             count: mark,
@@ -81,15 +76,16 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> NewMessage {
         received: START + mark,
         origin: None,
         payload: payload(sender, mark),
-        rows: vec![
-            row(sender, sender + 1, Purpose::Archive),
-            row(
-                sender + 1,
-                sender,
-                Purpose::Both(vec!["orchard".to_owned()]),
-            ),
-        ],
-    }
+        account: account(of),
+        epoch: epochs[usize::try_from(of % ACCOUNTS).unwrap()],
+        with: full(with),
+        purpose,
+    };
+    let owed = Purpose::Both(vec!["orchard".to_owned()]);
+    [
+        row(sender, sender + 1, Purpose::Archive),
+        row(sender + 1, sender, owed),
+    ]
 }
 
 /// Everything that an account is owed.
@@ -156,7 +152,7 @@ async fn live(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
     let first = last.unwrap_or(epochs[usize::try_from(number).unwrap()] * MOST);
     for mark in first.. {
         let message = message(number, mark, epochs);
-        let appended = log.append(vec![message]).await.unwrap();
+        let appended = log.append_drafts(message.into()).await.unwrap();
         let [own_row, others_row] = appended.as_slice() else {
             panic!("two rows: {appended:?}");
         };
@@ -183,13 +179,12 @@ async fn live(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
 async fn come_and_go(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
     let guest = BareJid::parse(&format!("guest{number}@montague.example")).unwrap();
     let messages = (1..20).map(|mark| {
-        let mut message = message(number, mark, epochs);
-        message.rows.truncate(1);
-        message.rows[0].account = guest.clone();
-        message.rows[0].epoch = 0;
+        let [mut message, _] = message(number, mark, epochs);
+        message.account = guest.clone();
+        message.epoch = 0;
         message
     });
-    log.append(messages.collect()).await.unwrap();
+    log.append_drafts(messages.collect()).await.unwrap();
     log.erase(&guest).await.unwrap();
 }
 
@@ -197,6 +192,7 @@ fn id(appended: &Appended) -> RowId {
     match appended {
         Appended::At(id) | Appended::Repeat(id) => *id,
         Appended::Fenced { epoch } => panic!("there is another home, of epoch {epoch}"),
+        Appended::OutOfOrder { last } => panic!("the row is not above {last}"),
     }
 }
 

@@ -1,10 +1,12 @@
 //! Opens logs, and appends to them.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::try_join_all;
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Appended, IngressId, NewMessage, NewRow, Opened, RowId, Tail};
+use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId, Tail};
 use rookery_storage::record::Record;
 
 use super::place;
@@ -15,16 +17,6 @@ use crate::keys::Keys;
 use crate::queue::Crowded;
 use crate::reply;
 use crate::store::RedisStore;
-
-/// A row to append, with the reasons of all that become this one.
-struct Joined {
-    row: NewRow,
-    /// How many answers come of it, and which.
-    answers: Vec<usize>,
-}
-
-/// A command that appends a row, and which answers come of it.
-type Appending = (Cmd, Vec<usize>);
 
 impl RedisStore {
     /// Makes the caller the home of an account.
@@ -69,69 +61,50 @@ impl RedisStore {
         })
     }
 
-    /// Appends messages: everything that goes to one account as one request, in order.
-    pub(super) async fn append_all(
-        &self,
-        messages: &[NewMessage],
-    ) -> Result<Vec<Appended>, StoreError> {
-        let mut asked: Vec<(BareJid, Keys, Vec<Appending>)> = Vec::new();
-        let mut count = 0;
-        for message in messages {
-            for joined in join(message, &mut count) {
-                let keys = self.wire.keys(&joined.row.account);
-                let command = self.appending(message, &joined.row, &keys)?;
-                let one = (command, joined.answers);
-                match asked
-                    .iter_mut()
-                    .find(|(account, ..)| *account == joined.row.account)
-                {
-                    Some((_, _, commands)) => commands.push(one),
-                    None => asked.push((joined.row.account, keys, vec![one])),
-                }
-            }
+    /// Appends rows: those of one account as one request, in order.
+    pub(super) async fn append_all(&self, rows: &[NewRow]) -> Result<Vec<Appended>, StoreError> {
+        let mut by_account: BTreeMap<&BareJid, Vec<(usize, &NewRow)>> = BTreeMap::new();
+        for (place, row) in rows.iter().enumerate() {
+            by_account
+                .entry(&row.account)
+                .or_default()
+                .push((place, row));
         }
-        let requests = asked
-            .into_iter()
-            .map(|(account, keys, rows)| self.append_to(account, keys, rows));
-        let mut answers = vec![Appended::Fenced { epoch: 0 }; count];
-        for (nth, answer) in try_join_all(requests).await?.into_iter().flatten() {
-            if let Some(place) = answers.get_mut(nth) {
-                *place = answer;
-            }
-        }
-        let rows = answers
+        let requests = by_account.into_iter();
+        let requests: Vec<_> = requests
+            .map(|(account, rows)| self.append_to(account, rows))
+            .collect();
+        let mut results = try_join_all(requests).await?.concat();
+        results.sort_unstable_by_key(|(place, _)| *place);
+        let new = results
             .iter()
-            .filter(|answer| matches!(answer, Appended::At(_)))
-            .count();
-        self.wire.metrics.appended(rows as u64);
-        Ok(answers)
+            .filter(|(_, it)| matches!(it, Appended::At(_)));
+        self.wire.metrics.appended(new.count() as u64);
+        Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    /// Appends rows to one log.
+    /// Appends rows to one log. Each result has the number of its row.
     async fn append_to(
         &self,
-        account: BareJid,
-        keys: Keys,
-        rows: Vec<Appending>,
+        account: &BareJid,
+        rows: Vec<(usize, &NewRow)>,
     ) -> Result<Vec<(usize, Appended)>, StoreError> {
-        let (commands, places): (Vec<Cmd>, Vec<Vec<usize>>) = rows.into_iter().unzip();
+        let keys = self.wire.keys(account);
+        let commands = rows
+            .iter()
+            .map(|(_, row)| self.appending(row, &keys))
+            .collect();
         let values = self.wire.write(&keys, commands, Crowded::Wait).await?;
-        let (mut answers, mut listed) = (Vec::new(), true);
-        for (value, places) in values.into_iter().zip(places) {
+        let (mut results, mut listed) = (Vec::with_capacity(rows.len()), true);
+        for (value, (place, _)) in values.into_iter().zip(rows) {
             let answer = Answer::read(&reply::text(value)?)?;
             listed &= answer.listed;
-            let first = answer.appended;
-            let further = match first {
-                Appended::At(id) => Appended::Repeat(id),
-                other => other,
-            };
-            let each = std::iter::once(first).chain(std::iter::repeat(further));
-            answers.extend(places.into_iter().zip(each));
+            results.push((place, answer.appended));
         }
         if !listed {
-            self.list_log(&account, &keys).await?;
+            self.list_log(account, &keys).await?;
         }
-        Ok(answers)
+        Ok(results)
     }
 
     /// Puts a log into the list of its host. It is not confirmed that a log has something before it is there, so that
@@ -146,23 +119,17 @@ impl RedisStore {
             .map(drop)
     }
 
-    fn appending(
-        &self,
-        message: &NewMessage,
-        row: &NewRow,
-        keys: &Keys,
-    ) -> Result<Cmd, StoreError> {
-        let salt = self.salt()?;
-        let id = RowId::next(None, message.received, salt);
+    fn appending(&self, row: &NewRow, keys: &Keys) -> Cmd {
+        let (id, message) = (row.id, &row.message);
         let mut names = vec!["home", "seen:0", "seen:1"];
         let mut index = String::new();
-        if row.purpose.is_archived() {
+        if message.purpose.is_archived() {
             names.push("rows");
-            index = place::in_index(&row.with, id.order(), message.origin);
+            index = place::in_index(&message.with, id.order(), message.origin);
         } else {
             names.push("waiting");
         }
-        if row.purpose.is_owed() {
+        if message.purpose.is_owed() {
             names.push("owed");
         }
         let names: Vec<String> = names.into_iter().map(|name| keys.key(name)).collect();
@@ -174,31 +141,10 @@ impl RedisStore {
             .arg(id.to_string())
             .arg(place::in_stream(id.order()))
             .arg(index)
-            .arg(Stored::of(message, row, salt).to_record());
-        Ok(command)
+            .arg(Stored::of(row).to_record())
+            .arg(id.time().saturating_sub(message.received));
+        command
     }
-}
-
-/// The rows of a message, those for one log of one epoch joined; their answers are counted from `count` on.
-fn join(message: &NewMessage, count: &mut usize) -> Vec<Joined> {
-    let mut all: Vec<Joined> = Vec::with_capacity(message.rows.len());
-    for row in &message.rows {
-        let same = |joined: &&mut Joined| {
-            joined.row.account == row.account && joined.row.epoch == row.epoch
-        };
-        match all.iter_mut().find(same) {
-            Some(joined) => {
-                joined.row.purpose = joined.row.purpose.clone().and(&row.purpose);
-                joined.answers.push(*count);
-            }
-            None => all.push(Joined {
-                row: row.clone(),
-                answers: vec![*count],
-            }),
-        }
-        *count += 1;
-    }
-    all
 }
 
 /// What is answered to an append.
@@ -225,6 +171,7 @@ impl Answer {
         let appended = match text.get(..1) {
             Some("a") => Appended::At(id),
             Some("r") => Appended::Repeat(id),
+            Some("o") => Appended::OutOfOrder { last: id },
             _ => return Err(odd()),
         };
         Ok(Self {

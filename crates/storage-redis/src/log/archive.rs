@@ -4,7 +4,7 @@ use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    End, Filter, ORIGINS, Origin, PAGE_BYTES, Page, PageQuery, Paged, Row, RowId, Span,
+    Batch, End, Filter, ORIGINS, Origin, PAGE_BYTES, PageQuery, Row, RowId, Span,
 };
 
 use super::place::{self, Entry};
@@ -122,20 +122,15 @@ impl Range {
 }
 
 impl RedisStore {
-    /// A page of the archive.
-    pub(super) async fn archive_page(
+    /// The first rows of a query, beginning at the end that it asks for.
+    pub(super) async fn scan_archive(
         &self,
         account: &BareJid,
         query: &PageQuery,
-    ) -> Result<Paged, StoreError> {
+    ) -> Result<Batch, StoreError> {
         let keys = self.wire.keys(account);
         let ahead = self.ahead(&keys, &query.filter).await?;
         let mut range = Range::with_lead(&query.filter, ahead);
-        let limits: Vec<RowId> = query.after.iter().chain(&query.before).copied().collect();
-        let there = self.are_there(&keys, &limits).await?;
-        if let Some((id, _)) = limits.iter().zip(there).find(|(_, is_there)| !is_there) {
-            return Ok(Paged::NoSuchRow(*id));
-        }
         if let Some(after) = query.after {
             range = range.beyond(after.order(), End::Oldest);
         }
@@ -143,25 +138,23 @@ impl RedisStore {
             range = range.beyond(before.order(), End::Newest);
         }
         if range.is_empty() {
-            return Ok(Paged::Page(Page {
-                rows: Vec::new(),
-                complete: true,
-            }));
+            let rows = Vec::new();
+            return Ok(Batch {
+                rows,
+                is_last: true,
+            });
         }
         let PageQuery {
             filter, end, limit, ..
         } = query;
-        let (mut found, complete) = if ahead == 0 {
+        let (found, is_last) = if ahead == 0 {
             self.between(&keys, filter.with.as_ref(), range, *end, *limit)
                 .await?
         } else {
             self.matching(&keys, filter, range, *end, *limit).await?
         };
-        if query.end == End::Newest {
-            found.reverse();
-        }
         let rows = self.rows_of(&keys, found).await?;
-        Ok(Paged::Page(Page { rows, complete }))
+        Ok(Batch { rows, is_last })
     }
 
     /// Rows of a range, all or those with a correspondent, from one end, and whether these are all.

@@ -5,7 +5,7 @@ use redis::{Value, cmd};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
-use rookery_storage::message_log::{End, Filter, PAGE_BYTES, Row, RowId};
+use rookery_storage::message_log::{End, Filter, LogReads as _, PAGE_BYTES, Row, RowId};
 use rookery_storage::record::Record;
 
 use super::archive::{ArchivedRow, Range, some_of};
@@ -42,7 +42,7 @@ impl ExportLogs for RedisStore {
         let archived_to = archived.last().filter(|_| more > 0).map(ArchivedRow::id);
         let mut rows = self.copies(&keys, archived).await?;
         // After the archive: a row that leaves it meanwhile is among these.
-        let owed = self.owed_page(account, after, ROWS).await?;
+        let owed = self.read_owed(account, after, ROWS).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
         let is_part = owed.len() >= ROWS || bytes >= PAGE_BYTES;
         let owed_to = owed.last().filter(|_| is_part).map(|row| row.id);

@@ -3,7 +3,7 @@
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{Header, PAGE_BYTES, Row, RowId};
+use rookery_storage::message_log::{Batch, Row, RowId};
 
 use super::place;
 use super::record::Stored;
@@ -11,6 +11,9 @@ use crate::keys::Keys;
 use crate::queue::Crowded;
 use crate::reply;
 use crate::store::RedisStore;
+
+/// Owed rows that one script call looks at.
+const MAX_SCAN: usize = 4096;
 
 impl RedisStore {
     /// Makes rows not owed.
@@ -37,54 +40,20 @@ impl RedisStore {
             .map(drop)
     }
 
-    /// Up to `limit` owed rows in order, until their payloads are enough for a page.
-    pub(super) async fn owed_page(
+    /// The first owed rows after `after`.
+    pub(super) async fn scan_owed(
         &self,
         account: &BareJid,
-        mut after: Option<RowId>,
+        after: Option<RowId>,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        loop {
-            // Their records are larger than their payloads, or those that took their place.
-            let some = self.some_owed(
-                account,
-                after,
-                limit.saturating_sub(rows.len()),
-                PAGE_BYTES - bytes,
-            );
-            let (some, left) = some.await?;
-            bytes += some.iter().map(|row| row.payload.len()).sum::<usize>();
-            rows.extend(some);
-            after = rows.last().map(|row: &Row| row.id).or(after);
-            if left == 0 || bytes >= PAGE_BYTES {
-                return Ok(rows);
-            }
-        }
-    }
-
-    /// Up to `limit` owed rows in order without their payloads, of which no more is read at once than a page may have.
-    pub(super) async fn owed_headers(
-        &self,
-        account: &BareJid,
-        mut after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, StoreError> {
-        let mut headers: Vec<Header> = Vec::new();
-        loop {
-            let some = self.some_owed(
-                account,
-                after,
-                limit.saturating_sub(headers.len()),
-                PAGE_BYTES,
-            );
-            let (some, left) = some.await?;
-            headers.extend(some.into_iter().map(Row::into_header));
-            after = headers.last().map(|header| header.id).or(after);
-            if left == 0 {
-                return Ok(headers);
-            }
-        }
+        bytes: usize,
+    ) -> Result<Batch, StoreError> {
+        // One more shows whether there are more.
+        let wanted = limit.saturating_add(1).min(MAX_SCAN);
+        let (mut rows, left) = self.some_owed(account, after, wanted, bytes).await?;
+        let is_last = left == 0 && rows.len() < wanted;
+        rows.truncate(limit);
+        Ok(Batch { rows, is_last })
     }
 
     /// Owed rows in order, until their records have as many bytes as this, and how many are left of `limit`.

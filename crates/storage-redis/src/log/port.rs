@@ -5,132 +5,84 @@ use bytes::Bytes;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, Header, MessageLog, NewMessage, Opened, Origin, PAGE_BYTES, PageQuery, Paged,
-    Retention, Row, RowId, Span, Tail, Trimmed,
+    Appended, Batch, Filter, MessageLog, NewRow, Opened, PageQuery, Retention, Row, RowId, RowSet,
+    Scan, Span, Tail, Trimmed,
 };
 
 use crate::directory::{self, List};
-use crate::metrics::Operation;
 use crate::store::RedisStore;
 
 /// How many rows are read at once that are named by their ids.
 const NAMED: usize = 32;
 
-/// Why a row is kept that is asked for.
-#[derive(Clone, Copy, Debug)]
-enum RowUse {
-    Owed,
-    Archived,
-}
-
-impl RedisStore {
-    /// The rows with the first of these ids, until their payloads are enough for a page.
-    async fn some_of(
-        &self,
-        account: &BareJid,
-        ids: &[RowId],
-        kept: RowUse,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
-        while rows.len() < ids.len() && bytes < PAGE_BYTES {
-            let ids: Vec<RowId> = ids.iter().skip(rows.len()).take(NAMED).copied().collect();
-            let room = PAGE_BYTES - bytes;
-            let some: Vec<Option<Row>> = match kept {
-                RowUse::Owed => self.owed_with(account, &ids, room).await?,
-                RowUse::Archived => self.archive_rows(account, &ids, room).await?,
-            };
-            bytes += some
-                .iter()
-                .flatten()
-                .map(|row| row.payload.len())
-                .sum::<usize>();
-            rows.extend(some);
-        }
-        Ok(rows)
-    }
-}
-
 #[async_trait]
 impl MessageLog for RedisStore {
     async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError> {
-        self.wire
-            .measured(Operation::OpenLog, self.open_log(account, epoch))
-            .await
+        self.open_log(account, epoch).await
     }
 
     async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
-        self.wire
-            .measured(Operation::ReadLog, self.log_tail(account))
-            .await
+        self.log_tail(account).await
     }
 
-    async fn append(&self, messages: Vec<NewMessage>) -> Result<Vec<Appended>, StoreError> {
-        self.wire
-            .measured(Operation::AppendLog, self.append_all(&messages))
-            .await
+    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
+        self.append_all(&rows).await
     }
 
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError> {
-        self.wire
-            .measured(Operation::ConfirmLog, self.confirm_rows(account, &rows))
-            .await
+        self.confirm_rows(account, &rows).await
     }
 
-    async fn read_owed(
+    async fn scan(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        scan: Scan,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        self.wire
-            .measured(Operation::ReadLog, self.owed_page(account, after, limit))
-            .await
+        bytes: usize,
+    ) -> Result<Batch, StoreError> {
+        match scan {
+            Scan::Owed { after } => self.scan_owed(account, after, limit, bytes).await,
+            Scan::Archive {
+                filter,
+                after,
+                before,
+                end,
+            } => {
+                let query = PageQuery {
+                    filter,
+                    after,
+                    before,
+                    end,
+                    limit,
+                };
+                self.scan_archive(account, &query).await
+            }
+            Scan::Origin { with, origin } => {
+                let rows = self
+                    .archive_by_origin(account, &with, origin, limit)
+                    .await?;
+                let is_last = rows.len() < limit;
+                Ok(Batch { rows, is_last })
+            }
+        }
     }
 
-    async fn list_owed(
+    async fn get(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, StoreError> {
-        let headers = self.owed_headers(account, after, limit);
-        self.wire.measured(Operation::ReadLog, headers).await
+        set: RowSet,
+        ids: &[RowId],
+        bytes: usize,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let ids = ids.get(..NAMED).unwrap_or(ids);
+        match set {
+            RowSet::Owed => self.owed_with(account, ids, bytes).await,
+            RowSet::Archived => self.archive_rows(account, ids, bytes).await,
+        }
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError> {
-        self.wire
-            .measured(Operation::ReadLog, self.owed_size(account))
-            .await
-    }
-
-    async fn owed_rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        self.wire
-            .measured(
-                Operation::ReadLog,
-                self.some_of(account, &ids, RowUse::Owed),
-            )
-            .await
-    }
-
-    async fn by_origin(
-        &self,
-        account: &BareJid,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let rows = self.archive_by_origin(account, with, origin, limit);
-        self.wire.measured(Operation::ReadLog, rows).await
-    }
-
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError> {
-        self.wire
-            .measured(Operation::ReadLog, self.archive_page(account, &query))
-            .await
+        self.owed_size(account).await
     }
 
     async fn count(
@@ -139,31 +91,11 @@ impl MessageLog for RedisStore {
         filter: Filter,
         limit: usize,
     ) -> Result<usize, StoreError> {
-        self.wire
-            .measured(
-                Operation::ReadLog,
-                self.archive_count(account, &filter, limit),
-            )
-            .await
-    }
-
-    async fn rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        self.wire
-            .measured(
-                Operation::ReadLog,
-                self.some_of(account, &ids, RowUse::Archived),
-            )
-            .await
+        self.archive_count(account, &filter, limit).await
     }
 
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
-        self.wire
-            .measured(Operation::ReadLog, self.archive_span(account))
-            .await
+        self.archive_span(account).await
     }
 
     async fn replace(
@@ -172,8 +104,7 @@ impl MessageLog for RedisStore {
         row: RowId,
         payload: Bytes,
     ) -> Result<bool, StoreError> {
-        let replaced = self.replace_payload(account, row, &payload);
-        self.wire.measured(Operation::ChangeLog, replaced).await
+        self.replace_payload(account, row, &payload).await
     }
 
     async fn trim(
@@ -182,8 +113,7 @@ impl MessageLog for RedisStore {
         retention: Retention,
         limit: usize,
     ) -> Result<Trimmed, StoreError> {
-        let trimmed = self.trim_log(account, retention, limit);
-        self.wire.measured(Operation::ChangeLog, trimmed).await
+        self.trim_log(account, retention, limit).await
     }
 
     async fn logs(
@@ -192,13 +122,10 @@ impl MessageLog for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        let logs = directory::page(&self.wire, List::Logs, host, after, limit);
-        self.wire.measured(Operation::ReadLog, logs).await
+        directory::page(&self.wire, List::Logs, host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {
-        self.wire
-            .measured(Operation::ChangeLog, self.erase_log(account))
-            .await
+        self.erase_log(account).await
     }
 }

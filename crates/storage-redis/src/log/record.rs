@@ -4,7 +4,7 @@ use bytes::Bytes;
 use prost::Message;
 use rookery_stanza::Jid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpose, Row, RowId};
+use rookery_storage::message_log::{IngressId, NewRow, Origin, Purpose, Row, RowId};
 use rookery_storage::record::{Record, RecordError};
 
 /// A row as it is stored. Whether it is in the archive, and whether it is owed, is told by where it is.
@@ -46,14 +46,15 @@ struct StoredMessage {
 
 impl Stored {
     /// A row that is about to be appended.
-    pub(crate) fn of(message: &NewMessage, row: &NewRow, salt: u64) -> Self {
+    pub(crate) fn of(row: &NewRow) -> Self {
+        let message = &row.message;
         Self {
-            salt,
+            salt: row.id.salt(),
             ingress: message.ingress,
             received: message.received,
-            with: row.with.clone(),
+            with: message.with.clone(),
             origin: message.origin,
-            routed: row.purpose.routed().map(<[String]>::to_vec),
+            routed: message.purpose.routed().map(<[String]>::to_vec),
             payload: message.payload.clone(),
         }
     }

@@ -1,7 +1,7 @@
 //! However large rows are, no more of them is read than is needed.
 
 use rookery_storage::message_log::{
-    Filter, MessageLog, PAGE_BYTES, PageQuery, Paged, Retention, Trimmed,
+    Filter, LogReads as _, MessageLog, PAGE_BYTES, PageQuery, Paged, Retention, Trimmed,
 };
 
 use crate::messages::{START, account, append, message};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis::Value;
-use rookery_storage::message_log::MessageLog;
+use rookery_storage::message_log::LogReads as _;
 use rookery_storage::suite;
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_redis::{Config, Durability, Mode};
@@ -45,10 +45,10 @@ async fn the_rules_of_stores_hold_in_a_cluster() -> Result<(), StoreError> {
         suite::data::records_are_found_by_the_beginnings_of_their_terms
         suite::data::what_is_gone_is_found_no_more
         suite::data::records_come_back_with_the_account
-        suite::message_log::rows_of_one_message_go_to_several_logs
+        suite::message_log::rows_of_one_request_go_to_several_logs
         suite::message_log::answers_to_appending_are_in_the_order_of_the_rows
         suite::message_log::appends_of_another_epoch_are_refused
-        suite::message_log::several_rows_for_one_log_become_one_for_all_their_reasons
+        suite::message_log::a_row_is_refused_unless_its_id_is_above_the_last
         suite::message_log::rows_are_found_by_correspondent
         suite::message_log::logs_are_listed_by_host_in_pages
         suite::message_log::an_erased_log_is_gone

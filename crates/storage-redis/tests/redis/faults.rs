@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_storage::message_log::MessageLog;
+use rookery_storage::message_log::LogReads as _;
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_redis::{Config, Durability};
 use tokio::runtime::Handle;

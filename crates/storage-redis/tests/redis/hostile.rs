@@ -1,7 +1,7 @@
 //! Values that mean something to Redis, to its scripts, or to hash tags, are only values here.
 
 use rookery_stanza::Jid;
-use rookery_storage::message_log::{Filter, MessageLog, PageQuery, Paged, Purpose};
+use rookery_storage::message_log::{Filter, LogReads as _, MessageLog, PageQuery, Paged, Purpose};
 use rookery_storage::{
     AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, Term,
 };
@@ -73,10 +73,10 @@ async fn every_byte_of_a_row_survives() {
     for (nth, payload) in (0..).zip(payloads) {
         let mut message = message(&romeo, nth);
         message.payload = payload.to_vec().into();
-        message.rows[0].with = Jid::parse("juliet@capulet.example/}{ \u{1F409} *").unwrap();
-        message.rows[0].purpose = Purpose::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
+        message.with = Jid::parse("juliet@capulet.example/}{ \u{1F409} *").unwrap();
+        message.purpose = Purpose::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
         append(&*lodging.store, message.clone()).await.unwrap();
-        let with = Some(message.rows[0].with.clone());
+        let with = Some(message.with.clone());
         let query = PageQuery {
             filter: Filter {
                 with,
@@ -91,7 +91,7 @@ async fn every_byte_of_a_row_survives() {
         let row = page.rows.last().unwrap();
         assert_eq!(
             (&row.payload, &row.purpose),
-            (&message.payload, &message.rows[0].purpose)
+            (&message.payload, &message.purpose)
         );
     }
 }

@@ -2,8 +2,9 @@
 
 use redis::Value;
 use rookery_storage::message_log::{
-    End, Filter, MessageLog, NewMessage, PageQuery, Paged, Retention, Row, Trimmed,
+    End, Filter, LogReads as _, MessageLog, PageQuery, Paged, Retention, Row, Trimmed,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 
 use crate::messages::{START, account, append, message};
 use crate::servers::Lodging;
@@ -12,21 +13,21 @@ const HOME: &str = "rookery:{romeo@montague.example}:home";
 const ROWS: &str = "rookery:{romeo@montague.example}:rows";
 
 /// A message of romeo's with Juliet, or with the Nurse if it has an odd number.
-fn with_either(count: u64) -> NewMessage {
+fn with_either(count: u64) -> Draft {
     let mut message = message(&account("romeo@montague.example"), count);
-    message.rows[0].with = correspondent(count).rows[0].with.clone();
+    message.with = correspondent(count).with.clone();
     message
 }
 
 /// What is asked for to see only those.
-fn correspondent(count: u64) -> NewMessage {
+fn correspondent(count: u64) -> Draft {
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     message(&account(names[usize::from(count % 2 == 1)]), count)
 }
 
 fn filter(count: u64) -> Filter {
     Filter {
-        with: Some(correspondent(count).rows[0].with.clone()),
+        with: Some(correspondent(count).with.clone()),
         ..Filter::default()
     }
 }
@@ -58,7 +59,7 @@ async fn rows_are_found_by_correspondent_however_many_came_since_the_last_questi
     // The second lot is more than is entered in one step.
     for (from, to) in [(0, 10), (10, 1300), (1300, 1301)] {
         let messages = (from..to).map(with_either).collect();
-        lodging.append(messages).await.unwrap();
+        lodging.append_drafts(messages).await.unwrap();
         for last in [to - 2, to - 1] {
             let found = received(&newest(&lodging, last).await);
             assert_eq!(found, [last - 4, last - 2, last]);

@@ -2,8 +2,9 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    Appended, IngressId, MessageLog, NewMessage, NewRow, Purpose, RowId,
+    Appended, IngressId, LogReads as _, MessageLog, Purpose, RowId,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{Credentials, ScramKeys, StoreError};
 
 /// When the first message is received, in milliseconds since 1970.
@@ -14,26 +15,21 @@ pub(crate) fn account(text: &str) -> BareJid {
 }
 
 /// A message for the archive of an account, and owed to it.
-pub(crate) fn message(account: &BareJid, count: u64) -> NewMessage {
-    NewMessage {
+pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
+    Draft {
         ingress: IngressId { session: 1, count },
         received: START + count,
         origin: None,
         payload: format!("<message id='{count}'/>").into(),
-        rows: vec![NewRow {
-            account: account.clone(),
-            epoch: 0,
-            with: account.clone().into(),
-            purpose: Purpose::Both(Vec::new()),
-        }],
+        account: account.clone(),
+        epoch: 0,
+        with: account.clone().into(),
+        purpose: Purpose::Both(Vec::new()),
     }
 }
 
-pub(crate) async fn append(
-    log: &impl MessageLog,
-    message: NewMessage,
-) -> Result<RowId, StoreError> {
-    match log.append(vec![message]).await?.as_slice() {
+pub(crate) async fn append(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
+    match log.append_drafts(vec![message]).await?.as_slice() {
         [Appended::At(id) | Appended::Repeat(id)] => Ok(*id),
         other => panic!("{other:?}"),
     }

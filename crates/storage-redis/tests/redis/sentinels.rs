@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use rookery_storage::message_log::MessageLog;
+use rookery_storage::message_log::LogReads as _;
 use rookery_storage_redis::{Config, Mode};
 
 use crate::messages::{account, append, message};

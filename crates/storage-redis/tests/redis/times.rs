@@ -2,7 +2,7 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    End, Filter, MessageLog, Page, PageQuery, Paged, Retention, Row,
+    End, Filter, LogReads as _, MessageLog, Page, PageQuery, Paged, Retention, Row,
 };
 
 use crate::messages::{START, account, append, message, owed};
@@ -35,7 +35,7 @@ async fn fill(lodging: &Lodging) -> Vec<Row> {
     for (count, (time, with)) in (0..).zip(TIMES.into_iter().zip(names.into_iter().cycle())) {
         let mut message = message(&romeo, count);
         message.received = START + time;
-        message.rows[0].with = Jid::parse(with).unwrap();
+        message.with = Jid::parse(with).unwrap();
         append(&*lodging.store, message).await.unwrap();
     }
     page(lodging, Filter::default(), End::Oldest, 100)

@@ -42,7 +42,7 @@ impl ExportAccounts for MemoryStore {
             });
             AccountCopy {
                 account: account.jid.clone(),
-                credentials: account.credentials.clone(),
+                entity: account.entity.clone(),
                 roster: account.roster(),
                 data: data.collect(),
             }
@@ -58,7 +58,7 @@ impl ImportAccounts for MemoryStore {
         if state.accounts.contains_key(&key) {
             return Ok(Created::Exists);
         }
-        let mut account = Account::new(copy.account, copy.credentials);
+        let mut account = Account::new(copy.account, copy.entity);
         let roster = copy.roster;
         (account.version, account.floor) = (roster.version, roster.floor);
         let items = roster.items.into_iter();

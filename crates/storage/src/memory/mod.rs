@@ -15,6 +15,7 @@ use crate::account::{AccountStore, Created};
 use crate::claims::ClaimStore;
 use crate::credentials::Credentials;
 use crate::data::{AccountState, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Term};
+use crate::entity::Entity;
 use crate::error::StoreError;
 use crate::roster::{Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Tombstone};
 
@@ -43,7 +44,7 @@ struct Key {
 #[derive(Debug)]
 struct Account {
     jid: BareJid,
-    credentials: Credentials,
+    entity: Entity,
     version: u64,
     floor: u64,
     items: BTreeMap<BareJid, RosterItem>,
@@ -126,28 +127,28 @@ impl ClaimStore for MemoryStore {
 
 #[async_trait]
 impl AccountStore for MemoryStore {
-    async fn create_accounts(
+    async fn create_entities(
         &self,
-        accounts: Vec<(BareJid, Credentials)>,
+        entities: Vec<(BareJid, Entity)>,
     ) -> Result<Vec<Created>, StoreError> {
         let mut state = self.state()?;
-        let create = |(jid, credentials): (BareJid, Credentials)| {
+        let create = |(jid, entity): (BareJid, Entity)| {
             let key = Key::of(&jid);
             if state.accounts.contains_key(&key) {
                 return Created::Exists;
             }
-            state.accounts.insert(key, Account::new(jid, credentials));
+            state.accounts.insert(key, Account::new(jid, entity));
             Created::New
         };
-        Ok(accounts.into_iter().map(create).collect())
+        Ok(entities.into_iter().map(create).collect())
     }
 
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
+    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
         let state = self.state()?;
         Ok(state
             .accounts
             .get(&Key::of(account))
-            .map(|account| account.credentials.clone()))
+            .map(|account| account.entity.clone()))
     }
 
     async fn set_credentials(
@@ -158,7 +159,7 @@ impl AccountStore for MemoryStore {
         let mut state = self.state()?;
         let account = state.accounts.get_mut(&Key::of(account));
         Ok(account
-            .map(|account| account.credentials = credentials)
+            .map(|account| account.entity = Entity::Account(credentials))
             .is_some())
     }
 
@@ -170,8 +171,10 @@ impl AccountStore for MemoryStore {
     ) -> Result<bool, StoreError> {
         let mut state = self.state()?;
         let account = state.accounts.get_mut(&Key::of(account));
-        let found = account.filter(|account| account.credentials == before);
-        Ok(found.map(|account| account.credentials = after).is_some())
+        let found = account.filter(|account| account.entity.credentials() == Some(&before));
+        Ok(found
+            .map(|account| account.entity = Entity::Account(after))
+            .is_some())
     }
 
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
@@ -312,10 +315,10 @@ impl Key {
 // === impl Account ===
 
 impl Account {
-    fn new(jid: BareJid, credentials: Credentials) -> Self {
+    fn new(jid: BareJid, entity: Entity) -> Self {
         Self {
             jid,
-            credentials,
+            entity,
             version: 0,
             floor: 0,
             items: BTreeMap::new(),

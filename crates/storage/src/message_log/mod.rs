@@ -8,14 +8,18 @@
 
 mod memory;
 mod query;
+mod reads;
 mod row;
-mod salts;
+mod writer;
 
 pub use memory::MemoryLog;
-pub use query::{End, Filter, Page, PageQuery, Paged, Retention, Span, Trimmed};
+pub use query::{
+    Batch, End, Filter, Page, PageQuery, Paged, Retention, RowSet, Scan, Span, Trimmed,
+};
+pub use reads::LogReads;
 pub use rookery_stanza::{IngressId, NotARowId, RowId};
 pub use row::{Appended, Header, NewMessage, NewRow, Origin, Purpose, Row};
-pub use salts::Salts;
+pub use writer::LogWriter;
 
 use std::fmt;
 
@@ -57,12 +61,12 @@ pub struct Tail {
     pub owed: u64,
 }
 
-/// The logs of all accounts.
+/// The logs of all entities: the port that an adapter implements.
 ///
-/// A log comes into being with its first row, or when it is opened; whether there is such an account is not its affair.
-/// Appends whose first rows are for the same account take effect in the order in which their futures are first polled; an
-/// account for which very much is appended at once waits for itself, and others do not wait for it. What was appended is
-/// seen by every read that begins after the answer.
+/// An adapter stores and scans. [`LogWriter`] generates the ids, and [`LogReads`] turns scans into pages.
+///
+/// A log is created by its first row or when it is opened, whether or not its entity exists. Appends to one log take effect in the
+/// order in which their futures are first polled. A read sees every append that was answered before it began.
 #[async_trait]
 pub trait MessageLog: Send + Sync + fmt::Debug {
     /// Makes the caller the home of the account: from now on only appends of this epoch are taken. The answer is
@@ -73,68 +77,44 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     /// next to nothing.
     async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError>;
 
-    /// Appends messages in order; one answer for each row, in the order of the messages and of their rows. Waits as
-    /// long as too much waits already, and then until all of it is durable. After an error any of the messages may have
-    /// been appended: asking again is answered with the rows of those that were.
-    async fn append(&self, messages: Vec<NewMessage>) -> Result<Vec<Appended>, StoreError>;
+    /// Appends rows in order, and returns one result for each when all are durable. Waits while the adapter's queue is full.
+    ///
+    /// After an error any of the rows may have been appended. Their ingress ids identify them when they are sent again.
+    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError>;
 
-    /// Whether a sync makes durable what came for all accounts, so that nobody loses who waits for all of it.
+    /// Whether one commit covers the rows of all entities, so that callers should batch across entities.
     fn syncs_together(&self) -> bool {
         false
-    }
-
-    /// The same as [`Self::append`] for accounts that each have little in it, and none of which waits for room of its own:
-    /// whoever asks sees to the order of what he appends both ways for one account.
-    async fn append_together(
-        &self,
-        messages: Vec<NewMessage>,
-    ) -> Result<Vec<Appended>, StoreError> {
-        self.append(messages).await
     }
 
     /// Makes rows not owed. Seen at once and made durable a little later: a crash may undo it, so that a message is
     /// delivered again. Ids that are unknown or not owed are passed over.
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError>;
 
-    /// Up to `limit` rows that are owed, in order, those after `after`: as many as [`PAGE_BYTES`] allow.
-    async fn read_owed(
+    /// The first rows of a scan, at most `limit`.
+    ///
+    /// It may return fewer, but at least one if there is one, and must stop soon after their payloads reach `bytes`.
+    async fn scan(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        scan: Scan,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError>;
+        bytes: usize,
+    ) -> Result<Batch, StoreError>;
 
-    /// Up to `limit` of these rows without their payloads (XEP-0013 §2.3), however large those are.
-    async fn list_owed(
+    /// The rows with the first of these ids, in their order; `None` for one that is not in `set`.
+    ///
+    /// It answers at least the first id, and must stop soon after the payloads reach `bytes`.
+    async fn get(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, StoreError>;
+        set: RowSet,
+        ids: &[RowId],
+        bytes: usize,
+    ) -> Result<Vec<Option<Row>>, StoreError>;
 
     /// How many bytes the messages have that are owed, to within a few hundred for each. Costs as much as there are.
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError>;
-
-    /// The owed rows with these ids, in their order; nothing in place of one that is not owed. The answer ends early, as a
-    /// page does, with the row with which it is as large as [`PAGE_BYTES`] allow: then the rest is to be asked for.
-    async fn owed_rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError>;
-
-    /// Up to `limit` rows of the archive whose messages have this origin, newest first, among the [`ORIGINS`] newest that
-    /// were exchanged with `with`, whatever its resource. Others may be among them: their ids tell them apart.
-    async fn by_origin(
-        &self,
-        account: &BareJid,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Result<Vec<Row>, StoreError>;
-
-    /// A page of the archive, which is no larger than [`PAGE_BYTES`] allow.
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError>;
 
     /// How many rows of the archive match, counted up to `limit`.
     async fn count(
@@ -143,14 +123,6 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         filter: Filter,
         limit: usize,
     ) -> Result<usize, StoreError>;
-
-    /// The rows of the archive with these ids, in their order; nothing in place of one that is not there. The answer ends
-    /// early as that of [`Self::owed_rows`] does.
-    async fn rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError>;
 
     /// The first and the last row of the archive, if it has any.
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError>;

@@ -1,8 +1,8 @@
 //! Questions to an archive, and their answers.
 
-use rookery_stanza::Jid;
+use rookery_stanza::{BareJid, Jid};
 
-use super::{Row, RowId};
+use super::{Origin, Row, RowId};
 
 /// Which rows of an archive match. The default matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +24,53 @@ pub enum End {
     Oldest,
     /// The newest rows: paging backwards.
     Newest,
+}
+
+/// The two sets that a row can belong to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowSet {
+    /// The archive.
+    Archived,
+    /// The rows that no recipient has confirmed.
+    Owed,
+}
+
+/// Which rows an adapter reads, and in which order. The ids are exclusive bounds, and need not exist.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scan {
+    /// Owed rows, oldest first.
+    Owed {
+        /// The lower bound.
+        after: Option<RowId>,
+    },
+    /// Rows of the archive.
+    Archive {
+        /// Which rows match.
+        filter: Filter,
+        /// The lower bound.
+        after: Option<RowId>,
+        /// The upper bound.
+        before: Option<RowId>,
+        /// The end that comes first.
+        end: End,
+    },
+    /// Rows of the archive with this origin, newest first, among the [`ORIGINS`](super::ORIGINS) newest with a correspondent.
+    /// This scan cannot be continued, so it must not end early.
+    Origin {
+        /// The correspondent.
+        with: BareJid,
+        /// The digest of the message's `id`.
+        origin: Origin,
+    },
+}
+
+/// The first rows of a [`Scan`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Batch {
+    /// The rows, in the order of the scan.
+    pub rows: Vec<Row>,
+    /// Whether the scan has no further rows.
+    pub is_last: bool,
 }
 
 /// A question for a page of an archive.

@@ -21,20 +21,21 @@ pub enum Purpose {
     Both(Vec<String>),
 }
 
-/// A message to append: one payload, and a row for each account whose log it goes into.
+/// A message that a home wants to store in its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessage {
-    /// What a repeat is recognised by.
+    /// Identifies a duplicate.
     pub ingress: IngressId,
     /// When the server received it, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// What it is found by when its sender names it; nothing when he never can.
+    /// The digest of its `id`, if its sender can retract it.
     pub origin: Option<Origin>,
-    /// The message. The log does not know what is in it.
+    /// The correspondent; a full JID if the resource is known.
+    pub with: Jid,
+    /// Why it is kept.
+    pub purpose: Purpose,
+    /// The stanza. The log does not parse it.
     pub payload: Bytes,
-    /// Its rows. Several for one account become one, which is kept for all their reasons and is with whom the first of
-    /// them is; the others are answered as repeats.
-    pub rows: Vec<NewRow>,
 }
 
 // === impl NewMessage ===
@@ -47,17 +48,17 @@ impl NewMessage {
     }
 }
 
-/// A row to append to the log of an account.
+/// A message with its place in a log, as a [`LogWriter`](super::LogWriter) makes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRow {
-    /// Whose log.
+    /// The owner of the log.
     pub account: BareJid,
-    /// The epoch of the account's home.
+    /// The epoch of its home.
     pub epoch: u64,
-    /// With whom the message was exchanged; full if the resource is known.
-    pub with: Jid,
-    /// Why it is kept.
-    pub purpose: Purpose,
+    /// The id of the row.
+    pub id: RowId,
+    /// The message.
+    pub message: NewMessage,
 }
 
 /// What came of appending a row.
@@ -71,6 +72,11 @@ pub enum Appended {
     Fenced {
         /// The epoch of the log.
         epoch: u64,
+    },
+    /// The id is not above the last one of the log, because the home missed a write. Nothing was appended.
+    OutOfOrder {
+        /// The last id of the log.
+        last: RowId,
     },
 }
 
@@ -155,22 +161,6 @@ impl Purpose {
             (false, Some(routed)) => Some(Self::Delivery(routed)),
             (false, None) => None,
         }
-    }
-
-    /// Both reasons at once.
-    #[must_use]
-    pub fn and(self, other: &Self) -> Self {
-        let archived = self.is_archived() || other.is_archived();
-        let mut routed = self.routed().map(<[String]>::to_vec);
-        if let Some(others) = other.routed() {
-            let all = routed.get_or_insert_default();
-            for resource in others {
-                if !all.contains(resource) {
-                    all.push(resource.clone());
-                }
-            }
-        }
-        Self::of(archived, routed).unwrap_or(self)
     }
 
     /// Whether the row is in the archive.

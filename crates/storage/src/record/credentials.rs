@@ -1,9 +1,11 @@
-//! The record of what an account authenticates with.
+//! The record of an entity: its kind, and the credentials of an account.
 
-use prost::Message;
+use prost::{Enumeration, Message};
+use rookery_stanza::BareJid;
 
 use super::{Record, RecordError};
 use crate::credentials::{Credentials, ScramKeys};
+use crate::{Entity, StoreError};
 
 #[derive(Clone, PartialEq, Message)]
 struct KeysMessage {
@@ -25,6 +27,50 @@ struct CredentialsMessage {
     sha256: Option<KeysMessage>,
     #[prost(message, optional, tag = "3")]
     sha512: Option<KeysMessage>,
+    /// Written only where there are no keys, so that the record of an account stays byte for byte what earlier versions wrote.
+    #[prost(enumeration = "Kind", tag = "4")]
+    kind: i32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+#[repr(i32)]
+enum Kind {
+    Unspecified = 0,
+    Account = 1,
+    Room = 2,
+    PubSub = 3,
+}
+
+impl Record for CredentialsMessage {
+    const NAME: &'static str = Credentials::NAME;
+    const VERSION: u32 = Credentials::VERSION;
+
+    fn encode_body(&self) -> Vec<u8> {
+        self.encode_to_vec()
+    }
+
+    fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
+        Ok(Self::decode(body)?)
+    }
+}
+
+impl CredentialsMessage {
+    fn has_keys(&self) -> bool {
+        self.sha1.is_some() || self.sha256.is_some() || self.sha512.is_some()
+    }
+
+    fn into_credentials(self) -> Result<Credentials, RecordError> {
+        // Keys that are missing are not written.
+        let read = |keys: Option<KeysMessage>| match keys.map(ScramKeys::from) {
+            Some(keys) if keys.is_missing() => Err(RecordError::Field("keys are not whole")),
+            keys => Ok(keys.unwrap_or_default()),
+        };
+        Ok(Credentials {
+            sha1: read(self.sha1)?,
+            sha256: read(self.sha256)?,
+            sha512: read(self.sha512)?,
+        })
+    }
 }
 
 // === impl Credentials ===
@@ -35,27 +81,56 @@ impl Record for Credentials {
 
     fn encode_body(&self) -> Vec<u8> {
         let written = |keys: &ScramKeys| (!keys.is_missing()).then(|| KeysMessage::from(keys));
-        let message = CredentialsMessage {
+        let mut message = CredentialsMessage {
             sha1: written(&self.sha1),
             sha256: written(&self.sha256),
             sha512: written(&self.sha512),
+            kind: Kind::Unspecified.into(),
         };
+        if !message.has_keys() {
+            message.set_kind(Kind::Account);
+        }
         message.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let message = CredentialsMessage::decode(body)?;
-        // Keys that are missing are not written.
-        let read = |keys: Option<KeysMessage>| match keys.map(ScramKeys::from) {
-            Some(keys) if keys.is_missing() => Err(RecordError::Field("keys are not whole")),
-            keys => Ok(keys.unwrap_or_default()),
+        CredentialsMessage::decode(body)?.into_credentials()
+    }
+}
+
+// === impl Entity ===
+
+impl Entity {
+    /// Its record.
+    pub fn to_record(&self) -> Vec<u8> {
+        let kind = match self {
+            Self::Account(credentials) => return credentials.to_record(),
+            Self::Room => Kind::Room,
+            Self::PubSub => Kind::PubSub,
         };
-        // Rooms and pubsub services are stored as accounts without any keys.
-        Ok(Self {
-            sha1: read(message.sha1)?,
-            sha256: read(message.sha256)?,
-            sha512: read(message.sha512)?,
-        })
+        let mut message = CredentialsMessage::default();
+        message.set_kind(kind);
+        message.to_record()
+    }
+
+    /// Reads the record of the entity at `address`.
+    ///
+    /// # Errors
+    /// The record is damaged, or a newer version wrote it.
+    pub fn from_record(address: &BareJid, record: &[u8]) -> Result<Self, StoreError> {
+        let message = CredentialsMessage::from_record(record)?;
+        let entity = match Kind::try_from(message.kind) {
+            // Earlier versions wrote no kind. Their rooms and services have no keys.
+            Ok(Kind::Unspecified) if !message.has_keys() => Ok(match address.local() {
+                Some(_) => Self::Room,
+                None => Self::PubSub,
+            }),
+            Ok(Kind::Unspecified | Kind::Account) => message.into_credentials().map(Self::Account),
+            Ok(Kind::Room) => Ok(Self::Room),
+            Ok(Kind::PubSub) => Ok(Self::PubSub),
+            Err(_) => Err(RecordError::Field("its kind is unknown")),
+        };
+        entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", Credentials::NAME)))
     }
 }
 
@@ -80,5 +155,35 @@ impl From<KeysMessage> for ScramKeys {
             stored_key: message.stored_key,
             server_key: message.server_key,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(address: &str, record: &[u8]) -> Result<Entity, StoreError> {
+        Entity::from_record(&BareJid::parse(address).unwrap(), record)
+    }
+
+    #[test]
+    fn each_kind_is_read_as_it_was_written() {
+        let without_keys = Entity::Account(Credentials::default());
+        for entity in [without_keys, Entity::Room, Entity::PubSub] {
+            assert_eq!(read("hall@a.example", &entity.to_record()), Ok(entity));
+        }
+    }
+
+    #[test]
+    fn the_kind_of_an_earlier_record_without_keys_follows_from_its_address() {
+        let earlier = [0x08, 0x01];
+        assert_eq!(read("hall@rooms.example", &earlier), Ok(Entity::Room));
+        assert_eq!(read("pubsub.example", &earlier), Ok(Entity::PubSub));
+    }
+
+    #[test]
+    fn an_unknown_kind_is_refused() {
+        let later = read("hall@a.example", &[0x08, 0x01, 0x12, 0x02, 0x20, 0x09]);
+        assert!(matches!(later, Err(StoreError::Corrupt(_))), "{later:?}");
     }
 }

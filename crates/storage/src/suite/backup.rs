@@ -11,10 +11,11 @@ use crate::credentials::Credentials;
 use crate::data::{DataUpdate, DataWrite, DataWritten, Term};
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, Filter, IngressId, MessageLog, NewMessage, NewRow, Opened, Origin, PAGE_BYTES,
-    PageQuery, Purpose, RowId, Tail,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, PAGE_BYTES, PageQuery,
+    Purpose, RowId, Tail,
 };
 use crate::roster::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
+use crate::suite::{AppendDrafts as _, Draft};
 use crate::{Fence, Store};
 
 /// When the first message of each rule is received.
@@ -65,9 +66,9 @@ fn romeo() -> BareJid {
 }
 
 /// A message for Romeo from Juliet, received `mark` milliseconds after the start.
-fn message(mark: u64, purpose: Purpose) -> NewMessage {
+fn message(mark: u64, purpose: Purpose) -> Draft {
     let from = "juliet@capulet.example/balcony";
-    NewMessage {
+    Draft {
         ingress: IngressId {
             session: 7,
             count: mark,
@@ -75,17 +76,15 @@ fn message(mark: u64, purpose: Purpose) -> NewMessage {
         received: START + mark,
         origin: Some(Origin::of(&format!("message {mark}"))),
         payload: format!("<message><body>{mark}</body></message>").into(),
-        rows: vec![NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: Jid::parse(from).unwrap_or_else(|_| romeo().to_jid()),
-            purpose,
-        }],
+        account: romeo(),
+        epoch: 0,
+        with: Jid::parse(from).unwrap_or_else(|_| romeo().to_jid()),
+        purpose,
     }
 }
 
-async fn add(log: &dyn MessageLog, message: NewMessage) -> Result<RowId, StoreError> {
-    match log.append(vec![message]).await?.as_slice() {
+async fn add(log: &dyn MessageLog, message: Draft) -> Result<RowId, StoreError> {
+    match log.append_drafts(vec![message]).await?.as_slice() {
         [Appended::At(id)] => Ok(*id),
         other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
     }

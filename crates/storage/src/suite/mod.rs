@@ -4,8 +4,11 @@ pub mod accounts;
 pub mod backup;
 pub mod claims;
 pub mod data;
+mod drafts;
 pub mod message_log;
 pub mod rosters;
+
+pub use drafts::{AppendDrafts, Draft};
 
 use rookery_stanza::BareJid;
 

@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 use rookery_stanza::{BareJid, RowId};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, Header, MessageLog, NewMessage, Opened, Origin, PageQuery, Paged, Retention,
-    Row, Span, Tail, Trimmed,
+    Appended, Batch, Filter, MessageLog, NewRow, Opened, Retention, Row, RowSet, Scan, Span, Tail,
+    Trimmed,
 };
 use tokio::time::{Instant, sleep};
 
-use super::Life;
+use super::{HOST, Life};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 use crate::history::History;
@@ -46,8 +46,7 @@ pub(super) struct Log {
     history: Arc<History>,
     life: Arc<Life>,
     disk: Arc<Disk>,
-    /// Appends for one account take effect in the order in which they were asked for; so do those that come together for
-    /// several.
+    /// Appends take effect in order: those of each room, and those of all accounts, which share batches.
     turns: Mutex<BTreeMap<Option<BareJid>, Arc<tokio::sync::Mutex<()>>>>,
     /// When the log last noted something for an account.
     noted: Mutex<BTreeMap<BareJid, Instant>>,
@@ -149,9 +148,9 @@ impl Log {
         }
     }
 
-    async fn add(&self, turn: Option<BareJid>, messages: Vec<NewMessage>) -> Answer<Vec<Appended>> {
+    async fn add(&self, messages: Vec<NewRow>) -> Answer<Vec<Appended>> {
         let history = &*self.history;
-        let Some(first) = messages.first().and_then(|message| message.rows.first()) else {
+        let Some(first) = messages.first() else {
             return Ok(Vec::new());
         };
         let first = first.account.clone();
@@ -165,7 +164,8 @@ impl Log {
             unanswered.answered(&appended);
             return Ok(appended);
         }
-        let turn = Arc::clone(self.turns.lock().entry(turn).or_default());
+        let room = (first.domain() != HOST).then(|| first.clone());
+        let turn = Arc::clone(self.turns.lock().entry(room).or_default());
         if turn.try_lock().is_err() {
             history.met(Hazard::SeveralAppends);
         }
@@ -187,8 +187,7 @@ impl Log {
         if self.life.is_over() {
             history.met(Hazard::CrashWithAppendUnanswered);
             history.met(Hazard::UnansweredAppendSurvived);
-            let mut rows = messages.iter().flat_map(|message| &message.rows);
-            if rows.any(|row| row.purpose.is_owed()) {
+            if messages.iter().any(|row| row.message.purpose.is_owed()) {
                 history.met(Hazard::CrashBetweenAppendAndDelivery);
             }
             pending::<()>().await;
@@ -208,10 +207,20 @@ impl Log {
         }
     }
 
-    fn make(&self, mut messages: Vec<NewMessage>) -> Vec<Appended> {
+    fn make(&self, mut messages: Vec<NewRow>) -> Vec<Appended> {
         let is_backwards = self.history.has(Mistake::AppendBackwards);
         if is_backwards {
+            // An adapter that also swaps the ids, or the log would refuse the rows.
+            let ids: Vec<RowId> = messages.iter().map(|row| row.id).collect();
             messages.reverse();
+            if messages
+                .iter()
+                .all(|row| row.account == messages[0].account)
+            {
+                for (row, id) in messages.iter_mut().zip(ids) {
+                    row.id = id;
+                }
+            }
         }
         let mut appended = self.disk.append(messages.clone(), true);
         let fenced = appended.iter().find_map(|row| match row {
@@ -221,13 +230,13 @@ impl Log {
         if let Some(epoch) = fenced {
             self.history.met(Hazard::AppendFencedOff);
             if self.history.has(Mistake::ForgetEpochs) {
-                let rows = messages.iter_mut().flat_map(|message| &mut message.rows);
-                rows.for_each(|row| row.epoch = epoch);
+                for row in &mut messages {
+                    row.epoch = epoch;
+                }
                 appended = self.disk.append(messages.clone(), true);
             }
         }
-        let rows = messages.iter().flat_map(|message| &message.rows);
-        for (row, appended) in rows.zip(&appended) {
+        for (row, appended) in messages.iter().zip(&appended) {
             if let Appended::At(_) = appended {
                 self.history.promises().writes(self.life.node, &row.account);
             }
@@ -236,6 +245,41 @@ impl Log {
             appended.reverse();
         }
         appended
+    }
+
+    async fn scan_owed(
+        &self,
+        account: &BareJid,
+        after: Option<RowId>,
+        limit: usize,
+    ) -> Answer<Batch> {
+        let history = &*self.history;
+        if self.noted.lock().get(account) == Some(&Instant::now()) {
+            history.met(Hazard::ReadWaitedForConfirmation);
+        }
+        let fault = Fault::of(history, "read", account);
+        history.promises().note(|| {
+            format!(
+                "   {account} is read by node {} after {after:?}: {fault:?}",
+                self.life.node
+            )
+        });
+        let mut rows = self.disk.read_owed(account, after, limit);
+        let is_last = rows.len() < limit;
+        pause(history, "read", account).await;
+        if fault.hangs() {
+            history.met(Hazard::StoreHung);
+            history.promises().waits_in_vain(account);
+            sleep(Fault::HANGS_FOR).await;
+        }
+        self.life.goes_on().await;
+        if fault.fails() {
+            history.met(Hazard::ReadFailed);
+            history.promises().is_late(account);
+            return Err(Fault::error());
+        }
+        self.plant_in_page(&mut rows);
+        Ok(Batch { rows, is_last })
     }
 
     fn plant_in_page(&self, page: &mut Vec<Row>) {
@@ -277,18 +321,12 @@ impl MessageLog for Log {
         self.disk.log().tail(account).await
     }
 
-    async fn append(&self, messages: Vec<NewMessage>) -> Answer<Vec<Appended>> {
-        let first = messages.first().and_then(|message| message.rows.first());
-        let account = first.map(|row| row.account.clone());
-        self.add(account, messages).await
+    async fn append(&self, messages: Vec<NewRow>) -> Answer<Vec<Appended>> {
+        self.add(messages).await
     }
 
     fn syncs_together(&self) -> bool {
         true
-    }
-
-    async fn append_together(&self, messages: Vec<NewMessage>) -> Answer<Vec<Appended>> {
-        self.add(None, messages).await
     }
 
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Answer<()> {
@@ -320,78 +358,35 @@ impl MessageLog for Log {
         Ok(())
     }
 
-    async fn read_owed(
+    async fn scan(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        scan: Scan,
         limit: usize,
-    ) -> Answer<Vec<Row>> {
-        let history = &*self.history;
-        if self.noted.lock().get(account) == Some(&Instant::now()) {
-            history.met(Hazard::ReadWaitedForConfirmation);
+        bytes: usize,
+    ) -> Answer<Batch> {
+        match scan {
+            Scan::Owed { after } => self.scan_owed(account, after, limit).await,
+            scan => self.disk.log().scan(account, scan, limit, bytes).await,
         }
-        let fault = Fault::of(history, "read", account);
-        history.promises().note(|| {
-            format!(
-                "   {account} is read by node {} after {after:?}: {fault:?}",
-                self.life.node
-            )
-        });
-        let mut page = self.disk.read_owed(account, after, limit);
-        pause(history, "read", account).await;
-        if fault.hangs() {
-            history.met(Hazard::StoreHung);
-            history.promises().waits_in_vain(account);
-            sleep(Fault::HANGS_FOR).await;
-        }
-        self.life.goes_on().await;
-        if fault.fails() {
-            history.met(Hazard::ReadFailed);
-            history.promises().is_late(account);
-            return Err(Fault::error());
-        }
-        self.plant_in_page(&mut page);
-        Ok(page)
     }
 
-    async fn list_owed(
+    async fn get(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Answer<Vec<Header>> {
-        self.disk.log().list_owed(account, after, limit).await
+        set: RowSet,
+        ids: &[RowId],
+        bytes: usize,
+    ) -> Answer<Vec<Option<Row>>> {
+        self.disk.log().get(account, set, ids, bytes).await
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Answer<u64> {
         self.disk.log().owed_bytes(account).await
     }
 
-    async fn owed_rows(&self, account: &BareJid, ids: Vec<RowId>) -> Answer<Vec<Option<Row>>> {
-        self.disk.log().owed_rows(account, ids).await
-    }
-
-    async fn by_origin(
-        &self,
-        account: &BareJid,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Answer<Vec<Row>> {
-        let log = self.disk.log();
-        log.by_origin(account, with, origin, limit).await
-    }
-
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Answer<Paged> {
-        self.disk.log().page(account, query).await
-    }
-
     async fn count(&self, account: &BareJid, filter: Filter, limit: usize) -> Answer<usize> {
         self.disk.log().count(account, filter, limit).await
-    }
-
-    async fn rows(&self, account: &BareJid, ids: Vec<RowId>) -> Answer<Vec<Option<Row>>> {
-        self.disk.log().rows(account, ids).await
     }
 
     async fn span(&self, account: &BareJid) -> Answer<Option<Span>> {

@@ -8,7 +8,7 @@ use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MessageLog as _, Opened};
 use rookery_storage::{
     AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
-    Fence, RosterStore, RosterUpdate, StoreError, Term,
+    Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
 };
 
 use super::log::{Fault, pause};
@@ -117,12 +117,12 @@ impl RosterStore for Store {
 
 #[async_trait]
 impl AccountStore for Store {
-    async fn create_accounts(&self, accounts: Vec<(BareJid, Credentials)>) -> Answer<Vec<Created>> {
-        self.memory.create_accounts(accounts).await
+    async fn create_entities(&self, entities: Vec<(BareJid, Entity)>) -> Answer<Vec<Created>> {
+        self.memory.create_entities(entities).await
     }
 
-    async fn credentials(&self, account: &BareJid) -> Answer<Option<Credentials>> {
-        self.memory.credentials(account).await
+    async fn entity(&self, account: &BareJid) -> Answer<Option<Entity>> {
+        self.memory.entity(account).await
     }
 
     async fn set_credentials(&self, account: &BareJid, credentials: Credentials) -> Answer<bool> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_stanza::{BareJid, RowId};
-use rookery_storage::message_log::NewMessage;
+use rookery_storage::message_log::NewRow;
 use tokio::time::Instant;
 
 use super::{Promises, Sent, StreamId};
@@ -24,16 +24,12 @@ pub(crate) struct Appending {
 
 impl Promises {
     /// The log is asked to append these messages.
-    pub(crate) fn appending(&self, messages: &[NewMessage]) -> Vec<Appending> {
-        let rows = messages.iter().flat_map(|message| {
-            let number = reading::number_in(&message.payload);
-            message.rows.iter().map(move |row| (number, row))
-        });
-        let rows = rows.map(|(number, row)| Appending {
+    pub(crate) fn appending(&self, messages: &[NewRow]) -> Vec<Appending> {
+        let rows = messages.iter().map(|row| Appending {
             account: row.account.clone(),
-            number,
-            is_owed: row.purpose.is_owed(),
-            to: self.routed(&row.account, &row.purpose),
+            number: reading::number_in(&row.message.payload),
+            is_owed: row.message.purpose.is_owed(),
+            to: self.routed(&row.account, &row.message.purpose),
         });
         rows.collect()
     }

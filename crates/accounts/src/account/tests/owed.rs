@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use rookery_delivery::Delivery;
 use rookery_stanza::RowId;
-use rookery_storage::message_log::{MessageLog, PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
 
 use super::world::{World, bare, write};
 use crate::config::Config;

@@ -6,8 +6,9 @@ use rookery_stanza::payload::archive::Finish;
 use rookery_stanza::payload::result_set::SetRequest;
 use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
-    self, Appended, IngressId, MemoryLog, MessageLog, NewMessage, NewRow, Purpose,
+    self, Appended, IngressId, LogReads as _, MemoryLog, MessageLog, Purpose,
 };
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;
@@ -70,7 +71,7 @@ impl Archive {
     }
 
     fn append_payload(&mut self, number: u64, with: &str, purpose: Purpose, payload: String) {
-        let message = NewMessage {
+        let message = Draft {
             ingress: IngressId {
                 session: 1,
                 count: number,
@@ -78,16 +79,14 @@ impl Archive {
             received: START + number * SECOND,
             origin: None,
             payload: payload.into(),
-            rows: vec![NewRow {
-                account: juliet(),
-                epoch: 0,
-                with: jid(with),
-                purpose,
-            }],
+            account: juliet(),
+            epoch: 0,
+            with: jid(with),
+            purpose,
         };
         let appended = self
             .runtime
-            .block_on(self.log.append(vec![message]))
+            .block_on(self.log.append_drafts(vec![message]))
             .unwrap();
         match appended[..] {
             [Appended::At(id)] => self.ids.push(id),

@@ -24,7 +24,7 @@ use super::{counts, failed, verify};
 use crate::cli::exit::Failure;
 use crate::cli::output;
 use crate::config::{self, Config, StoreKind};
-use crate::run::{self, DataDirectory, StartError, Stores};
+use crate::run::{self, Adapter, DataDirectory, StartError, Stores};
 
 /// Where the new files are until all of them are whole.
 const BESIDE: &str = "restoring";
@@ -140,15 +140,15 @@ impl<'a> Restoring<'a> {
     }
 
     async fn put(&self, stores: &Stores, directory: &DataDirectory) -> Result<Restored, Failure> {
-        let target = match stores {
-            Stores::Embedded(store, log) => Target {
+        let target = match stores.adapter() {
+            Adapter::Embedded(store, log) => Target {
                 accounts: &**store,
                 logs: &**log,
                 put_accounts: &**store,
                 put_logs: &**log,
                 files: None,
             },
-            Stores::Redis(redis) => {
+            Adapter::Redis(redis) => {
                 let hosts = redis.hosts().await;
                 let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
                 if self.only == Only::All && !hosts.is_empty() {

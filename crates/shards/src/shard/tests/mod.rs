@@ -16,13 +16,14 @@ use rookery_accounts::Config;
 use rookery_delivery::{BindTerms, Close, Credit, Homes, Overloaded};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{IngressId, MessageLog, NewMessage, NewRow, Opened, Purpose};
+use rookery_storage::message_log::{IngressId, LogReads as _, MessageLog, Opened, Purpose};
+use rookery_storage::suite::{AppendDrafts as _, Draft};
 
 use net::{Client, Net, ONE, parse, run, taken};
 
 /// A message that an account is owed.
-fn kept(account: &BareJid, xml: &str) -> NewMessage {
-    NewMessage {
+fn kept(account: &BareJid, xml: &str) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 1,
             count: 1,
@@ -30,12 +31,10 @@ fn kept(account: &BareJid, xml: &str) -> NewMessage {
         received: 0,
         origin: None,
         payload: xml.to_owned().into(),
-        rows: vec![NewRow {
-            account: account.clone(),
-            epoch: 0,
-            with: account.to_jid(),
-            purpose: Purpose::Delivery(vec![]),
-        }],
+        account: account.clone(),
+        epoch: 0,
+        with: account.to_jid(),
+        purpose: Purpose::Delivery(vec![]),
     }
 }
 
@@ -126,7 +125,7 @@ fn messages_that_were_kept_before_the_account_was_read_count_towards_the_limit_o
             &away,
             &chat(away.as_str(), 0).replace('0', &"0".repeat(1990)),
         );
-        net.log.append(vec![message]).await.unwrap();
+        net.log.append_drafts(vec![message]).await.unwrap();
         net.submit(&romeo, &[&chat(away.as_str(), 1)]);
         net.is_settled().await;
         assert_eq!(net.owed(&away).await, 1, "the other is only in the archive");
@@ -284,7 +283,7 @@ fn a_message_that_the_store_kept_although_it_failed_is_found_by_the_next_client_
         net.log.fail(None);
         let appended = net
             .log
-            .append(vec![kept(&account, &note(account.as_str(), 1))]);
+            .append_drafts(vec![kept(&account, &note(account.as_str(), 1))]);
         appended.await.unwrap();
         net.submit(&juliet, &["<presence/>"]);
         assert!(juliet.next().await.starts_with("<presence"));

@@ -5,7 +5,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{
     AccountState, AccountStore, Created, Credentials, DataStore, DataUpdate, DataWritten, Datum,
-    Fence, RosterStore, RosterUpdate, StoreError, Term,
+    Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
 };
 use tokio::sync::watch;
 
@@ -39,15 +39,15 @@ impl SlowStore {
 
 #[async_trait]
 impl AccountStore for SlowStore {
-    async fn create_accounts(
+    async fn create_entities(
         &self,
-        accounts: Vec<(BareJid, Credentials)>,
+        entities: Vec<(BareJid, Entity)>,
     ) -> Result<Vec<Created>, StoreError> {
-        self.memory.create_accounts(accounts).await
+        self.memory.create_entities(entities).await
     }
 
-    async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
-        self.memory.credentials(account).await
+    async fn entity(&self, account: &BareJid) -> Result<Option<Entity>, StoreError> {
+        self.memory.entity(account).await
     }
 
     async fn set_credentials(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_accounts::Config;
-use rookery_storage::message_log::{MessageLog, PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
 
 use super::net::{Net, run};
 

@@ -1,5 +1,4 @@
-//! Message logs in memory: the model that the suite is written against. They forget everything when dropped, and
-//! their ids can be guessed.
+//! Message logs in memory: the model that the suite is written against. They forget everything when dropped.
 
 mod backup;
 
@@ -11,9 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    Appended, End, Filter, Header, IngressId, MessageLog, NewMessage, NewRow, ORIGINS, Opened,
-    Origin, PAGE_BYTES, Page, PageQuery, Paged, Purpose, REMEMBERED, Retention, Row, RowId, Span,
-    Tail, Trimmed,
+    Appended, Batch, End, Filter, IngressId, MessageLog, NewRow, ORIGINS, Opened, Origin, Purpose,
+    REMEMBERED, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
 };
 use crate::error::StoreError;
 
@@ -27,7 +25,6 @@ pub struct MemoryLog {
 struct State {
     failure: Option<StoreError>,
     logs: BTreeMap<BareJid, Log>,
-    salt: u64,
 }
 
 /// The log of one account.
@@ -47,26 +44,18 @@ struct MemoryRow {
     owed: bool,
 }
 
-/// The first of the rows, until their payloads are enough for a page.
-fn some(rows: impl Iterator<Item = Row>) -> Vec<Row> {
-    let mut bytes = 0;
-    let within = |row: &Row| {
-        let before = bytes;
-        bytes += row.payload.len();
-        before < PAGE_BYTES
-    };
-    rows.take_while(within).collect()
-}
+/// Rows that one read returns at most. Few, so that every test exercises the paging above the port.
+const BATCH: usize = 40;
 
-/// What is read for the first of the ids, until the payloads are enough for a page.
-fn some_of(ids: Vec<RowId>, read: impl Fn(RowId) -> Option<Row>) -> Vec<Option<Row>> {
-    let mut bytes = 0;
-    let within = |row: &Option<Row>| {
-        let before = bytes;
-        bytes += row.as_ref().map_or(0, |row| row.payload.len());
-        before < PAGE_BYTES
-    };
-    ids.into_iter().map(read).take_while(within).collect()
+/// The first of the rows, until their payloads reach `bytes`.
+fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: usize) -> Batch {
+    let (mut rest, mut rows, mut size) = (rows.peekable(), Vec::new(), 0);
+    while let Some(kept) = rest.next_if(|_| rows.len() < limit && size < bytes) {
+        size += kept.row.payload.len();
+        rows.extend(kept.read());
+    }
+    let is_last = rest.peek().is_none();
+    Batch { rows, is_last }
 }
 
 // === impl MemoryLog ===
@@ -116,19 +105,9 @@ impl MessageLog for MemoryLog {
         self.ask(account, Log::tail)
     }
 
-    async fn append(&self, messages: Vec<NewMessage>) -> Result<Vec<Appended>, StoreError> {
+    async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError> {
         let mut state = self.state()?;
-        let mut answers = Vec::new();
-        for message in &messages {
-            let mut fresh = Vec::new();
-            for row in &message.rows {
-                // No two are equal, which is all that a test needs.
-                state.salt = state.salt.wrapping_add(0x9e37_79b9_7f4a_7c15);
-                let salt = state.salt;
-                answers.push(state.append(message, row, salt, &mut fresh));
-            }
-        }
-        Ok(answers)
+        Ok(rows.into_iter().map(|row| state.append(row)).collect())
     }
 
     fn syncs_together(&self) -> bool {
@@ -145,60 +124,36 @@ impl MessageLog for MemoryLog {
         Ok(())
     }
 
-    async fn read_owed(
+    async fn scan(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
+        scan: Scan,
         limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        self.ask(account, |log| some(log.owed(after).take(limit)))
+        bytes: usize,
+    ) -> Result<Batch, StoreError> {
+        self.ask(account, |log| log.scan(scan, limit, bytes))
     }
 
-    async fn list_owed(
+    async fn get(
         &self,
         account: &BareJid,
-        after: Option<RowId>,
-        limit: usize,
-    ) -> Result<Vec<Header>, StoreError> {
+        set: RowSet,
+        ids: &[RowId],
+        _: usize,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        let is_in_set = |kept: &&MemoryRow| match set {
+            RowSet::Archived => kept.archived,
+            RowSet::Owed => kept.owed,
+        };
         self.ask(account, |log| {
-            log.owed(after).take(limit).map(Row::into_header).collect()
+            let read = |id| log.rows.get(id).filter(is_in_set)?.read();
+            ids.iter().take(BATCH).map(read).collect()
         })
     }
 
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError> {
-        let size = |row: Row| row.payload.len() as u64;
+        let size = |kept: &MemoryRow| kept.row.payload.len() as u64;
         self.ask(account, |log| log.owed(None).map(size).sum())
-    }
-
-    async fn owed_rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let owed = |log: &Log, id| log.rows.get(&id).filter(|kept| kept.owed)?.read();
-        self.ask(account, |log| some_of(ids, |id| owed(log, id)))
-    }
-
-    async fn by_origin(
-        &self,
-        account: &BareJid,
-        with: &BareJid,
-        origin: Origin,
-        limit: usize,
-    ) -> Result<Vec<Row>, StoreError> {
-        let filter = Filter {
-            with: Some(with.clone().into()),
-            ..Filter::default()
-        };
-        self.ask(account, |log| {
-            let newest = log.matching(&filter).rev().take(ORIGINS);
-            let found = newest.filter(|kept| kept.origin == Some(origin));
-            found.take(limit).filter_map(MemoryRow::read).collect()
-        })
-    }
-
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError> {
-        self.ask(account, |log| log.page(&query))
     }
 
     async fn count(
@@ -208,15 +163,6 @@ impl MessageLog for MemoryLog {
         limit: usize,
     ) -> Result<usize, StoreError> {
         self.ask(account, |log| log.matching(&filter).take(limit).count())
-    }
-
-    async fn rows(
-        &self,
-        account: &BareJid,
-        ids: Vec<RowId>,
-    ) -> Result<Vec<Option<Row>>, StoreError> {
-        let archived = |log: &Log, id| log.archived(id).and_then(MemoryRow::read);
-        self.ask(account, |log| some_of(ids, |id| archived(log, id)))
     }
 
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
@@ -279,51 +225,41 @@ impl MessageLog for MemoryLog {
 // === impl State ===
 
 impl State {
-    /// Appends a row, or adds its reasons to the one among those that are `fresh`.
-    fn append(
-        &mut self,
-        message: &NewMessage,
-        row: &NewRow,
-        salt: u64,
-        fresh: &mut Vec<RowId>,
-    ) -> Appended {
+    fn append(&mut self, row: NewRow) -> Appended {
         if row.epoch > 0 && !self.logs.contains_key(&row.account) {
             return Appended::Fenced { epoch: 0 };
         }
         let log = self.logs.entry(row.account.clone()).or_default();
-        let answer = log.append(message, row, salt);
-        match answer {
-            Appended::At(id) => fresh.push(id),
-            Appended::Repeat(id) if fresh.contains(&id) => log.merge(id, &row.purpose),
-            _ => {}
-        }
-        answer
+        log.append(row)
     }
 }
 
 // === impl Log ===
 
 impl Log {
-    fn append(&mut self, message: &NewMessage, row: &NewRow, salt: u64) -> Appended {
+    fn append(&mut self, row: NewRow) -> Appended {
+        let (id, message) = (row.id, row.message);
         if row.epoch != self.epoch {
             return Appended::Fenced { epoch: self.epoch };
         }
         if let Some(id) = self.remembered(message.ingress, message.received) {
             return Appended::Repeat(id);
         }
-        let id = RowId::next(self.last, message.received, salt);
+        if let Some(last) = self.last.filter(|last| last.order() >= id.order()) {
+            return Appended::OutOfOrder { last };
+        }
         self.last = Some(id);
         let kept = MemoryRow {
             origin: message.origin,
-            archived: row.purpose.is_archived(),
-            owed: row.purpose.is_owed(),
+            archived: message.purpose.is_archived(),
+            owed: message.purpose.is_owed(),
             row: Row {
                 id,
                 ingress: message.ingress,
                 received: message.received,
-                with: row.with.clone(),
-                purpose: row.purpose.clone(),
-                payload: message.payload.clone(),
+                with: message.with,
+                purpose: message.purpose,
+                payload: message.payload,
             },
         };
         self.rows.insert(id, kept);
@@ -337,15 +273,6 @@ impl Log {
         }
     }
 
-    /// Keeps a row for one more reason.
-    fn merge(&mut self, id: RowId, purpose: &Purpose) {
-        if let Some(kept) = self.rows.get_mut(&id) {
-            kept.archived |= purpose.is_archived();
-            kept.owed |= purpose.is_owed();
-            kept.row.purpose = kept.row.purpose.clone().and(purpose);
-        }
-    }
-
     fn remembered(&self, ingress: IngressId, now: u64) -> Option<RowId> {
         let now = self.last.map_or(now, |last| now.max(last.time()));
         let oldest = RowId::order_at(now.saturating_sub(REMEMBERED));
@@ -355,15 +282,10 @@ impl Log {
             .next()
     }
 
-    fn owed(&self, after: Option<RowId>) -> impl Iterator<Item = Row> {
+    fn owed(&self, after: Option<RowId>) -> impl Iterator<Item = &MemoryRow> {
         let after = after.map(RowId::order);
         let owed = self.rows.values().filter(|kept| kept.owed);
         owed.filter(move |kept| after < Some(kept.row.id.order()))
-            .filter_map(MemoryRow::read)
-    }
-
-    fn archived(&self, id: RowId) -> Option<&MemoryRow> {
-        self.rows.get(&id).filter(|kept| kept.archived)
     }
 
     fn matching(&self, filter: &Filter) -> impl DoubleEndedIterator<Item = &MemoryRow> {
@@ -373,30 +295,33 @@ impl Log {
         })
     }
 
-    fn page(&self, query: &PageQuery) -> Paged {
-        for id in query.after.iter().chain(&query.before) {
-            if self.archived(*id).is_none() {
-                return Paged::NoSuchRow(*id);
+    fn scan(&self, scan: Scan, limit: usize, bytes: usize) -> Batch {
+        match scan {
+            Scan::Owed { after } => batch(self.owed(after), limit.min(BATCH), bytes),
+            Scan::Archive {
+                filter,
+                after,
+                before,
+                end,
+            } => {
+                let between = self.matching(&filter).filter(|kept| {
+                    let id = kept.row.id;
+                    after < Some(id) && before.is_none_or(|before| id < before)
+                });
+                match end {
+                    End::Oldest => batch(between, limit.min(BATCH), bytes),
+                    End::Newest => batch(between.rev(), limit.min(BATCH), bytes),
+                }
+            }
+            Scan::Origin { with, origin } => {
+                let filter = Filter {
+                    with: Some(with.into()),
+                    ..Filter::default()
+                };
+                let newest = self.matching(&filter).rev().take(ORIGINS);
+                batch(newest.filter(|it| it.origin == Some(origin)), limit, bytes)
             }
         }
-        let between = self.matching(&query.filter).filter(|kept| {
-            let id = kept.row.id;
-            query.after.is_none_or(|after| id > after)
-                && query.before.is_none_or(|before| id < before)
-        });
-        let between: Vec<Row> = between.filter_map(MemoryRow::read).collect();
-        let all = between.len();
-        let between = between.into_iter();
-        let rows = match query.end {
-            End::Oldest => some(between.take(query.limit)),
-            End::Newest => {
-                let mut rows = some(between.rev().take(query.limit));
-                rows.reverse();
-                rows
-            }
-        };
-        let complete = rows.len() == all;
-        Paged::Page(Page { rows, complete })
     }
 
     fn trim(&mut self, retention: Retention, limit: usize) -> Trimmed {

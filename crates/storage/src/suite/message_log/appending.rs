@@ -3,13 +3,15 @@
 use bytes::Bytes;
 
 use super::{
-    HOUR, START, add, add_all, all_owed, archive, fill, jid, juliet, kept, message, open, owed,
-    page, romeo, row,
+    HOUR, START, add, all_owed, archive, fill, jid, juliet, kept, message, open, owed, page, romeo,
+    row,
 };
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, MessageLog, NewRow, Opened, PageQuery, Purpose, Retention, RowId, Tail,
+    Appended, LogReads as _, LogWriter, MessageLog, NewRow, Opened, PageQuery, Purpose, Retention,
+    RowId, Tail,
 };
+use crate::suite::{AppendDrafts as _, Draft};
 
 /// Every field and every byte comes back.
 pub async fn rows_come_back_as_they_were_appended(log: &impl MessageLog) -> Result<(), StoreError> {
@@ -57,13 +59,13 @@ pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
     for (mark, id) in (0..).zip(&ids) {
         let mut again = message(mark);
         again.received += HOUR - 1000;
-        let answer = log.append(vec![again]).await?;
+        let answer = log.append_drafts(vec![again]).await?;
         assert_eq!(answer, [Appended::Repeat(*id)], "message {mark}");
     }
     assert_eq!(archive(log).await?, ids);
     // Within one batch, too; and what comes after a gap is no repeat.
     let (new, gap) = (message(4), message(3));
-    let answers = log.append(vec![new.clone(), new, gap]).await?;
+    let answers = log.append_drafts(vec![new.clone(), new, gap]).await?;
     let [
         Appended::At(first),
         Appended::Repeat(second),
@@ -85,7 +87,7 @@ pub async fn an_ingress_id_is_remembered_although_its_row_is_kept_no_more(
     log.confirm(&romeo(), vec![id]).await?;
     let now = START + HOUR - 1000;
     log.trim(&romeo(), Retention::forever(now), 100).await?;
-    let answer = log.append(vec![message]).await?;
+    let answer = log.append_drafts(vec![message]).await?;
     assert_eq!(answer, [Appended::Repeat(id)]);
     assert_eq!(all_owed(log).await?, [], "nothing is owed again");
     Ok(())
@@ -109,39 +111,36 @@ pub async fn an_ingress_id_counts_for_one_log_only(
 ) -> Result<(), StoreError> {
     add(log, message(0)).await?;
     let mut other = message(0);
-    for row in &mut other.rows {
-        row.account = juliet();
-    }
+    other.account = juliet();
     add(log, other).await?;
     assert_eq!(archive(log).await?.len(), 1);
     Ok(())
 }
 
-/// One message, a row for each account.
-pub async fn rows_of_one_message_go_to_several_logs(
+/// One request may have rows for several logs.
+pub async fn rows_of_one_request_go_to_several_logs(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let mut message = message(0);
-    message.rows.push(NewRow {
+    let other = Draft {
         account: juliet(),
-        epoch: 0,
         with: jid("romeo@montague.example/orchard"),
         purpose: owed(),
-    });
-    let ids = add_all(log, message.clone()).await?;
-    let [romeos, juliets] = ids.as_slice() else {
-        return Err(StoreError::Corrupt(format!("{ids:?}")));
+        ..message(0)
     };
-    assert_ne!(
-        romeos.salt(),
-        juliets.salt(),
-        "one id tells nothing of the other"
-    );
-    let rows = log.rows(&romeo(), vec![*romeos]).await?;
-    assert_eq!(rows, [row(&message, *romeos)]);
-    message.rows.remove(0);
+    let results = log
+        .append_drafts(vec![message(0), other.clone(), message(1)])
+        .await?;
+    let [
+        Appended::At(romeos),
+        Appended::At(juliets),
+        Appended::At(next),
+    ] = results[..]
+    else {
+        return Err(StoreError::Corrupt(format!("{results:?}")));
+    };
+    assert_eq!(archive(log).await?, [romeos, next]);
     let rows = log.read_owed(&juliet(), None, 10).await?;
-    assert_eq!(rows.first(), row(&message, *juliets).as_ref());
+    assert_eq!(rows.first(), row(&other, juliets).as_ref());
     Ok(())
 }
 
@@ -151,11 +150,11 @@ pub async fn answers_to_appending_are_in_the_order_of_the_rows(
 ) -> Result<(), StoreError> {
     let id = add(log, message(1)).await?;
     let mut fenced = message(3);
-    for row in &mut fenced.rows {
-        row.epoch = 9;
-    }
+    fenced.epoch = 9;
     let (first, last) = (message(2), message(4));
-    let answers = log.append(vec![first, message(1), fenced, last]).await?;
+    let answers = log
+        .append_drafts(vec![first, message(1), fenced, last])
+        .await?;
     let [
         first,
         Appended::Repeat(repeat),
@@ -176,17 +175,13 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
     open(log, 5).await?;
     for epoch in [0, 4, 6] {
         let mut message = message(1);
-        for row in &mut message.rows {
-            row.epoch = epoch;
-        }
-        let answer = log.append(vec![message]).await?;
+        message.epoch = epoch;
+        let answer = log.append_drafts(vec![message]).await?;
         assert_eq!(answer, [Appended::Fenced { epoch: 5 }], "epoch {epoch}");
     }
     assert_eq!(archive(log).await?, [first]);
     let mut message = message(1);
-    for row in &mut message.rows {
-        row.epoch = 5;
-    }
+    message.epoch = 5;
     let second = add(log, message).await?;
     assert_eq!(archive(log).await?, [first, second]);
     Ok(())
@@ -242,45 +237,39 @@ pub async fn the_end_of_a_log_is_told_to_whoever_asks(
     Ok(())
 }
 
-/// As when somebody writes to himself: his row as the sender, and the one that he is owed.
-pub async fn several_rows_for_one_log_become_one_for_all_their_reasons(
+/// Its purpose is ignored.
+pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), StoreError> {
+    let first = add(log, message(1)).await?;
+    let answer = log.append_drafts(vec![kept(message(1), &owed())]).await?;
+    assert_eq!(answer, [Appended::Repeat(first)]);
+    assert_eq!(all_owed(log).await?, []);
+    Ok(())
+}
+
+/// A row has the id that its home gave it, or is refused. A duplicate is recognised whatever its id.
+pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let mut twice = message(0);
-    for routed in [vec!["orchard"], vec!["balcony", "orchard"]] {
-        let routed = routed.into_iter().map(str::to_owned).collect();
-        twice.rows.push(NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: jid("romeo@montague.example"),
-            purpose: Purpose::Delivery(routed),
-        });
-    }
-    twice.rows.push(NewRow {
-        account: juliet(),
-        ..message(0).rows.remove(0)
+    let first = RowId::order_at(START + 10) + 5;
+    let id = |order| RowId::from_halves(order, u64::MAX);
+    let rows = [
+        (0, first),
+        (1, first),
+        (2, first - 1),
+        (3, first - 6),
+        (0, 0),
+        (1, first + 1),
+    ];
+    let rows = rows.map(|(mark, order)| NewRow {
+        id: id(order),
+        ..message(mark).into_row(&mut LogWriter::default())
     });
-    let answers = log.append(vec![twice.clone()]).await?;
-    let [
-        Appended::At(id),
-        Appended::Repeat(second),
-        Appended::Repeat(third),
-        Appended::At(_),
-    ] = answers.as_slice()
-    else {
-        return Err(StoreError::Corrupt(format!("{answers:?}")));
-    };
-    assert_eq!((id, id), (second, third));
-    let routed = vec!["orchard".to_owned(), "balcony".to_owned()];
-    let expected = row(&kept(message(0), &Purpose::Both(routed)), *id);
-    assert_eq!(log.read_owed(&romeo(), None, 10).await?.pop(), expected);
-    assert_eq!(archive(log).await?, [*id]);
-    // A repeat has no more reasons than what it repeats.
-    let again = kept(message(1), &Purpose::Archive);
-    let first = add(log, again.clone()).await?;
-    let answer = log.append(vec![kept(again, &owed())]).await?;
-    assert_eq!(answer, [Appended::Repeat(first)]);
-    assert_eq!(all_owed(log).await?, [*id]);
+    let refused = Appended::OutOfOrder { last: id(first) };
+    let (at, repeat) = (Appended::At(id(first)), Appended::Repeat(id(first)));
+    let next = Appended::At(id(first + 1));
+    let results = MessageLog::append(log, rows.into()).await?;
+    assert_eq!(results, [at, refused, refused, refused, repeat, next]);
+    assert_eq!(archive(log).await?, [id(first), id(first + 1)]);
     Ok(())
 }
 

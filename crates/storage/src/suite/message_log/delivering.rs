@@ -2,7 +2,7 @@
 
 use super::{add, all_owed, archive, exchanged, fill, ids, kept, message, owed, romeo, row};
 use crate::error::StoreError;
-use crate::message_log::{MessageLog, PAGE_BYTES, Purpose, Row, RowId};
+use crate::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
 
 /// Owed rows are those that wait, from the oldest on.
 pub async fn owed_rows_are_read_in_order_and_in_pages(

@@ -1,28 +1,25 @@
 //! Rules for what is replaced, what goes, and what stays.
 
 use super::{
-    HOUR, START, add, add_all, all_owed, archive, fill, juliet, kept, message, open, owed, romeo,
-    row,
+    HOUR, START, add, all_owed, archive, fill, juliet, kept, message, open, owed, romeo, row,
 };
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, MessageLog, NewRow, Opened, Purpose, Retention, RowId, Tail, Trimmed,
+    Appended, LogReads as _, MessageLog, Opened, Purpose, Retention, RowId, Tail, Trimmed,
 };
+use crate::suite::{AppendDrafts as _, Draft};
 
 /// A retracted message (XEP-0424 §5): everything but the payload stays, and other logs keep theirs.
 pub async fn a_tombstone_takes_the_place_of_a_payload(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let mut original = kept(message(0), &Purpose::Both(vec!["orchard".to_owned()]));
-    let juliets = NewRow {
+    let juliets = Draft {
         account: juliet(),
-        ..message(0).rows.remove(0)
+        ..message(0)
     };
-    original.rows.push(juliets);
-    let ids = add_all(log, original.clone()).await?;
-    let [romeos, juliets] = ids.as_slice() else {
-        return Err(StoreError::Corrupt(format!("{ids:?}")));
-    };
+    let romeos = &add(log, original.clone()).await?;
+    let juliets = &add(log, juliets).await?;
     assert!(log.replace(&romeo(), *romeos, "a tombstone".into()).await?);
     original.payload = "a tombstone".into();
     let read = log.rows(&romeo(), vec![*romeos]).await?;
@@ -197,7 +194,7 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
     assert_eq!(all_owed(log).await?, []);
     assert_eq!(log.span(&romeo()).await?, None);
     assert_eq!(log.logs("montague.example", None, 10).await?, []);
-    let answer = log.append(vec![message(0)]).await?;
+    let answer = log.append_drafts(vec![message(0)]).await?;
     assert!(matches!(answer.as_slice(), [Appended::At(_)]), "{answer:?}");
     assert_eq!(archive(log).await?.len(), 1);
     let Opened::Home(Tail { owed: 0, .. }) = open(log, 1).await? else {
@@ -211,9 +208,7 @@ pub async fn logs_are_listed_by_host_in_pages(log: &impl MessageLog) -> Result<(
     let names = ["b@a.example", "a@a.example", "a@b.example", "c@a.example"];
     for (mark, name) in (0..).zip(names) {
         let mut message = message(mark);
-        for row in &mut message.rows {
-            row.account = super::jid(name).bare();
-        }
+        message.account = super::jid(name).bare();
         add(log, message).await?;
     }
     log.open(&super::jid("d@a.example").bare(), 3).await?;

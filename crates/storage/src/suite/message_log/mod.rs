@@ -15,9 +15,10 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, Filter, IngressId, MessageLog, NewMessage, NewRow, Opened, Origin, Page, PageQuery,
-    Paged, Purpose, Row, RowId,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery, Paged,
+    Purpose, Row, RowId,
 };
+use crate::suite::{AppendDrafts as _, Draft};
 
 /// Makes one `#[tokio::test]` for each rule of message logs.
 ///
@@ -33,13 +34,14 @@ macro_rules! message_log_suite {
             an_ingress_id_is_remembered_although_its_row_is_kept_no_more
             an_ingress_id_is_forgotten_after_an_hour
             an_ingress_id_counts_for_one_log_only
-            rows_of_one_message_go_to_several_logs
+            rows_of_one_request_go_to_several_logs
             answers_to_appending_are_in_the_order_of_the_rows
             appends_of_another_epoch_are_refused
             an_older_home_cannot_open_a_log
             a_new_home_is_told_the_end_of_the_log
             the_end_of_a_log_is_told_to_whoever_asks
-            several_rows_for_one_log_become_one_for_all_their_reasons
+            a_duplicate_changes_nothing
+            a_row_is_refused_unless_its_id_is_above_the_last
             logs_are_apart
             owed_rows_are_read_in_order_and_in_pages
             a_page_of_what_is_owed_with_room_left_is_the_last
@@ -103,8 +105,8 @@ fn juliet() -> BareJid {
 }
 
 /// A message for Romeo's archive, received `mark` milliseconds after the start.
-fn message(mark: u64) -> NewMessage {
-    NewMessage {
+fn message(mark: u64) -> Draft {
+    Draft {
         ingress: IngressId {
             session: 7,
             count: mark,
@@ -112,12 +114,10 @@ fn message(mark: u64) -> NewMessage {
         received: START + mark,
         origin: Some(Origin::of(&format!("message {mark}"))),
         payload: payload(mark),
-        rows: vec![NewRow {
-            account: romeo(),
-            epoch: 0,
-            with: jid("juliet@capulet.example/balcony"),
-            purpose: Purpose::Archive,
-        }],
+        account: romeo(),
+        epoch: 0,
+        with: jid("juliet@capulet.example/balcony"),
+        purpose: Purpose::Archive,
     }
 }
 
@@ -126,18 +126,14 @@ fn payload(mark: u64) -> Bytes {
 }
 
 /// Keeps the rows of a message for another reason.
-fn kept(mut message: NewMessage, purpose: &Purpose) -> NewMessage {
-    for row in &mut message.rows {
-        row.purpose = purpose.clone();
-    }
+fn kept(mut message: Draft, purpose: &Purpose) -> Draft {
+    message.purpose = purpose.clone();
     message
 }
 
 /// Exchanges a message with somebody else.
-fn exchanged(mut message: NewMessage, with: &str) -> NewMessage {
-    for row in &mut message.rows {
-        row.with = jid(with);
-    }
+fn exchanged(mut message: Draft, with: &str) -> Draft {
+    message.with = jid(with);
     message
 }
 
@@ -146,34 +142,25 @@ fn owed() -> Purpose {
     Purpose::Delivery(Vec::new())
 }
 
-/// The row that the first row of a message becomes.
-fn row(message: &NewMessage, id: RowId) -> Option<Row> {
-    let row = message.rows.first()?;
+/// The row that a message becomes, as a lookup by id returns it.
+#[expect(clippy::unnecessary_wraps, reason = "it is compared with lookups")]
+fn row(message: &Draft, id: RowId) -> Option<Row> {
     Some(Row {
         id,
         ingress: message.ingress,
         received: message.received,
-        with: row.with.clone(),
-        purpose: row.purpose.clone(),
+        with: message.with.clone(),
+        purpose: message.purpose.clone(),
         payload: message.payload.clone(),
     })
 }
 
-/// Appends a message that is new to each of its logs, and gives the ids of its rows.
-async fn add_all(log: &impl MessageLog, message: NewMessage) -> Result<Vec<RowId>, StoreError> {
-    let appended = log.append(vec![message]).await?;
-    let id = |appended: &Appended| match appended {
-        Appended::At(id) => Ok(*id),
-        other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
-    };
-    appended.iter().map(id).collect()
-}
-
-/// Appends a message that is new to its one log, and gives the id of its row.
-async fn add(log: &impl MessageLog, message: NewMessage) -> Result<RowId, StoreError> {
-    let ids = add_all(log, message).await?;
-    let one = ids.first().copied();
-    one.ok_or_else(|| StoreError::Corrupt("no row".to_owned()))
+/// Appends a new message, and returns the id of its row.
+async fn add(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError> {
+    match log.append_drafts(vec![message]).await?[..] {
+        [Appended::At(id)] => Ok(id),
+        ref other => Err(StoreError::Corrupt(format!("not appended: {other:?}"))),
+    }
 }
 
 /// Appends this many messages for Romeo's archive, and gives their ids.

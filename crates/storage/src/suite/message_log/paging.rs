@@ -8,8 +8,10 @@ use super::{
 };
 use crate::error::StoreError;
 use crate::message_log::{
-    End, Filter, MessageLog, NewMessage, Origin, PAGE_BYTES, PageQuery, Paged, Purpose, RowId, Span,
+    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, Paged, Purpose, RowId,
+    Span,
 };
+use crate::suite::{AppendDrafts as _, Draft};
 
 /// Page by page from either end; what is seen is everything, once.
 pub async fn pages_lead_through_the_archive_both_ways(
@@ -50,17 +52,15 @@ pub async fn pages_lead_through_the_archive_both_ways(
 pub async fn a_page_of_large_messages_has_fewer_rows(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let all: Vec<NewMessage> = (0..40)
+    let all: Vec<Draft> = (0..40)
         .map(|mark| {
             let mut message = message(mark);
             message.payload = vec![b'x'; PAGE_BYTES / 16 + 1].into();
-            for row in &mut message.rows {
-                row.purpose = Purpose::Both(Vec::new());
-            }
+            message.purpose = Purpose::Both(Vec::new());
             message
         })
         .collect();
-    log.append(all).await?;
+    log.append_drafts(all).await?;
     let mut seen = 0;
     for end in [End::Oldest, End::Newest] {
         let (mut after, mut before) = (None, None);

@@ -19,7 +19,7 @@ use rookery_stanza::payload::archive::Metadata;
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, Kind, RowId, Stanza, StanzaError, ns};
 use rookery_storage::memory::MemoryStore;
-use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Row};
+use rookery_storage::message_log::{IngressId, LogReads as _, MemoryLog, MessageLog, Row};
 use rookery_storage::{
     AccountStore, Credentials, DataStore, Entities, Fence, Opening, ScramKeys, StoreError,
 };

@@ -119,7 +119,8 @@ impl World {
                 Change::Read(_) => self.reads += 1,
                 _ => {}
             }
-            job.add(&mut write.change);
+            let account = &mut self.accounts.get_mut(jid).unwrap().account;
+            job.add(&mut write.change, &mut account.writer);
         }
         let answers = job.run(&self.entities(), None).now_or_never();
         let (home, _) = self.home(jid).unwrap();

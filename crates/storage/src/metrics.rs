@@ -1,16 +1,6 @@
-//! The metrics of the store.
+//! The metrics that all adapters have in common.
 
-use rookery_telemetry::{
-    CounterFamily3, Family, Gauge, GaugeFamily, HistogramFamily2, Registry, label,
-};
-
-label! {
-    /// Which adapter it is.
-    pub(crate) enum Backend("backend") {
-        /// This one.
-        Embedded = "embedded",
-    }
-}
+use rookery_telemetry::{Family, Gauge, GaugeFamily, Label, Registry, label};
 
 label! {
     /// What the store was asked to do.
@@ -37,59 +27,63 @@ label! {
         FindData = "find_data",
         /// Change a roster.
         UpdateRoster = "update_roster",
-        /// Read messages that an earlier version kept.
-        ReadEarlierMessages = "read_earlier_messages",
-        /// Remove them, when they are in the message log.
-        RemoveEarlierMessages = "remove_earlier_messages",
+        /// Open a message log.
+        OpenLog = "open_log",
+        /// Append to message logs.
+        AppendLog = "append_log",
+        /// Note that rows of a message log are not owed any more.
+        ConfirmLog = "confirm_log",
+        /// Read from a message log.
+        ReadLog = "read_log",
+        /// Replace a row of a message log, take old rows out of it, or remove it.
+        ChangeLog = "change_log",
+        /// Read or write a claim or an announcement of the cluster.
+        Claim = "claim",
     }
 }
 
 label! {
-    /// For whom work waits.
-    pub(crate) enum Threads("queue") {
-        /// The one that writes.
+    /// The queues of an adapter.
+    pub enum Threads("queue") {
+        /// Writes.
         Writer = "writer",
-        /// Those that read.
+        /// Reads.
         Readers = "readers",
     }
 }
 
 label! {
-    /// What came of it.
+    /// The result of an operation.
     pub(crate) enum Outcome("result") {
         /// It was done.
         Ok = "ok",
         /// It failed.
         Error = "error",
-        /// It was refused without being tried, since too much waits already or the store is closed.
+        /// It failed after the adapter's timeout.
+        Timeout = "timeout",
+        /// It was not attempted, because the queue is full or the store is closed.
         CircuitOpen = "circuit_open",
     }
 }
 
-/// Handles to the metrics.
+/// The gauges that an adapter sets itself. [`Measured`](crate::Measured) counts its operations.
+///
+/// `Backend` is the adapter's label, with its name as the only value.
 #[derive(Clone, Debug)]
-pub(crate) struct Metrics {
-    pub(crate) up: GaugeFamily<Backend>,
-    pub(crate) operations: CounterFamily3<Backend, Operation, Outcome>,
-    pub(crate) duration: HistogramFamily2<Backend, Operation>,
-    pub(crate) bytes: GaugeFamily<Backend>,
-    pub(crate) waiting: Family<Gauge, (Backend, Threads)>,
+pub struct Gauges<Backend: Label> {
+    /// Whether the store is reachable and writable.
+    pub up: GaugeFamily<Backend>,
+    /// Its size.
+    pub bytes: GaugeFamily<Backend>,
+    /// The length of its queues.
+    pub waiting: Family<Gauge, (Backend, Threads)>,
 }
 
-// === impl Metrics ===
-
-impl Metrics {
-    pub(crate) fn register(registry: &Registry) -> Self {
+impl<Backend: Label> Gauges<Backend> {
+    /// Registers them.
+    pub fn register(registry: &Registry) -> Self {
         Self {
             up: registry.gauges("store_up", "Is the store reachable and writable?"),
-            operations: registry.counters3(
-                "store_operations_total",
-                "What is the store asked, and does it work?",
-            ),
-            duration: registry.histograms2(
-                "store_operation_duration_seconds",
-                "Which operation of the store is slow?",
-            ),
             bytes: registry.gauges("store_bytes", "How large is the store?"),
             waiting: registry.family(
                 "store_queue_operations",

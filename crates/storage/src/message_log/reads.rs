@@ -1,0 +1,192 @@
+//! Paging, written once on top of [`MessageLog::scan`] and [`MessageLog::get`].
+
+use async_trait::async_trait;
+use futures_util::future::try_join;
+use rookery_stanza::BareJid;
+
+use super::{
+    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, Paged, Row, RowId, RowSet,
+    Scan,
+};
+use crate::error::StoreError;
+
+/// The reads that the server makes. Every [`MessageLog`] has them.
+///
+/// A page ends at its row limit, or with the row that brings its payloads to [`PAGE_BYTES`].
+#[async_trait]
+pub trait LogReads: MessageLog {
+    /// A page of the archive.
+    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError> {
+        let PageQuery {
+            filter,
+            after,
+            before,
+            end,
+            limit,
+        } = query;
+        let cursors: Vec<RowId> = after.into_iter().chain(before).collect();
+        let scan = Scan::Archive {
+            filter,
+            after,
+            before,
+            end,
+        };
+        let missing = first_missing(self, account, cursors);
+        let (missing, page) = try_join(missing, scan_page(self, account, scan, limit)).await?;
+        if let Some(cursor) = missing {
+            return Ok(Paged::NoSuchRow(cursor));
+        }
+        let (mut rows, complete) = (page.rows, page.is_last);
+        if end == End::Newest {
+            rows.reverse();
+        }
+        Ok(Paged::Page(Page { rows, complete }))
+    }
+
+    /// A page of the owed rows after `after`, oldest first.
+    async fn read_owed(
+        &self,
+        account: &BareJid,
+        after: Option<RowId>,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let page = scan_page(self, account, Scan::Owed { after }, limit);
+        Ok(page.await?.rows)
+    }
+
+    /// Up to `limit` owed rows without their payloads, however large those are (XEP-0013 §2.3).
+    async fn list_owed(
+        &self,
+        account: &BareJid,
+        after: Option<RowId>,
+        limit: usize,
+    ) -> Result<Vec<Header>, StoreError> {
+        let mut headers: Vec<Header> = Vec::new();
+        loop {
+            let after = headers.last().map(|header| header.id).or(after);
+            let page = scan_page(self, account, Scan::Owed { after }, limit - headers.len());
+            let Batch { rows, is_last } = page.await?;
+            let is_last = is_last || rows.is_empty();
+            headers.extend(rows.into_iter().map(Row::into_header));
+            if is_last || headers.len() == limit {
+                return Ok(headers);
+            }
+        }
+    }
+
+    /// The archived rows with these ids, in their order; `None` for a missing one. The result ends early when a page is full.
+    async fn rows(
+        &self,
+        account: &BareJid,
+        ids: Vec<RowId>,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        get_page(self, account, RowSet::Archived, &ids).await
+    }
+
+    /// The same as [`Self::rows`] for owed rows.
+    async fn owed_rows(
+        &self,
+        account: &BareJid,
+        ids: Vec<RowId>,
+    ) -> Result<Vec<Option<Row>>, StoreError> {
+        get_page(self, account, RowSet::Owed, &ids).await
+    }
+
+    /// Up to `limit` archived rows whose messages have this origin, newest first. Digests collide, so check the `id` of each.
+    async fn by_origin(
+        &self,
+        account: &BareJid,
+        with: &BareJid,
+        origin: Origin,
+        limit: usize,
+    ) -> Result<Vec<Row>, StoreError> {
+        let with = with.clone();
+        let scan = self.scan(account, Scan::Origin { with, origin }, limit, usize::MAX);
+        Ok(scan.await?.rows)
+    }
+}
+
+impl<L: MessageLog + ?Sized> LogReads for L {}
+
+/// Scans until a page is full or no row is left.
+async fn scan_page<L: MessageLog + ?Sized>(
+    log: &L,
+    account: &BareJid,
+    mut scan: Scan,
+    limit: usize,
+) -> Result<Batch, StoreError> {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let is_last = 'page: loop {
+        let batch = log.scan(
+            account,
+            scan.clone(),
+            limit - rows.len(),
+            PAGE_BYTES - bytes,
+        );
+        let batch = batch.await?;
+        let last = batch.rows.last().map(|row| row.id);
+        for row in batch.rows {
+            if rows.len() == limit || bytes >= PAGE_BYTES {
+                break 'page false;
+            }
+            bytes += row.payload.len();
+            rows.push(row);
+        }
+        if batch.is_last || last.is_none() || rows.len() == limit || bytes >= PAGE_BYTES {
+            break batch.is_last;
+        }
+        match &mut scan {
+            Scan::Archive {
+                before,
+                end: End::Newest,
+                ..
+            } => *before = last,
+            Scan::Archive { after, .. } | Scan::Owed { after } => *after = last,
+            Scan::Origin { .. } => break false,
+        }
+    };
+    Ok(Batch { rows, is_last })
+}
+
+/// Reads the rows with the first of these ids until a page is full.
+async fn get_page<L: MessageLog + ?Sized>(
+    log: &L,
+    account: &BareJid,
+    set: RowSet,
+    ids: &[RowId],
+) -> Result<Vec<Option<Row>>, StoreError> {
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    while bytes < PAGE_BYTES
+        && let Some(rest @ [_, ..]) = ids.get(rows.len()..)
+    {
+        let batch = log.get(account, set, rest, PAGE_BYTES - bytes).await?;
+        if batch.is_empty() {
+            let why = "the adapter answered none of the ids";
+            return Err(StoreError::Corrupt(why.to_owned()));
+        }
+        for row in batch {
+            if bytes < PAGE_BYTES {
+                bytes += row.as_ref().map_or(0, |row| row.payload.len());
+                rows.push(row);
+            }
+        }
+    }
+    Ok(rows)
+}
+
+/// The first of these ids that is not in the archive.
+async fn first_missing<L: MessageLog + ?Sized>(
+    log: &L,
+    account: &BareJid,
+    ids: Vec<RowId>,
+) -> Result<Option<RowId>, StoreError> {
+    for id in ids {
+        let found = log
+            .get(account, RowSet::Archived, &[id], PAGE_BYTES)
+            .await?;
+        if found.iter().all(Option::is_none) {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}

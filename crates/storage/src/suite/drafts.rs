@@ -1,0 +1,68 @@
+//! Appending for tests that have no home to generate ids.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use rookery_stanza::{BareJid, Jid};
+
+use crate::error::StoreError;
+use crate::message_log::{
+    Appended, IngressId, LogWriter, MessageLog, NewMessage, NewRow, Origin, Purpose,
+};
+
+/// A [`NewRow`] without its id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the fields are those of NewRow and NewMessage")]
+pub struct Draft {
+    pub ingress: IngressId,
+    pub received: u64,
+    pub origin: Option<Origin>,
+    pub payload: Bytes,
+    pub account: BareJid,
+    pub epoch: u64,
+    pub with: Jid,
+    pub purpose: Purpose,
+}
+
+impl Draft {
+    /// The row that this writer makes of it.
+    pub fn into_row(self, writer: &mut LogWriter) -> NewRow {
+        let message = NewMessage {
+            ingress: self.ingress,
+            received: self.received,
+            origin: self.origin,
+            with: self.with,
+            purpose: self.purpose,
+            payload: self.payload,
+        };
+        writer.set_epoch(self.epoch);
+        writer.row(self.account, message)
+    }
+}
+
+/// Lets a test append to any log.
+#[async_trait]
+pub trait AppendDrafts: MessageLog {
+    /// Appends drafts without reading the log first. One whose id turns out to be too low is sent again with a higher one.
+    async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<Appended>, StoreError> {
+        let mut writers: BTreeMap<BareJid, LogWriter> = BTreeMap::new();
+        let row = |draft: &Draft| {
+            let writer = writers.entry(draft.account.clone()).or_default();
+            draft.clone().into_row(writer)
+        };
+        let mut results = self.append(drafts.iter().map(row).collect()).await?;
+        for (result, draft) in results.iter_mut().zip(drafts) {
+            while let Appended::OutOfOrder { last } = *result {
+                let mut writer = LogWriter::default();
+                writer.continue_after(Some(last));
+                let again = self.append(vec![draft.clone().into_row(&mut writer)]);
+                let missing = || StoreError::Corrupt("no result for a row".to_owned());
+                *result = again.await?.pop().ok_or_else(missing)?;
+            }
+        }
+        Ok(results)
+    }
+}
+
+impl<L: MessageLog + ?Sized> AppendDrafts for L {}
