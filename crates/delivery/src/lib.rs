@@ -16,6 +16,8 @@ mod home;
 mod metrics;
 mod notice;
 mod peer_message;
+mod remote_occupants;
+mod room_positions;
 mod routed;
 mod service;
 mod session;
@@ -31,6 +33,8 @@ pub use peer_message::{
     ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, Returned,
     Sent, Source, ToSession, Unprocessed,
 };
+pub use remote_occupants::RemoteOccupants;
+pub use room_positions::RoomPositions;
 pub use routed::{Routed, Stanzas};
 pub use service::{
     Bound, ForService, NotTaken, Placement, Service, ServiceDirectory, ServiceInlet, Services,

@@ -176,6 +176,12 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     /// Which sessions have these full JIDs.
     fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>>;
 
+    /// Whether a domain has rooms of this server.
+    fn has_rooms(&self, domain: &str) -> bool {
+        let _ = domain;
+        false
+    }
+
     /// A stanza of this kind was written to who serves its domain.
     fn written(&self, kind: Kind);
 

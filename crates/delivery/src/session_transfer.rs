@@ -55,8 +55,11 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Ends when sessions may go there.
-    fn ready(&self, to: NodeId) -> BoxFuture<'static, ()>;
+    /// Ends when a session of this account may go there.
+    ///
+    /// # Errors
+    /// This node stops and cannot save the session after all, so it must end.
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>>;
 
     /// Has the session live on another node from now on, as it is written down here. Ends when that is so.
     ///

@@ -35,7 +35,6 @@ mod reading;
 mod received;
 mod repeats;
 mod resolver;
-mod said;
 mod sending;
 mod servers;
 mod stream;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rookery_delivery::{ForService, NotTaken, Unreachable};
+use rookery_delivery::{ForService, NotTaken, RemoteOccupants, Unreachable};
 use tokio::time::Instant;
 
 use crate::config::Federation;
@@ -17,6 +17,7 @@ pub(crate) struct Queues {
     bytes: usize,
     /// Nothing is taken any more.
     is_closed: bool,
+    pub(crate) occupants: RemoteOccupants,
 }
 
 // === impl Queues ===
@@ -133,6 +134,16 @@ impl Queues {
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (&Way, &Link)> {
         self.links.iter()
+    }
+
+    /// Empties the links that are still connecting, and whose domain has moved to another node.
+    pub(crate) fn take_unstarted(&mut self, has_moved: impl Fn(&str) -> bool) -> Vec<ForService> {
+        let taken = self.each(|way, link| has_moved(&way.remote).then(|| link.take_unstarted()));
+        let taken: Vec<ForService> = taken.into_iter().flatten().flatten().collect();
+        for stanza in &taken {
+            self.occupants.forget(stanza.stanza.to.as_ref());
+        }
+        taken
     }
 
     /// Does something with every link.

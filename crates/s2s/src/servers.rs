@@ -121,7 +121,8 @@ impl Service for Servers {
         let (limits, now) = (self.shared.settings.get(), world.clock.now());
         let mut queues = self.shared.queues.lock();
         let way = queues.way(pair);
-        if queues.with(&way, |link| link.has_said(&outward.stanza)) == Some(true) {
+        let has_rooms = |domain: &str| world.inlet.has_rooms(domain);
+        if queues.occupants.is_duplicate(&outward.stanza, has_rooms) {
             drop(queues);
             world.inlet.written(outward.stanza.kind);
             return Ok(());
@@ -129,6 +130,7 @@ impl Service for Servers {
         let is_new = match queues.push(&way, outward, &limits, now) {
             Ok(is_new) => is_new,
             Err(untaken) => {
+                queues.occupants.forget(untaken.outward.stanza.to.as_ref());
                 world.metrics.returned.increment();
                 return Err(untaken);
             }
@@ -177,8 +179,18 @@ impl Service for Servers {
     }
 
     fn nodes_changed(&self) {
-        if let Some(world) = self.shared.running.get() {
-            world.reach.policy.published.ask_anew();
+        let Some(world) = self.shared.running.get() else {
+            return;
+        };
+        world.reach.policy.published.ask_anew();
+        let has_moved = |domain: &str| {
+            let nodes = world.nodes.as_ref().zip(BareJid::parse(domain).ok());
+            nodes.is_some_and(|(nodes, domain)| nodes.home(&domain).is_some())
+        };
+        let unstarted = self.shared.queues.lock().take_unstarted(has_moved);
+        if !unstarted.is_empty() {
+            world.metrics.queued.add(-count(unstarted.len()));
+            world.inlet.not_owner(unstarted);
         }
     }
 

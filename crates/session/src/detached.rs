@@ -131,7 +131,7 @@ impl SessionActor {
     }
 
     /// The home learns what else waits.
-    pub(crate) fn report(&self, batch: Vec<Delivery>, ctx: &mut Ctx) {
+    pub(crate) fn report(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
         // One that leaves says so where it arrives.
         if self.is_leaving() || detached.is_some_and(|detached| !detached.is_told) {
@@ -143,7 +143,7 @@ impl SessionActor {
         }
     }
 
-    fn report_messages(&self, messages: Vec<Delivery>, ctx: &mut Ctx) {
+    fn report_messages(&mut self, messages: Vec<Delivery>, ctx: &mut Ctx) {
         // To the home, a report would mean that a session which is leaving stays.
         let returns = self.is_leaving()
             || self
@@ -152,6 +152,10 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, Attachment::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
+            // This may be the retry of a report that the home was too busy for. It is made again where the session ends up.
+            if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
+                detached.is_told = false;
+            }
             return;
         };
         if let Err(busy) = self.shared.homes.detached(&key, messages) {

@@ -121,6 +121,7 @@ impl SessionActor {
 
     /// Goes on once nothing is under way any more that came from the client.
     pub(crate) fn go_on_leaving(&mut self, ctx: &mut Ctx) {
+        let key = self.session.key();
         let (has_parted, session_transfer) =
             (self.has_parted, self.shared.session_transfer.clone());
         let Some(managed) = &mut self.managed else {
@@ -132,12 +133,18 @@ impl SessionActor {
         let Some(leaving) = leaving.filter(|_| is_settled) else {
             return;
         };
-        let Some(session_transfer) = session_transfer else {
+        let (Some(session_transfer), Some(key)) = (session_transfer, key) else {
             return self.stay(ctx);
         };
         leaving.stage = Stage::Waiting;
-        let ready = session_transfer.ready(leaving.to);
-        ctx.spawn(wrap_future(ready).map(|(), act: &mut Self, ctx| act.part_with_home(ctx)));
+        let to = leaving.to;
+        let ready = session_transfer.ready(&key.jid.bare(), to);
+        ctx.spawn(
+            wrap_future(ready).map(move |ready, act: &mut Self, ctx| match ready {
+                Ok(()) => act.part_with_home(ctx),
+                Err(_) => act.not_saved(to, ctx),
+            }),
+        );
     }
 
     /// Has the home hand over nothing more.
@@ -231,6 +238,17 @@ impl SessionActor {
     pub(crate) fn may_stay(&mut self, ctx: &mut Ctx) {
         let leaving = self.leaving();
         if leaving.is_some_and(|leaving| leaving.stage != Stage::Going) {
+            self.stay(ctx);
+        }
+    }
+
+    /// Ends a session that has waited to be saved, and cannot be.
+    fn not_saved(&mut self, to: NodeId, ctx: &mut Ctx) {
+        if self
+            .leaving()
+            .is_some_and(|it| it.to == to && it.stage == Stage::Waiting)
+        {
+            self.puts_off(DetachedEnd::Stopped);
             self.stay(ctx);
         }
     }

@@ -75,7 +75,7 @@ struct PositionMessage {
 
 fn write_positions(positions: &Positions) -> Vec<PositionMessage> {
     let account = positions.account.map(|row| ("", row));
-    let rooms = positions.rooms.iter().map(|(room, row)| (&**room, *row));
+    let rooms = positions.rooms.iter();
     let write = |(room, row): (&str, RowId)| PositionMessage {
         room: room.to_owned(),
         order: row.order(),
@@ -85,17 +85,17 @@ fn write_positions(positions: &Positions) -> Vec<PositionMessage> {
 }
 
 fn read_positions(messages: Vec<PositionMessage>) -> Positions {
-    let mut positions = Positions::default();
+    let (mut account, mut rooms) = (None, Vec::new());
     for PositionMessage { room, order, salt } in messages {
         let row = RowId::from_halves(order, salt);
         if room.is_empty() {
-            positions.account = Some(row);
+            account = Some(row);
         } else {
-            positions.rooms.push((room.into(), row));
+            rooms.push((room.into(), row));
         }
     }
-    positions.rooms.sort_unstable();
-    positions
+    let rooms = rooms.into_iter().collect();
+    Positions { account, rooms }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -254,7 +254,9 @@ mod tests {
             state: Bytes::from_static(b"known"),
             positions: Positions {
                 account: Some(RowId::from_halves(1, 2)),
-                rooms: vec![("a@rooms.example".into(), RowId::from_halves(3, 4))],
+                rooms: [("a@rooms.example".into(), RowId::from_halves(3, 4))]
+                    .into_iter()
+                    .collect(),
             },
             repeats: Repeats::read(vec![7]),
             ..saved(2, None)

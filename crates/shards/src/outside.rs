@@ -280,6 +280,10 @@ impl ServiceInlet for Router {
         self.metrics.settle(kind, Outcome::Component);
     }
 
+    fn has_rooms(&self, domain: &str) -> bool {
+        self.shards.services.has_rooms(domain)
+    }
+
     fn not_owner(&self, batch: Vec<ForService>) {
         if let Some(router) = &self.shards.service_router {
             router.not_owner(batch);

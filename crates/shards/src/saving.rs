@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, mem};
 
@@ -60,8 +60,10 @@ pub struct SavedSessions {
 struct State {
     /// The node stops, and no other one serves.
     has_begun: AtomicBool,
-    /// How many sessions have parted with their clients, and know what became of all that these had sent.
-    settled: AtomicUsize,
+    /// Cloned for each session that has parted with its client, and knows what became of all that this had sent.
+    settled: Arc<()>,
+    /// The sessions that are not saved have ended, on all nodes, so that homes move no more.
+    are_homes_final: SetOnce<()>,
     /// Nothing is under way any more.
     is_quiet: SetOnce<()>,
     written: Mutex<Vec<(SessionKey, Bytes)>>,
@@ -186,14 +188,21 @@ impl SessionTransfer for SavedSessions {
         self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
     }
 
-    fn ready(&self, to: NodeId) -> BoxFuture<'static, ()> {
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
         if to != NOWHERE {
-            return ready(()).boxed();
+            return ready(Ok(())).boxed();
         }
-        let state = Arc::clone(&self.state);
-        state.settled.fetch_add(1, Ordering::Relaxed);
+        let (saved, account) = (self.clone(), account.clone());
+        let settled = Arc::clone(&self.state.settled);
         async move {
-            state.is_quiet.wait().await;
+            saved.state.are_homes_final.wait().await;
+            // The home moves away when the oldest session of its account ends.
+            if !saved.saves(&account) {
+                return Err(NotMoved::Stays);
+            }
+            saved.state.is_quiet.wait().await;
+            drop(settled);
+            Ok(())
         }
         .boxed()
     }
@@ -220,18 +229,20 @@ impl SessionsToSave {
     /// Waits until every session of the node has ended or waits for nothing but this. Who still waits for something else after
     /// this time logs in anew.
     pub async fn gather(&mut self, router: &Router, within: Duration) {
-        if timeout(within, self.until_settled(router)).await.is_err() {
+        let gathered = async {
+            self.until_settled(router).await;
+            let others = self.saved.others.as_ref();
+            if others.is_some_and(|it| it.is_any_alive()) {
+                sleep(LINGER).await;
+                self.saved.state.are_homes_final.set(()).unwrap_or_default();
+                sleep(LOOK).await;
+                self.until_settled(router).await;
+            }
+        };
+        if timeout(within, gathered).await.is_err() {
             tracing::info!(
                 "not all sessions can be kept: something that their clients sent is not settled"
             );
-        }
-        if self
-            .saved
-            .others
-            .as_ref()
-            .is_some_and(|it| it.is_any_alive())
-        {
-            sleep(LINGER).await;
         }
     }
 
@@ -239,7 +250,7 @@ impl SessionsToSave {
         loop {
             let are_coming = self.saved.others.as_ref().is_some_and(|it| it.are_coming());
             let sessions = router.sessions().await;
-            if !are_coming && sessions <= self.saved.state.settled.load(Ordering::Relaxed) {
+            if !are_coming && sessions < Arc::strong_count(&self.saved.state.settled) {
                 return;
             }
             sleep(LOOK).await;
@@ -265,6 +276,7 @@ impl SessionsToSave {
 
     /// Writes them down, when nothing is under way any more: what goes into the file, and how many they are.
     pub async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
+        self.saved.state.are_homes_final.set(()).unwrap_or_default();
         if self.saved.state.is_quiet.set(()).is_err() {
             tracing::error!("the sessions of this node are written down twice");
         }

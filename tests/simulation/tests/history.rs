@@ -26,6 +26,7 @@ pub(crate) struct History {
     chances: Mutex<BTreeMap<(&'static str, BareJid), Random>>,
     node_chances: Mutex<BTreeMap<(&'static str, usize), Random>>,
     promises: Mutex<Promises>,
+    pub(crate) link_down_until: Mutex<Option<tokio::time::Instant>>,
     hazards: Mutex<Hazards>,
 }
 
@@ -41,6 +42,7 @@ impl History {
             chances: Mutex::default(),
             node_chances: Mutex::default(),
             promises: Mutex::default(),
+            link_down_until: Mutex::default(),
             hazards: Mutex::default(),
         })
     }

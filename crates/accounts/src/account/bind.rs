@@ -174,6 +174,13 @@ impl Account {
         out.push(Effect::Close(old, reason));
     }
 
+    /// The end of a session is queued behind other inputs. Those must not choose it any more, such as for the offline messages.
+    pub fn expect_end(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.hold();
+        }
+    }
+
     /// A session has ended. Contacts are told (RFC 6121 §4.5.2), whoever waited for the resource gets it,
     /// and what the client did not get finds another way.
     pub(super) fn unbound(
@@ -233,7 +240,7 @@ impl Account {
         if !session.is_held() {
             step.now().push(Effect::Expire(id));
         }
-        session.hold_back(batch);
+        session.hold_back(batch, step.now());
         if why == Refusal::Busy {
             step.now().push(Effect::Close(id, Close::SlowConsumer));
         }

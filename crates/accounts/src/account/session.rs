@@ -127,6 +127,7 @@ impl Session {
         };
         match delivery.stanza.kind {
             _ if delivery.custody != Custody::Session => {}
+            Kind::Iq(kind) if kind.is_request() => refuse_request(delivery.stanza, out),
             Kind::Message(_) | Kind::Iq(_) if held.has_room(&delivery) => held.push(delivery),
             Kind::Message(_) | Kind::Iq(_) => {
                 if let Kind::Message(_) = delivery.stanza.kind {
@@ -177,11 +178,15 @@ impl Session {
     }
 
     /// Keeps back what the session refused.
-    pub(crate) fn hold_back(&mut self, batch: Vec<Delivery>) {
+    pub(crate) fn hold_back(&mut self, batch: Vec<Delivery>, out: &mut Effects) {
         let held = self.held.get_or_insert_default();
         let is_missed = |delivery: &Delivery| !delivery.custody.is_copy();
         for delivery in batch.into_iter().filter(is_missed) {
-            held.push(delivery);
+            if delivery.stanza.is_request() {
+                refuse_request(delivery.stanza, out);
+            } else {
+                held.push(delivery);
+            }
         }
     }
 
@@ -328,5 +333,14 @@ impl Dialogue {
             self.questions.pop_front();
         }
         self.questions.push_back((id, tag));
+    }
+}
+
+/// Answers a request for a session that takes nothing more (RFC 6121 §8.5.3.2.3). It must not wait here: its sender's node counts it
+/// as settled, and would not answer it if this node crashed.
+pub(super) fn refuse_request(request: Stanza, out: &mut Effects) {
+    // A request without a sender is a roster push, which needs no answer.
+    if request.from.is_some() {
+        out.bounce(request, rookery_stanza::Condition::ServiceUnavailable);
     }
 }

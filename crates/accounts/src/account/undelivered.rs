@@ -2,10 +2,10 @@
 
 use rookery_delivery::{Custody, Delivery};
 use rookery_stanza::payload::delay::Delay;
-use rookery_stanza::{Condition, Jid, Kind, MessageType, RowId, Stanza, ns};
+use rookery_stanza::{Jid, Kind, MessageType, RowId, Stanza, ns};
 
 use super::effect::{Effect, Step};
-use super::session::Session;
+use super::session::{Session, refuse_request};
 use super::{Account, Context};
 use crate::labels::Outcome;
 
@@ -58,12 +58,7 @@ impl Account {
                 step.now().push(Effect::Accepted);
                 self.message_returned(stanza, kind, ended, cx, step);
             }
-            Kind::Iq(kind) if kind.is_request() => {
-                // Not a request of our own: those are roster pushes, which need no answer.
-                if stanza.from.is_some() {
-                    step.now().bounce(stanza, Condition::ServiceUnavailable);
-                }
-            }
+            Kind::Iq(kind) if kind.is_request() => refuse_request(stanza, step.now()),
             Kind::Iq(_) | Kind::Presence(_) => step.now().ignore(&stanza),
         }
     }

@@ -96,8 +96,8 @@ impl SessionTransfer for View {
         self.0.is_saving.load(Ordering::SeqCst)
     }
 
-    fn ready(&self, _: NodeId) -> BoxFuture<'static, ()> {
-        async {}.boxed()
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+        async { Ok(()) }.boxed()
     }
 
     fn go(

@@ -1,18 +1,25 @@
 //! What peer messages weigh.
 
-use rookery_delivery::{Delivery, FromSession, Notice, PeerMessage, Stanzas, ToSession};
+use rookery_delivery::{Delivery, Envelope, FromSession, Notice, PeerMessage, Stanzas, ToSession};
+use rookery_stanza::Kind;
 
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE: usize = 200;
 
 /// How full a queue may be for a peer message: so many times what is allowed. What can be answered with an error is refused first,
 /// and other stanzas when there is far too much. The rest is bounded by the sessions that there are.
-pub(super) fn patience(message: &PeerMessage) -> Option<usize> {
-    match message {
+pub(super) fn patience(envelope: &Envelope) -> Option<usize> {
+    match &envelope.message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _)) | PeerMessage::ForService(stanza, _)
             if stanza.kind.is_answerable() =>
         {
             Some(1)
+        }
+        // Without its error a sender takes its stanza for delivered. The sender's credit bounds errors and answers.
+        PeerMessage::Stanzas(Stanzas::One(stanza, _))
+            if envelope.permit.is_some() && !matches!(stanza.kind, Kind::Presence(_)) =>
+        {
+            None
         }
         // Answers and presence would be lost. The credit of their session bounds them.
         PeerMessage::FromSession(_, FromSession::Submit(batch)) => {

@@ -104,7 +104,7 @@ impl PeerQueue {
             posted.messages >= messages.saturating_mul(times)
                 || posted.bytes >= limit.saturating_mul(times)
         };
-        if load::patience(&envelope.message).is_some_and(is_full) {
+        if load::patience(&envelope).is_some_and(is_full) {
             drop(posted);
             self.metrics.refused.increment();
             return Err(Box::new(envelope));

@@ -262,8 +262,8 @@ impl SessionTransfer for PeerSessions {
             .boxed()
     }
 
-    fn ready(&self, _: NodeId) -> BoxFuture<'static, ()> {
-        ready(()).boxed()
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+        ready(Ok(())).boxed()
     }
 
     fn go(

@@ -229,7 +229,7 @@ impl HomeShard {
             while let Some(todo) = self.dispatcher.todo.pop_front() {
                 match todo {
                     Todo::Receive(routed) => self.receive(routed),
-                    Todo::Input(account, input) => self.input(&account, input, None),
+                    Todo::Input(account, input, permit) => self.input(&account, input, permit),
                     Todo::Loaded(loaded) => self.loaded(*loaded),
                     Todo::Written(written) => self.written(written),
                     Todo::Noted(noted) => self.noted(*noted),

@@ -125,10 +125,10 @@ impl HomeShard {
 
     /// Hands a session its batch, if there is one.
     pub(super) fn hand_over_to(&mut self, session: SessionId) {
-        let (account, Refused { why, batch }) = match self.sessions.hand_over(session) {
+        let (account, Refused { why, batch }, permit) = match self.sessions.hand_over(session) {
             Handed::Nothing => return,
             Handed::Taken => return self.watch_crowd(session),
-            Handed::Refused(account, refused) => (account, refused),
+            Handed::Refused(account, refused, permit) => (account, refused, permit),
         };
         let remote = self.remote.as_ref().filter(|_| why == Refusal::Gone);
         if remote.is_some_and(|it| it.lives_elsewhere(&account, session)) {
@@ -139,7 +139,9 @@ impl HomeShard {
             why,
             batch,
         };
-        self.dispatcher.todo.push_back(Todo::Input(account, input));
+        self.dispatcher
+            .todo
+            .push_back(Todo::Input(account, input, permit));
     }
 
     /// Asks all sessions of an account to end, those that wait for a resource too, and has its data read

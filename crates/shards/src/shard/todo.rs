@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use rookery_accounts::Input;
-use rookery_delivery::{Delivery, Refusal, Routed, SessionId, SessionKey};
+use rookery_delivery::{Delivery, Permit, Refusal, Routed, SessionId, SessionKey};
 use rookery_stanza::BareJid;
 
 use super::message::{Loaded, Noted, Replied, Written};
@@ -14,7 +14,7 @@ pub(super) enum Todo {
     /// Hand a stanza to accounts of this shard.
     Receive(Routed),
     /// Hand an input to an account.
-    Input(BareJid, Input),
+    Input(BareJid, Input, Option<Permit>),
     /// The store could not be asked.
     Loaded(Box<Loaded>),
     /// The store could not be asked.
@@ -54,7 +54,7 @@ impl Todos {
             why: Refusal::Gone,
             batch,
         };
-        self.push_back(Todo::Input(account.clone(), refused));
+        self.push_back(Todo::Input(account.clone(), refused, None));
     }
 
     /// Reports the end of a session that cannot report it itself.
@@ -64,6 +64,6 @@ impl Todos {
             session,
             undelivered: Vec::new(),
         };
-        self.push_back(Todo::Input(account, unbound));
+        self.push_back(Todo::Input(account, unbound, None));
     }
 }

@@ -72,6 +72,9 @@ impl HomeShard {
             let permit = cause.permit.as_ref();
             return self.refuse(input, Condition::ResourceConstraint, permit);
         }
+        if let Input::Unbound { session, .. } = &input {
+            slot.home.account.expect_end(session.id);
+        }
         slot.home.waiting.push_back((input, cause));
         if !slot.home.scheduler.is_busy() || slot.takes_more() {
             self.work(place, None, PendingSteps::new());

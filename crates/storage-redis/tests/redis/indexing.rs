@@ -15,7 +15,7 @@ const ROWS: &str = "rookery:{romeo@montague.example}:rows";
 /// A message of romeo's with Juliet, or with the Nurse if it has an odd number.
 fn with_either(count: u64) -> Draft {
     let mut message = message(&account("romeo@montague.example"), count);
-    message.with = correspondent(count).with.clone();
+    message.with = correspondent(count).with;
     message
 }
 
@@ -27,7 +27,7 @@ fn correspondent(count: u64) -> Draft {
 
 fn filter(count: u64) -> Filter {
     Filter {
-        with: Some(correspondent(count).with.clone()),
+        with: Some(correspondent(count).with),
         ..Filter::default()
     }
 }

@@ -259,8 +259,8 @@ impl SessionTransfer for Moving {
         self.session_transfer.saves(account)
     }
 
-    fn ready(&self, to: NodeId) -> BoxFuture<'static, ()> {
-        self.session_transfer.ready(to)
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+        self.session_transfer.ready(account, to)
     }
 
     fn go(

@@ -1,15 +1,17 @@
 //! Models of the two services that write to a socket: the link to a remote domain, and the stream of a component.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, NotTaken, Placement, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{
+    ForService, Nodes, NotTaken, Placement, RemoteOccupants, Service, ServiceInlet, Unreachable,
+};
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
 
-use super::{COMPONENT, Life};
+use super::{COMPONENT, Life, REMOTE_USER};
 use crate::history::History;
 
 /// An ordered queue to a peer outside the cluster.
@@ -22,6 +24,11 @@ pub(crate) struct Socket {
     pub(crate) is_connected: AtomicBool,
     queue: Mutex<VecDeque<ForService>>,
     queued: Notify,
+    occupants: Mutex<RemoteOccupants>,
+    /// The link has no stream, because the name of the remote domain is not resolved yet.
+    is_connecting: AtomicBool,
+    pub(super) inlet: OnceLock<Arc<dyn ServiceInlet>>,
+    pub(super) nodes: OnceLock<Arc<dyn Nodes>>,
 }
 
 impl Socket {
@@ -33,6 +40,10 @@ impl Socket {
             is_connected: AtomicBool::new(false),
             queue: Mutex::default(),
             queued: Notify::new(),
+            occupants: Mutex::default(),
+            is_connecting: AtomicBool::new(!is_component),
+            inlet: OnceLock::new(),
+            nodes: OnceLock::new(),
         })
     }
 
@@ -46,9 +57,16 @@ impl Socket {
         self.queued.notified().await;
         if !self.is_component {
             self.history.resolve(self.life.node, 4000).await;
+            self.is_connecting.store(false, Ordering::Relaxed);
         }
         loop {
             while !self.is_empty() {
+                let down_until = *self.history.link_down_until.lock();
+                if let Some(until) = down_until.filter(|_| !self.is_component) {
+                    self.is_connecting.store(true, Ordering::Relaxed);
+                    tokio::time::sleep_until(until).await;
+                    self.is_connecting.store(false, Ordering::Relaxed);
+                }
                 self.history.pause("socket", self.life.node).await;
                 self.life.goes_on().await;
                 // One write takes all that is queued.
@@ -82,9 +100,32 @@ impl Service for Socket {
             let why = Unreachable::Absent;
             return Err(Box::new(NotTaken { outward, why }));
         }
+        let inlet = self.inlet.get().unwrap();
+        let has_rooms = |domain: &str| inlet.has_rooms(domain);
+        if self
+            .occupants
+            .lock()
+            .is_duplicate(&outward.stanza, has_rooms)
+        {
+            inlet.written(outward.stanza.kind);
+            return Ok(());
+        }
         self.queue.lock().push_back(outward);
         self.queued.notify_one();
         Ok(())
+    }
+
+    fn nodes_changed(&self) {
+        let domain = BareJid::parse(Jid::parse(REMOTE_USER).unwrap().domain()).unwrap();
+        let has_moved = self
+            .nodes
+            .get()
+            .is_some_and(|it| it.home(&domain).is_some());
+        if has_moved && self.is_connecting.load(Ordering::Relaxed) && !self.is_empty() {
+            let unstarted = std::mem::take(&mut *self.queue.lock());
+            *self.occupants.lock() = RemoteOccupants::default();
+            self.inlet.get().unwrap().not_owner(unstarted.into());
+        }
     }
 
     fn replaced(&self, _: &str) {

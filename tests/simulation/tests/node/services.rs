@@ -76,6 +76,10 @@ impl NodeServices {
     pub(super) fn open(&self, router: &Router, running: Running) {
         let inlet: Arc<dyn ServiceInlet> = Arc::new(router.clone());
         for socket in [&self.remote, &self.component] {
+            socket.inlet.get_or_init(|| Arc::clone(&inlet));
+            if let Some(nodes) = &running.nodes {
+                socket.nodes.get_or_init(|| Arc::clone(nodes));
+            }
             let write = Arc::clone(socket).write(Arc::clone(&inlet));
             running.scope.spawn("socket", write).unwrap();
         }

@@ -46,7 +46,9 @@ impl Promises {
     pub(super) fn excuse_copies(&mut self, stream: StreamId, all: bool) {
         for ((_, number), copied) in &mut self.copied {
             let message = self.messages.get(number);
-            if all || message.is_some_and(|message| !message.is_settled()) {
+            // The credit of a sender that has crashed no longer tells whether a copy is on its way.
+            let is_in_flight = |it: &super::Sent| it.credit.is_none() || !it.is_settled();
+            if all || message.is_some_and(is_in_flight) {
                 copied.expected.remove(&stream);
             }
         }

@@ -99,7 +99,7 @@ impl Promises {
             }
         }
         if known.is_empty() && self.is_shared {
-            // It may be on its way to a session that ends.
+            // Exception: an offline message may be on its way to a session on another node that ends before it arrives.
             self.late.insert((account.clone(), number));
         }
         if known.len() > 1 {

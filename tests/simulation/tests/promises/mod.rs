@@ -97,6 +97,8 @@ pub(crate) struct Promises {
     pub(crate) messages: BTreeMap<u64, Sent>,
     pub(crate) requests: BTreeMap<u64, Asked>,
     sessions: BTreeMap<StreamId, Session>,
+    /// The accounts of the sessions that have ended.
+    ended: BTreeMap<StreamId, BareJid>,
     /// The node that has opened each log last.
     owners: BTreeMap<BareJid, usize>,
     /// The requests whose sessions have taken an answer.
@@ -292,7 +294,7 @@ impl Promises {
         let mut hazards = Vec::new();
         let stanza = &delivery.stanza;
         let Some(session) = self.sessions.get(&to) else {
-            return hazards;
+            return self.handed_to_ended(to, delivery);
         };
         let account = session.jid.bare();
         if !session.is_bound() {
@@ -348,6 +350,16 @@ impl Promises {
             hazards.extend(self.failed(to, number));
         }
         hazards
+    }
+
+    /// A home hands something to a session whose end has not reached it. That session was chosen first, like one that ends later.
+    fn handed_to_ended(&mut self, to: StreamId, delivery: &Delivery) -> Vec<Hazard> {
+        if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.custody.row()) {
+            self.meant
+                .entry((account.clone(), row))
+                .or_insert_with(|| vec![to]);
+        }
+        Vec::new()
     }
 
     /// A session is told that its message has failed.

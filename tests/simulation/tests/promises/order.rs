@@ -28,8 +28,6 @@ pub(super) struct Seen {
     /// What it was handed while it took nothing for its account, and while it may have.
     apart: BTreeSet<RowId>,
     perhaps_apart: BTreeSet<RowId>,
-    /// Offline messages that were due to another session when that ended.
-    inherited: BTreeSet<RowId>,
 }
 
 // === impl Seen ===
@@ -161,25 +159,12 @@ impl Promises {
         }
         let seen = self.seen.entry(stream).or_default();
         let overtaken = seen.overtaken_by(row);
-        let is_for_others = seen.inherited.contains(&row) || !self.is_meant(at, row, stream);
+        let is_for_others = !self.is_meant(at, row, stream);
         let is_late = self.late.contains(&(at.clone(), number));
         let is_excused = is_for_others || is_late;
         self.hold(is_excused || overtaken.is_none(), || {
             format!("message {number} ({row}) came after {overtaken:?}")
         });
-    }
-
-    /// A session that took messages has ended. Its home may have given it the offline messages before it learns that, without
-    /// reaching its port. They then come late to the sessions that were beside it, as do those that it had got.
-    pub(super) fn had_first_claim(&mut self, account: &BareJid) {
-        let rows = self.numbers.keys().filter(|row| row.0 == *account);
-        let unclaimed = rows.filter(|row| !self.meant.contains_key(row));
-        let unclaimed: Vec<RowId> = unclaimed.map(|row| row.1).collect();
-        let others = self.sessions.iter();
-        for (stream, _) in others.filter(|(_, it)| it.jid.bare() == *account) {
-            let seen = self.seen.entry(*stream).or_default();
-            seen.inherited.extend(&unclaimed);
-        }
     }
 
     /// Whether a row was for this session when it came, or for the next one that takes messages.

@@ -128,10 +128,8 @@ impl Promises {
         let Some(session) = self.sessions.remove(&stream) else {
             return Vec::new();
         };
+        self.ended.insert(stream, session.jid.bare());
         self.leave_near(&session.jid.bare(), rows);
-        if session.takes() == Some(true) {
-            self.had_first_claim(&session.jid.bare());
-        }
         match (session.is_away, rows.is_empty()) {
             (false, _) => Vec::new(),
             (true, true) => vec![Hazard::Expired],

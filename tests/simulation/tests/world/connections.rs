@@ -42,7 +42,7 @@ impl World {
     }
 
     /// The connection is lost, and with it what is on its way. The server notices later.
-    pub(super) fn cut(&mut self, at: usize) {
+    pub(crate) fn cut(&mut self, at: usize) {
         let Some(link) = self.links[at].take() else {
             return;
         };

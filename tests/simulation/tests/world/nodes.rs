@@ -117,11 +117,21 @@ impl World {
         self.plan(Duration::ZERO, node, Event::Stops);
     }
 
+    /// Restarts all nodes, which begin to stop at about the same time.
     pub(crate) fn restart_all(&mut self) {
+        self.restart(|world| world.random.below(30) as u64);
+    }
+
+    /// The same at exactly the same time.
+    pub(crate) fn restart_all_after(&mut self, millis: u64) {
+        self.restart(|_| millis);
+    }
+
+    fn restart(&mut self, delay: impl Fn(&mut Self) -> u64) {
         self.history.met(Hazard::AllNodesRestarted);
         self.is_restarting = true;
         for node in 0..self.nodes.len() {
-            let after = Duration::from_millis(self.random.below(30) as u64);
+            let after = Duration::from_millis(delay(self));
             self.plan(after, node, Event::Stops);
         }
     }

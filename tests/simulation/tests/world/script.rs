@@ -32,6 +32,13 @@ impl World {
         self.clients.len() - 1
     }
 
+    /// Logs in a client whose stream cannot be resumed.
+    pub(crate) async fn log_in_unmanaged(&mut self, name: &str, node: usize) {
+        let at = self.begin_login(name, node);
+        self.clients[at].manages = false;
+        self.settle(Duration::from_millis(500)).await;
+    }
+
     pub(crate) fn jid(&self, client: usize) -> Jid {
         self.clients[client].jid.clone()
     }
@@ -74,6 +81,11 @@ impl World {
     pub(crate) fn freeze(&mut self, node: usize) {
         self.nodes[node].life.set(State::IsFrozen);
         self.give_up_later(node);
+    }
+
+    /// The link to the remote domain has no stream for this time.
+    pub(crate) fn delay_link(&self, time: Duration) {
+        *self.history.link_down_until.lock() = Some(Instant::now() + time);
     }
 
     pub(crate) fn set_store_failing(&self, is_failing: bool) {

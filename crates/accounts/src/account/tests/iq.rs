@@ -161,3 +161,26 @@ fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
         assert!(answer.contains("<forbidden "), "{answer}");
     }
 }
+
+#[test]
+fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
+    let (romeo, juliet) = ("romeo@example.com/orchard", "juliet@example.com/balcony");
+    let mut world = World::new(&["romeo@example.com", "juliet@example.com"]);
+    world.befriend("romeo@example.com", "juliet@example.com");
+    world.login(romeo);
+    world.login(juliet);
+    world.forget();
+    world.refuse(juliet, rookery_delivery::Refusal::Gone);
+    // The session refuses the first one itself, and is not offered the second.
+    for id in ["1", "2"] {
+        world.send(
+            romeo,
+            &format!("<iq type='get' id='{id}' to='{juliet}'><a xmlns='b'/></iq>"),
+        );
+        let answers = world.received(romeo);
+        assert!(
+            matches!(&answers[..], [it] if it.contains("service-unavailable")),
+            "{answers:?}"
+        );
+    }
+}

@@ -152,6 +152,43 @@ fn what_a_client_did_not_get_before_it_went_is_told() {
 
 const CHAMBER: &str = "juliet@example.com/chamber";
 
+#[test]
+fn a_message_that_two_sessions_return_in_turn_is_told_once() {
+    const GARDEN: &str = "juliet@example.com/garden";
+    let (mut world, listener) = listening();
+    world.login(JULIET);
+    world.send(ROMEO, &message("1"));
+    world.login(CHAMBER);
+    world.login(GARDEN);
+    let unread = world.deliveries(JULIET);
+    world.disconnect(JULIET, unread);
+    let unread = world.deliveries(CHAMBER);
+    assert_eq!(rows(&unread).len(), 1);
+    // The last session is about to get it, but the log cannot be read.
+    world.fail_store(true);
+    world.disconnect(CHAMBER, unread);
+    assert_eq!(listener.heard(), [""; 0]);
+    world.disconnect(GARDEN, Vec::new());
+    assert_eq!(listener.heard(), ["1 of 1"]);
+}
+
+#[test]
+fn a_session_whose_end_is_queued_is_not_chosen_for_what_is_left() {
+    let (mut world, _) = listening();
+    world.send(ROMEO, &message("1"));
+    let ending = world.connect(JULIET);
+    let home = world
+        .accounts
+        .get_mut(&super::world::bare("juliet@example.com"));
+    home.unwrap()
+        .account
+        .expect_end(rookery_delivery::SessionId(ending));
+    world.send(JULIET, "<presence/>");
+    world.login_and_keep(CHAMBER);
+    assert_eq!(rows(&world.deliveries(JULIET)), []);
+    assert_eq!(rows(&world.deliveries(CHAMBER)).len(), 1);
+}
+
 fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
     let rows = deliveries.iter().filter_map(|one| one.custody.row());
     rows.collect()

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use rookery_delivery::{
     BindTerms, Credit, Envelope, FromSession, Load, NodeId, PeerMessage, SessionId, SessionKey,
-    Unprocessed,
+    Stanzas, Unprocessed,
 };
+use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
 
 use super::{QueueLimits, TableView};
@@ -158,6 +159,26 @@ async fn letters_arrive_once_however_often_the_connection_breaks() {
     until("all are settled", || credit.in_flight().stanzas == 0).await;
     assert_eq!(first.forwarder.settled(SECOND), MESSAGES);
     assert!(second.received.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn an_error_that_holds_its_senders_credit_is_never_refused() {
+    let settings = QueueLimits {
+        messages: 1,
+        bytes: 1 << 20,
+    };
+    let (first, _second) = End::two(settings).await;
+    let error = |permit| {
+        let error = Stanzas::One(Stanza::message(MessageType::Error), None);
+        let envelope = Envelope::from(PeerMessage::Stanzas(error));
+        first
+            .forwarder
+            .post(SECOND, Envelope { permit, ..envelope })
+    };
+    let (load, now) = (Load::default(), Instant::now().into_std());
+    let credit = Credit::new(load);
+    assert!((0..10).all(|_| error(Some(credit.take(load, now))).is_ok()));
+    assert!(error(None).is_err());
 }
 
 #[tokio::test]

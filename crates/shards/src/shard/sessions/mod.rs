@@ -46,7 +46,8 @@ pub(super) enum Handed {
     /// It has none, or is suspended.
     Nothing,
     Taken,
-    Refused(BareJid, Refused),
+    /// With the permits of the stanzas that are in no log.
+    Refused(BareJid, Refused, Option<Permit>),
 }
 
 impl Sessions {
@@ -76,7 +77,7 @@ impl Sessions {
             }
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_here();
-                if may_return && delivery.custody.row().is_none() {
+                if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
                     // It is in no log: whoever sent it may have to send it again.
                     port.permits.extend(permit.cloned());
                 }
@@ -163,7 +164,7 @@ impl Sessions {
         let batch = std::mem::take(&mut port.outgoing);
         let permits = std::mem::take(&mut port.permits);
         let handed = match &port.far {
-            Some(far) => far.hand_over(batch, permits),
+            Some(far) => far.hand_over(batch, permits.clone()),
             None => port.port.deliver(batch),
         };
         let Err(refused) = handed else {
@@ -172,7 +173,7 @@ impl Sessions {
         if refused.why == Refusal::Busy {
             self.metrics.rejected.of(Queue::Session).increment();
         }
-        Handed::Refused(port.jid.bare(), refused)
+        Handed::Refused(port.jid.bare(), refused, Permit::of_all(permits))
     }
 
     /// Asks a session to end, which is bound or waits for a resource. One whose
@@ -241,7 +242,7 @@ impl Sessions {
         while self.expiring.front().is_some_and(|it| it.0 <= now)
             && let Some((_, account, session)) = self.expiring.pop_front()
         {
-            todo.push_back(Todo::Input(account, Input::Expired(session)));
+            todo.push_back(Todo::Input(account, Input::Expired(session), None));
         }
         super::give_back(&mut self.ports);
         super::give_back(&mut self.binding);

@@ -23,7 +23,7 @@ pub(in crate::shard) struct Port {
     pub(in crate::shard) state: SessionState,
     /// What it is handed at the end of the message.
     pub(in crate::shard) outgoing: Vec<Delivery>,
-    /// Of those who sent what nobody else has of it, if it lives on another node.
+    /// Permits of the requests in `outgoing`, and of its other unstored stanzas if it is on another node or moves.
     pub(in crate::shard) permits: Vec<Permit>,
     /// It goes to another node, and is handed nothing until it goes on.
     pub(in crate::shard) is_suspended: bool,

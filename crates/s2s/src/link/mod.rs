@@ -14,7 +14,6 @@ use tokio::time::Instant as Moment;
 use crate::header;
 use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzas};
 use crate::received::Received;
-use crate::said::Said;
 
 /// About how much is written at once.
 const PIECE: usize = 64 * 1024;
@@ -92,7 +91,6 @@ pub(crate) struct Link {
     large: LargeStanzas,
     /// The peer's domain with A-labels, if it names itself that way.
     pub(crate) ascii_domain: Option<String>,
-    said: Said,
 }
 
 // === impl Link ===
@@ -121,13 +119,7 @@ impl Link {
             flushed: 0,
             large: LargeStanzas::default(),
             ascii_domain: None,
-            said: Said::default(),
         }
-    }
-
-    /// Whether the server has this message of a room already.
-    pub(crate) fn has_said(&self, stanza: &Stanza) -> bool {
-        self.said.has(stanza)
     }
 
     /// Since when nothing is here, if so.
@@ -156,7 +148,6 @@ impl Link {
         if !self.speakers.contains(speaker) {
             self.speakers.insert(speaker.to_owned());
         }
-        self.said.add(&outward.stanza);
         self.bytes += outward.stanza.size();
         self.waiting.push_back(outward);
         self.wake.notify_one();
@@ -383,6 +374,20 @@ impl Link {
         std::mem::take(&mut self.waiting).into()
     }
 
+    /// Takes everything out of a link that has no stream yet. Another node owns its domain now.
+    pub(crate) fn take_unstarted(&mut self) -> Vec<ForService> {
+        // A stanza without a permit was written before, and its sender no longer keeps it.
+        let is_unstarted = self.peer.is_none()
+            && self.resumable.is_none()
+            && self.sent.is_empty()
+            && self.waiting.iter().all(|it| it.permit.is_some());
+        if !is_unstarted {
+            return Vec::new();
+        }
+        self.bytes = 0;
+        std::mem::take(&mut self.waiting).into()
+    }
+
     /// What was read before this moment, and still waits. Of what was sent, only the credit is returned.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
         let overdue = ForService::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
@@ -411,164 +416,4 @@ fn sender(outward: &ForService) -> &str {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn link(ids: &[&str]) -> Link {
-        let now = Moment::now();
-        let mut link = Link::new(now);
-        for id in ids {
-            let stanza = Stanza::message(MessageType::Chat).with_id(*id);
-            link.push(ForService::new(stanza, None, None), now);
-        }
-        link
-    }
-
-    fn ids(through: &[ForService]) -> Vec<String> {
-        let ids = through
-            .iter()
-            .filter_map(|outward| outward.stanza.id.as_deref());
-        ids.map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn what_is_not_acknowledged_is_sent_again_in_order_xep0198_s5() {
-        let mut link = link(&["1", "2", "3"]);
-        let first = link.write(|_| true, |_| true).bytes;
-        assert_eq!(ids(&link.acknowledge(1).unwrap()), ["1"]);
-        assert!(link.acknowledge(7).is_none(), "so many were never sent");
-        link.send_again();
-        let again = link.write(|_| true, |_| true).bytes;
-        assert!(first.ends_with(&again) && again.len() < first.len());
-        assert_eq!(ids(&link.acknowledge(3).unwrap()), ["2", "3"]);
-        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
-    }
-
-    #[test]
-    fn a_new_stream_counts_anew_and_nothing_is_forgotten() {
-        let mut link = link(&["1", "2"]);
-        link.write(|_| true, |_| true);
-        link.acknowledge(1);
-        link.begin(None, 0);
-        link.write(|_| true, |_| true);
-        assert_eq!(ids(&link.acknowledge(1).unwrap()), ["2"]);
-        let mut link = self::link(&["1", "2"]);
-        link.write(|_| true, |_| true);
-        assert_eq!(ids(&link.abandon()), ["1", "2"]);
-    }
-
-    #[test]
-    fn a_stream_that_carries_a_way_again_counts_on_xep0198_s4() {
-        let mut link = link(&["1", "2"]);
-        link.begin(None, 5);
-        link.write(|_| true, |_| true);
-        assert_eq!(ids(&link.acknowledge(6).unwrap()), ["1"]);
-        assert_eq!((link.acknowledged(), link.written()), (6, 7));
-        assert!(link.acknowledge(8).is_none());
-    }
-
-    #[test]
-    fn a_stanza_that_ends_every_stream_goes_back_and_the_rest_goes_on() {
-        let mut link = link(&["1", "2", "3"]);
-        link.write(|_| true, |_| true);
-        link.acknowledge(1);
-        assert!(link.objected().is_none(), "it may be about something else");
-        link.begin(None, 0);
-        link.write(|_| true, |_| true);
-        assert_eq!(ids(link.objected().as_slice()), ["2"]);
-        link.begin(None, 0);
-        link.write(|_| true, |_| true);
-        assert_eq!(ids(&link.acknowledge(1).unwrap()), ["3"]);
-        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
-    }
-
-    /// A link with messages whose bodies have these sizes. Their ids are their positions.
-    fn link_with_sizes(sizes: &[usize], is_managed: bool) -> Link {
-        let mut link = link(&[]);
-        link.is_managed = is_managed;
-        for (id, size) in sizes.iter().enumerate() {
-            let body =
-                rookery_xml::Element::new("body", "jabber:client").with_text("x".repeat(*size));
-            let stanza = Stanza::message(MessageType::Chat).with_id(id.to_string());
-            let outward = ForService::new(stanza.with_payload(body), None, None);
-            link.push(outward, Moment::now());
-        }
-        link
-    }
-
-    /// Writes all that may be written. Returns the number of ack requests in it, and the ids of the refused stanzas.
-    fn write_all(link: &mut Link) -> (usize, Vec<String>) {
-        let pieces: Vec<_> = (0..8).map(|_| link.write(|_| true, |_| true)).collect();
-        let bytes = pieces.iter().flat_map(|piece| piece.bytes.clone());
-        let text = String::from_utf8(bytes.collect()).unwrap();
-        let refused = pieces.iter().flat_map(|piece| ids(&piece.refused));
-        (text.matches("<r ").count(), refused.collect())
-    }
-
-    #[test]
-    fn an_ack_before_a_large_stanza_identifies_it_and_its_size_is_remembered() {
-        let mut link = link_with_sizes(&[1, 1, 200_000, 1, 200_000, 1], true);
-        assert_eq!(write_all(&mut link), (2, vec![]));
-        assert!(link.take_too_large(Moment::now()).is_none());
-        link.acknowledge(2);
-        let (refused, through) = link.take_too_large(Moment::now()).unwrap();
-        assert_eq!((ids(&[refused]), through.len()), (vec!["2".to_owned()], 0));
-        link.begin(None, 0);
-        assert_eq!(write_all(&mut link).1, ["4"]);
-        assert_eq!(ids(&link.acknowledge(2).unwrap()), ["3", "5"]);
-        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
-    }
-
-    #[test]
-    fn without_acks_a_large_stanza_is_held_for_a_stream_error() {
-        let mut link = link_with_sizes(&[1, 20_000, 150_000, 1, 200_000, 1], false);
-        write_all(&mut link);
-        assert!(link.flush(Moment::now()).is_empty());
-        let (refused, through) = link.take_too_large(Moment::now()).unwrap();
-        assert_eq!(
-            [ids(&[refused]), ids(&through)],
-            [vec!["2"], vec!["0", "1"]]
-        );
-        assert_eq!(write_all(&mut link), (0, vec!["4".to_owned()]));
-        assert_eq!(ids(&link.flush(Moment::now())), ["3", "5"]);
-        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
-    }
-
-    #[test]
-    fn a_hold_ends_after_its_time_or_when_too_much_is_held() {
-        let mut link = link_with_sizes(&[150_000, 1, 200_000], false);
-        write_all(&mut link);
-        assert!(link.flush(Moment::now()).is_empty());
-        assert_eq!(ids(&link.flush(link.held_until().unwrap())), ["0", "1"]);
-        let mut sizes = vec![1; MAX_HELD_STANZAS + 1];
-        sizes[0] = 20_000;
-        let mut link = link_with_sizes(&sizes, false);
-        write_all(&mut link);
-        assert_eq!(link.flush(Moment::now()).len(), sizes.len());
-    }
-
-    #[test]
-    fn after_a_stream_error_each_unacknowledged_stanza_gets_an_ack_request() {
-        let mut link = link_with_sizes(&[1, 1, 1, 1], true);
-        assert_eq!(write_all(&mut link).0, 0);
-        assert!(link.objected().is_none());
-        link.begin(None, 0);
-        assert_eq!(write_all(&mut link).0, 3);
-    }
-
-    #[test]
-    fn who_is_not_believed_waits_and_holds_up_nobody_xep0220_s2_6() {
-        let mut link = Link::new(Moment::now());
-        for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
-            let stanza = Stanza::message(MessageType::Chat).with_id(id);
-            let stanza = stanza.with_from(Jid::parse(from).unwrap());
-            let outward = ForService::new(stanza, None, None);
-            link.push(outward, Moment::now());
-        }
-        let piece = link.write(|domain| domain == "a.example", |_| true);
-        assert!(piece.unbelieved.into_iter().eq(["b.example"]));
-        assert_eq!(ids(&link.acknowledge(2).unwrap()), ["1", "3"]);
-        assert_eq!(ids(&link.take_of("b.example")), ["2"]);
-        assert_eq!((link.stanzas(), link.bytes()), (0, 0));
-    }
-}
+mod tests;

@@ -2,13 +2,14 @@
 //!
 //! A script fixes who does what; the seed varies the timing. `SIMULATION_SEED=N` plays one timing and prints what happened.
 
-use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
+mod stops;
+
 use crate::setup::Setup;
 use crate::world::World;
 use crate::{run, setting};
 
 /// How many timings of each scenario are played.
-const TIMINGS: u64 = 30;
+const TIMINGS: u64 = 50;
 
 const CHAT: Setup = Setup {
     nodes: 3,
@@ -238,42 +239,56 @@ fn a_client_logs_in_again_on_another_node_and_joins() {
     });
 }
 
-/// Lets three clients use everything while `stop` stops nodes in order.
-async fn traffic_during(world: &mut World, nodes: usize, stop: impl FnOnce(&mut World)) {
-    for (node, name) in ["romeo/one", "juliet/one", "nurse/one"].iter().enumerate() {
-        world.log_in(name, node % nodes).await;
-    }
-    let mut stop = Some(stop);
-    for round in 0..36 {
-        if let Some(stop) = stop.take_if(|_| round == 9) {
-            stop(world);
+/// Seed 3434: the offline messages went to a session whose end was queued, and so reached the other one after newer messages.
+#[test]
+fn a_session_ends_while_its_offline_messages_are_read() {
+    play(Setup { nodes: 1, ..CHAT }, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        let first = world.log_in("juliet/one", 0).await;
+        let second = world.log_in("juliet/two", 0).await;
+        let juliet = world.jid(first).bare().to_jid();
+        for _ in 0..8 {
+            world.set_priority(first, -1);
+            world.set_priority(second, -1);
+            world.work(300).await;
+            world.send_to(romeo, &juliet, false);
+            world.work(300).await;
+            world.set_priority(first, 0);
+            world.set_priority(second, 0);
+            world.work(2).await;
+            world.send_to(romeo, &juliet, false);
+            world.work(2).await;
+            world.log_out(first);
+            world.work(300).await;
+            world.reconnect();
+            world.work(300).await;
         }
-        let client = round % 3;
-        world.speak(client, round / 3 % 3);
-        world.send_to_service(client, [PUBSUB, REMOTE_USER, COMPONENT][round / 3 % 3]);
-        world.reconnect();
-        world.work(15).await;
-    }
-}
-
-#[test]
-fn a_drain_loses_repeats_and_reorders_nothing() {
-    play(ALL, async |world| {
-        let node = world.any(3);
-        traffic_during(world, 3, |world| world.drain(node)).await;
     });
 }
 
+/// Seed 32013: a crash kept a room message and lost its sender's join. Both were resent, and the sender never got the reflection.
 #[test]
-fn nobody_rejoins_after_a_restart_of_the_only_node() {
-    play(Setup { nodes: 1, ..ALL }, async |world| {
-        traffic_during(world, 1, World::restart_all).await;
-    });
-}
-
-#[test]
-fn nobody_rejoins_after_a_restart_of_all_nodes() {
-    play(ALL, async |world| {
-        traffic_during(world, 3, World::restart_all).await;
+fn a_room_crashes_between_a_message_and_the_join_of_its_sender() {
+    play(ROOMS, async |world| {
+        let romeo = world.log_in("romeo/one", 0).await;
+        let names = [
+            "romeo/two",
+            "juliet/one",
+            "juliet/two",
+            "nurse/one",
+            "nurse/two",
+        ];
+        let mut clients = vec![romeo];
+        for round in 0..8 + world.any(12) {
+            if let Some(name) = names.get(round / 2).filter(|_| round % 2 == 0) {
+                clients.push(world.begin_login(name, 0));
+            }
+            for client in &clients {
+                (0..3).for_each(|room| world.speak(*client, room));
+            }
+            world.work(2).await;
+        }
+        let node = 1 + world.any(2);
+        world.crash(node);
     });
 }

@@ -1,0 +1,151 @@
+//! The newest message that one occupant was handed from each room of this server.
+//!
+//! A room's next home resends what may not have arrived. Its messages come in order, so whatever is not newer is a duplicate.
+
+use rookery_stanza::payload::room_status;
+use rookery_stanza::payload::stanza_id::StanzaId;
+use rookery_stanza::{Kind, MessageType, PresenceType, RowId, Stanza};
+
+/// How many rooms are remembered. Beyond that, the one that has been silent for longest is forgotten.
+const MAX_ROOMS: usize = 1024;
+
+/// The positions of one occupant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RoomPositions {
+    /// By the bare JID of the room, sorted.
+    rooms: Vec<(Box<str>, RowId)>,
+}
+
+impl FromIterator<(Box<str>, RowId)> for RoomPositions {
+    fn from_iter<I: IntoIterator<Item = (Box<str>, RowId)>>(positions: I) -> Self {
+        let mut rooms: Vec<_> = positions.into_iter().collect();
+        rooms.sort_unstable();
+        Self { rooms }
+    }
+}
+
+impl RoomPositions {
+    /// Notes a stanza for the occupant, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
+    /// server: the ids of other rooms have no order.
+    #[inline]
+    pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
+        match stanza.kind {
+            Kind::Message(MessageType::Groupchat) => self.advance(stanza, has_rooms) == Some(false),
+            Kind::Presence(PresenceType::Unavailable) => {
+                self.note_leaving(stanza);
+                false
+            }
+            _ => false,
+        }
+    }
+
+    /// Each room with its newest message.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, RowId)> {
+        self.rooms.iter().map(|(room, row)| (&**room, *row))
+    }
+
+    fn find(&self, room: &str) -> Result<usize, usize> {
+        self.rooms.binary_search_by(|(it, _)| (**it).cmp(room))
+    }
+
+    /// Whether a message is the newest of its room; `None` if it has no position.
+    fn advance(&mut self, message: &Stanza, has_rooms: impl Fn(&str) -> bool) -> Option<bool> {
+        let (from, row) = (message.from.as_ref()?, StanzaId::row_of_room(message)?);
+        match self.find(from.bare_str()) {
+            Ok(at) => {
+                let (_, last) = self.rooms.get_mut(at)?;
+                Some(std::mem::replace(last, row.max(*last)) < row)
+            }
+            Err(at) if has_rooms(from.domain()) => {
+                self.rooms.insert(at, (from.bare_str().into(), row));
+                if self.rooms.len() > MAX_ROOMS {
+                    let oldest = self.rooms.iter().map(|(_, row)| *row).min();
+                    self.rooms.retain(|(_, row)| Some(*row) != oldest);
+                }
+                Some(true)
+            }
+            Err(_) => None,
+        }
+    }
+
+    /// Forgets a room that the session has left (XEP-0045 §7.14). A new room of that name starts a new log.
+    fn note_leaving(&mut self, presence: &Stanza) {
+        let Some(Ok(at)) = presence.from.as_ref().map(|it| self.find(it.bare_str())) else {
+            return;
+        };
+        let has = |code| room_status::has(presence, code);
+        if has(room_status::SELF) && !has(room_status::NEW_NICKNAME) {
+            self.rooms.remove(at);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_stanza::{BareJid, Jid};
+    use rookery_xml::Element;
+
+    use super::*;
+
+    const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
+
+    fn row(order: u64) -> RowId {
+        RowId::from_halves(order, 1)
+    }
+
+    fn is_duplicate(positions: &mut RoomPositions, room: &str, order: u64) -> bool {
+        let room = BareJid::parse(room).unwrap();
+        let mut message = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());
+        StanzaId::add(&mut message, row(order), &room);
+        positions.is_duplicate(&message, |domain| domain == "own.example")
+    }
+
+    #[test]
+    fn a_quiet_room_is_remembered_however_busy_another_is() {
+        let positions = &mut RoomPositions::default();
+        assert!(!is_duplicate(positions, "quiet@own.example", 5));
+        assert!((1..5000).all(|order| !is_duplicate(positions, "busy@own.example", order)));
+        assert!(is_duplicate(positions, "quiet@own.example", 4));
+        assert!(is_duplicate(positions, "quiet@own.example", 5));
+        assert!(!is_duplicate(positions, "quiet@own.example", 6));
+    }
+
+    #[test]
+    fn the_ids_of_a_foreign_room_have_no_order() {
+        let positions = &mut RoomPositions::default();
+        assert!(
+            [9, 3]
+                .iter()
+                .all(|it| !is_duplicate(positions, "a@far.example", *it))
+        );
+    }
+
+    #[test]
+    fn only_leaving_a_room_forgets_it() {
+        for (codes, is_remembered) in [(&[][..], true), (&["110", "303"], true), (&["110"], false)]
+        {
+            let positions = &mut RoomPositions::default();
+            is_duplicate(positions, "a@own.example", 9);
+            let status = |code: &&'static str| {
+                Element::new("status", MUC_USER).with_attribute("code", *code)
+            };
+            let x = codes
+                .iter()
+                .map(status)
+                .fold(Element::new("x", MUC_USER), Element::with_child);
+            let presence = Stanza::presence(PresenceType::Unavailable).with_payload(x);
+            let presence = presence.with_from(Jid::parse("a@own.example/nick").unwrap());
+            positions.is_duplicate(&presence, |_| true);
+            assert_eq!(is_duplicate(positions, "a@own.example", 3), is_remembered);
+        }
+    }
+
+    #[test]
+    fn the_number_of_rooms_is_bounded() {
+        let positions = &mut RoomPositions::default();
+        for order in 0..2 * MAX_ROOMS as u64 {
+            is_duplicate(positions, &format!("r{order}@own.example"), order);
+        }
+        assert_eq!(positions.rooms.len(), MAX_ROOMS);
+    }
+}
