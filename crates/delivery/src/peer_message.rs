@@ -41,6 +41,25 @@ pub enum Source {
     },
 }
 
+impl Source {
+    /// The node whose outbox has sent the input.
+    pub fn node(self) -> Option<NodeId> {
+        match self {
+            Self::Here => None,
+            Self::Node { node, .. } => Some(node),
+        }
+    }
+
+    /// The source of one stanza or recipient of the same peer message.
+    #[must_use]
+    pub fn item(mut self, at: u32) -> Self {
+        if let Self::Node { item, .. } = &mut self {
+            *item = at;
+        }
+        self
+    }
+}
+
 /// A peer message on its way.
 #[derive(Debug)]
 pub struct Envelope {

@@ -19,16 +19,16 @@ use rookery_homes::ServiceRouter;
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Condition, Jid, RowId, Stanza};
-use rookery_storage::Store;
 use rookery_storage::message_log::MessageLog;
+use rookery_storage::{Entities, Store};
 use rookery_telemetry::{Gauge, Registry};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
 use crate::metrics::{Mailbox, Metrics, Queue};
 use crate::removal::Removal;
 use crate::shard::{
-    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard, Submit,
-    Suspend, Unbind, WaitsForNodes,
+    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard,
+    ShardParts, Submit, Suspend, Unbind, WaitsForNodes,
 };
 
 /// Messages that may wait in the mailbox of one shard. One message carries a batch.
@@ -116,32 +116,32 @@ impl Router {
             registering: InFlight::default(),
             local_sessions: OnceLock::new(),
         });
-        let Parts {
-            config,
-            hosts,
-            features,
-            store,
-            log,
-            scope,
-            clock,
-            nodes,
-            ..
-        } = parts;
-        let config = Settings::new(config);
+        let Parts { hosts, clock, .. } = parts;
+        let config = Settings::new(parts.config);
         let rules = Arc::new(Rules {
             config: config.clone(),
             hosts: hosts.clone(),
-            features,
+            features: parts.features,
             services: shards.services.clone(),
         });
+        let entities = Entities {
+            store: parts.store,
+            log: parts.log,
+        };
         let address = |(index, arbiter): (usize, &ArbiterHandle)| {
-            let (rules, shards) = (Arc::clone(&rules), Arc::clone(&shards));
-            let stores = (Arc::clone(&store), Arc::clone(&log));
-            let (scope, clock, metrics) = (scope.clone(), clock.clone(), metrics.clone());
-            let nodes = nodes.clone();
+            let parts = ShardParts {
+                index,
+                rules: Arc::clone(&rules),
+                entities: entities.clone(),
+                shards: Arc::clone(&shards),
+                scope: parts.scope.clone(),
+                clock: clock.clone(),
+                metrics: metrics.clone(),
+                nodes: parts.nodes.clone(),
+            };
             HomeShard::start_in_arbiter(arbiter, move |context: &mut Context<HomeShard>| {
                 context.set_mailbox_capacity(capacity);
-                HomeShard::new(index, rules, stores, shards, scope, clock, metrics, nodes)
+                HomeShard::new(parts)
             })
         };
         let addresses = arbiters.iter().enumerate().map(address).collect();
@@ -152,7 +152,7 @@ impl Router {
             metrics,
             hosts,
             config,
-            store,
+            store: entities.store,
             clock,
         };
         if let Some(services) = &router.shards.service_router {

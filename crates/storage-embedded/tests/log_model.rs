@@ -236,7 +236,10 @@ impl Both {
     async fn append(&mut self, drafts: Vec<Draft>) {
         let ours = self.log.append_drafts(drafts.clone()).await.unwrap();
         let theirs = self.model.append_drafts(drafts).await.unwrap();
-        for (ours, theirs) in ours.iter().zip(&theirs) {
+        // A draft that was sent again may be the duplicate of a later one.
+        let mut results: Vec<_> = ours.iter().zip(&theirs).collect();
+        results.sort_by_key(|(ours, _)| matches!(ours, Appended::Repeat(_)));
+        for (ours, theirs) in results {
             match (ours, theirs) {
                 (Appended::At(one), Appended::At(other)) => {
                     assert_eq!(one.order(), other.order());

@@ -202,7 +202,7 @@ impl Account {
         match &stanza.to {
             Some(to) if treatment.archived && self.standing == Standing::Stored => {
                 let is_component = cx.rules.hosts.is_component(to.domain());
-                let plan = if cx.alone && !is_component && !self.has_other_readers(session) {
+                let plan = if cx.is_only_home && !is_component && !self.has_other_readers(session) {
                     step.now().pass_on(stanza.clone(), ingress);
                     Plan::Tell
                 } else {

@@ -92,7 +92,7 @@ impl Home {
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);
         let mut handled = Vec::new();
         for (input, cause) in left {
-            if !cx.alone && !self.account.is_loaded() {
+            if !cx.is_only_home && !self.account.is_loaded() {
                 // It is for sessions that are not known yet.
                 self.waiting.push_back((input, cause));
                 continue;
@@ -168,7 +168,7 @@ impl Home {
         cx: &Context<'_>,
         step: &mut Step,
     ) -> Result<(), Broken> {
-        let may_be_fenced = !cx.alone && turn.is_waiting();
+        let may_be_fenced = !cx.is_only_home && turn.is_waiting();
         let redo = may_be_fenced.then(|| input.answerable()).flatten();
         if !contained(|| self.account.handle(input, cx, step)) {
             return Err(Broken);
@@ -223,7 +223,7 @@ impl Home {
         self.scheduler.is_stale |= answers.uncertain;
         match answers.fenced {
             // There is one node, and its store was that of several.
-            Some(epoch) if cx.alone => self.account.begin_epoch(epoch),
+            Some(epoch) if cx.is_only_home => self.account.begin_epoch(epoch),
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
         }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use rookery_delivery::{Delivery, NodeId, Permit, Registration, SessionId, Source};
+use rookery_delivery::{Delivery, Permit, Registration, SessionId, Source};
 use rookery_stanza::Jid;
 use rookery_telemetry::Span;
 
@@ -33,15 +33,6 @@ pub struct Inputs {
 // === impl Cause ===
 
 impl Cause {
-    /// Of one of the things in a peer message.
-    pub fn item(&self, at: u32) -> Self {
-        let mut cause = self.clone();
-        if let Source::Node { item, .. } = &mut cause.source {
-            *item = at;
-        }
-        cause
-    }
-
     /// Whether somebody may be told that it is settled.
     pub fn is_awaited(&self) -> bool {
         self.permit.as_ref().is_none_or(Permit::is_awaited)
@@ -174,10 +165,10 @@ impl Inputs {
         overdue
     }
 
-    /// Takes out what this node has sent.
-    pub fn take_from(&mut self, node: NodeId) -> Vec<Waiting> {
-        let is_from = |(_, cause): &Waiting| matches!(cause.source, Source::Node { node: from, .. } if from == node);
-        let (taken, left): (Vec<_>, Vec<_>) = self.take().into_iter().partition(is_from);
+    /// Takes out the inputs with such a cause.
+    pub fn take_if(&mut self, is_such: impl Fn(&Cause) -> bool) -> Vec<Waiting> {
+        let inputs = self.take().into_iter();
+        let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));
         for waiting in left {
             self.push_back(waiting);
         }

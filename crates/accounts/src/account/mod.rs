@@ -106,8 +106,8 @@ pub struct Context<'a> {
     pub now: u64,
     /// Somebody may be told that the stanza in hand is settled: it has to be durable then.
     pub promised: bool,
-    /// There is no other node that may become the home of the account.
-    pub alone: bool,
+    /// No other home can open the account, so no write is ever fenced.
+    pub is_only_home: bool,
 }
 
 /// Whether there is such an account.
@@ -196,6 +196,11 @@ impl Account {
     /// Its log was opened with this epoch.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.writer.set_epoch(epoch);
+    }
+
+    /// Continues the log of the state machine that this one replaces, whose writes may still be pending.
+    pub fn keep_log_position(&mut self, former: &Self) {
+        self.writer = former.writer.clone();
     }
 
     /// What its appends say of when this became its home.

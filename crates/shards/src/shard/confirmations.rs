@@ -13,7 +13,7 @@ use rookery_stanza::{BareJid, RowId};
 use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::message::Noted;
 use super::slot::Slot;
 use super::store_jobs::StoreJobs;
@@ -104,9 +104,9 @@ impl StoreJobs {
     }
 }
 
-// === impl HomeShard ===
+// === impl LocalHomes ===
 
-impl HomeShard {
+impl LocalHomes {
     pub(super) fn confirm(&mut self, account: &BareJid, rows: Vec<RowId>) {
         if let Some(slot) = self.slots.of(account) {
             self.store.confirm(slot, rows, &mut self.dispatcher.todo);

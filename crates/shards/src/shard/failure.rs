@@ -5,11 +5,11 @@ use rookery_accounts::{Account, Cause, Effect, Effects, Input, PendingSteps, Wri
 use rookery_delivery::{Close, Permit, SessionId};
 use rookery_stanza::{BareJid, Condition, StanzaError};
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::slots::SlotIndex;
 use crate::metrics::{Actor, Fault};
 
-impl HomeShard {
+impl LocalHomes {
     /// The account failed on an input. What it has in memory is not to be trusted any more: its sessions
     /// are closed, and everything is read again from the store for what waits and what comes next.
     /// `input` and the steps that had not yet reached the store are refused.
@@ -31,7 +31,7 @@ impl HomeShard {
         let account = &slot.home.account.jid().clone();
         let (sessions, binding) = slot.home.account.session_ids();
         let mut anew = Account::new(account.clone(), ingress);
-        anew.begin_epoch(slot.home.account.epoch());
+        anew.keep_log_position(&slot.home.account);
         let fallen = std::mem::replace(&mut slot.home.account, anew).fall();
         slot.home.scheduler.is_stale = true;
         if !fallen.is_empty() {

@@ -47,7 +47,7 @@ impl Actor for HomeShard {
 impl HomeShard {
     /// Takes one message out of the mailbox and handles it to its end.
     pub(super) fn take(&mut self, context: &mut Context<Self>, work: impl FnOnce(&mut Self)) {
-        self.metrics.waiting.of(Mailbox::Shard).add(-1);
+        self.local.metrics.waiting.of(Mailbox::Shard).add(-1);
         self.handle_with(context, work);
     }
 
@@ -57,11 +57,14 @@ impl HomeShard {
         context: &mut Context<Self>,
         work: impl FnOnce(&mut Self),
     ) {
-        self.now = self.clock.unix_millis();
-        let began = self.clock.now();
+        self.local.now = self.local.clock.unix_millis();
+        let began = self.local.clock.now();
         work(self);
         self.finish();
-        self.metrics.handling.observe(self.clock.now() - began);
+        self.local
+            .metrics
+            .handling
+            .observe(self.local.clock.now() - began);
         self.try_again(context);
         self.give_turn(context);
     }
@@ -70,7 +73,7 @@ impl HomeShard {
     /// go otherwise.
     fn give_turn(&mut self, context: &mut Context<Self>) {
         self.handled += 1;
-        if self.handled >= turn(self.metrics.waiting.of(Mailbox::Shard).get()) {
+        if self.handled >= turn(self.local.metrics.waiting.of(Mailbox::Shard).get()) {
             self.handled = 0;
             context.wait(wrap_future(yield_now()));
         }
@@ -78,14 +81,14 @@ impl HomeShard {
 
     /// Sees to it that hops which a full mailbox refused are tried again.
     fn try_again(&mut self, context: &mut Context<Self>) {
-        let is_waiting = || self.remote.as_ref().is_some_and(|it| it.is_waiting());
-        if self.has_timer || !(self.dispatcher.is_waiting || is_waiting()) {
+        let is_waiting = || self.local.remote.as_ref().is_some_and(|it| it.is_waiting());
+        if self.has_timer || !(self.local.dispatcher.is_waiting || is_waiting()) {
             return;
         }
         self.has_timer = true;
         context.run_later(RETRY, |shard, context| {
             shard.has_timer = false;
-            shard.handle_with(context, Self::look_after_remote);
+            shard.handle_with(context, |shard| shard.protocol().look_after_remote());
         });
     }
 }
@@ -105,7 +108,7 @@ impl Handler<Submit> for HomeShard {
                 ingress: None,
             };
             let batch = batch.into_iter().map(sent);
-            shard.submit(session, batch, Some(permit).into());
+            shard.protocol().submit(session, batch, Some(permit).into());
         });
     }
 }
@@ -115,7 +118,7 @@ impl Handler<Hop> for HomeShard {
 
     fn handle(&mut self, hop: Hop, context: &mut Self::Context) {
         self.take(context, |shard| {
-            shard.metrics.in_flight.add(-hop.messages());
+            shard.local.metrics.in_flight.add(-hop.messages());
             for routed in hop.0 {
                 shard.receive(routed);
             }
@@ -145,8 +148,14 @@ impl Handler<Bind> for HomeShard {
                 early: Vec::new(),
                 state: Bytes::new(),
             };
-            shard.sessions.binding.insert(request.session, binding);
-            shard.input(&request.account, Input::Bind(bind), None);
+            shard
+                .local
+                .sessions
+                .binding
+                .insert(request.session, binding);
+            shard
+                .protocol()
+                .input(&request.account, Input::Bind(bind), None);
         });
     }
 }
@@ -161,7 +170,7 @@ impl Handler<Unbind> for HomeShard {
                 undelivered,
             } = unbind;
             let account = session.jid.bare();
-            shard.input(
+            shard.protocol().input(
                 &account,
                 Input::Unbound {
                     session,
@@ -181,8 +190,10 @@ impl Handler<Detached> for HomeShard {
             let Detached { session, waiting } = detached;
             let account = session.jid.bare();
             let session = session.id;
-            shard.sessions.wants_suspension(session, false);
-            shard.input(&account, Input::Detached { session, waiting }, None);
+            shard.local.sessions.wants_suspension(session, false);
+            shard
+                .protocol()
+                .input(&account, Input::Detached { session, waiting }, None);
         });
     }
 }
@@ -193,9 +204,9 @@ impl Handler<Connected> for HomeShard {
     fn handle(&mut self, connected: Connected, context: &mut Self::Context) {
         self.take(context, |shard| {
             let Connected(session, state) = connected;
-            shard.sessions.wants_suspension(session.id, false);
+            shard.local.sessions.wants_suspension(session.id, false);
             let input = Input::Connected(session.id, state);
-            shard.input(&session.jid.bare(), input, None);
+            shard.protocol().input(&session.jid.bare(), input, None);
         });
     }
 }
@@ -210,7 +221,7 @@ impl Handler<Confirmed> for HomeShard {
                 session: session.id,
                 rows,
             };
-            shard.input(&session.jid.bare(), input, None);
+            shard.protocol().input(&session.jid.bare(), input, None);
         });
     }
 }
@@ -219,7 +230,7 @@ impl Handler<Noted> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, noted: Noted, context: &mut Self::Context) {
-        self.take(context, |shard| shard.noted(noted));
+        self.take(context, |shard| shard.local.noted(noted));
     }
 }
 
@@ -227,7 +238,7 @@ impl Handler<Loaded> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, loaded: Loaded, context: &mut Self::Context) {
-        self.take(context, |shard| shard.loaded(loaded));
+        self.take(context, |shard| shard.local.loaded(loaded));
     }
 }
 
@@ -235,7 +246,7 @@ impl Handler<Written> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, written: Written, context: &mut Self::Context) {
-        self.take(context, |shard| shard.written(written));
+        self.take(context, |shard| shard.local.written(written));
     }
 }
 
@@ -243,7 +254,7 @@ impl Handler<Replied> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, replied: Replied, context: &mut Self::Context) {
-        self.take(context, |shard| shard.dispatcher.replied(replied));
+        self.take(context, |shard| shard.local.dispatcher.replied(replied));
     }
 }
 
@@ -251,8 +262,8 @@ impl Handler<CloseAll> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, close: CloseAll, _: &mut Self::Context) {
-        for session in self.sessions.local() {
-            self.close(session, close.0);
+        for session in self.local.sessions.local() {
+            self.local.close(session, close.0);
         }
     }
 }
@@ -263,7 +274,9 @@ impl Handler<CloseAccount> for HomeShard {
     fn handle(&mut self, close: CloseAccount, context: &mut Self::Context) {
         self.take(context, |shard| {
             let CloseAccount(account, reason) = close;
-            shard.close_by(&account, reason, Cause::default());
+            shard
+                .protocol()
+                .close_by(&account, reason, Cause::default());
         });
     }
 }
@@ -274,7 +287,7 @@ impl Handler<FromNode> for HomeShard {
     fn handle(&mut self, from_node: FromNode, context: &mut Self::Context) {
         self.take(context, |shard| {
             for envelope in from_node.messages {
-                shard.message(from_node.from, envelope);
+                shard.protocol().message(from_node.from, envelope);
             }
         });
     }
@@ -285,7 +298,7 @@ impl Handler<HomeMoved> for HomeShard {
 
     fn handle(&mut self, moved: HomeMoved, context: &mut Self::Context) {
         self.take(context, |shard| {
-            shard.moved(&moved.0);
+            shard.protocol().moved(&moved.0);
         });
     }
 }
@@ -295,10 +308,10 @@ impl Handler<NodesChanged> for HomeShard {
 
     fn handle(&mut self, _: NodesChanged, context: &mut Self::Context) {
         self.take(context, |shard| {
-            if let Some(remote) = &mut shard.remote {
-                remote.nodes_changed(&mut shard.slots);
+            if let Some(remote) = &mut shard.local.remote {
+                remote.nodes_changed(&mut shard.local.slots);
             }
-            shard.look_after_remote();
+            shard.protocol().look_after_remote();
         });
     }
 }
@@ -309,7 +322,7 @@ impl Handler<NodeFell> for HomeShard {
     fn handle(&mut self, fell: NodeFell, context: &mut Self::Context) {
         self.take(context, |shard| {
             let NodeFell { node, unsettled } = fell;
-            shard.fell(node, unsettled);
+            shard.protocol().fell(node, unsettled);
         });
     }
 }
@@ -321,8 +334,10 @@ impl Handler<Suspend> for HomeShard {
         self.take(context, |shard| {
             let Suspend(session) = suspend;
             let account = session.jid.bare();
-            shard.sessions.wants_suspension(session.id, true);
-            shard.input(&account, Input::Suspend(session.id), None);
+            shard.local.sessions.wants_suspension(session.id, true);
+            shard
+                .protocol()
+                .input(&account, Input::Suspend(session.id), None);
         });
     }
 }
@@ -333,7 +348,7 @@ impl Handler<Arrives> for HomeShard {
     fn handle(&mut self, arrives: Arrives, context: &mut Self::Context) {
         self.take(context, |shard| {
             let Arrives { session, written } = arrives;
-            shard.arrived(session, &written);
+            shard.protocol().arrived(session, &written);
         });
     }
 }
@@ -342,7 +357,7 @@ impl Handler<Leaves> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, leaves: Leaves, context: &mut Self::Context) {
-        self.take(context, |shard| shard.has_left(&leaves.0));
+        self.take(context, |shard| shard.protocol().has_left(&leaves.0));
     }
 }
 
@@ -356,7 +371,7 @@ impl Handler<Wake> for HomeShard {
                 written,
                 known,
             } = wake;
-            shard.wake(session, &written, known);
+            shard.protocol().wake(session, &written, known);
         });
     }
 }
@@ -365,7 +380,7 @@ impl Handler<Departed> for HomeShard {
     type Result = ();
 
     fn handle(&mut self, departed: Departed, context: &mut Self::Context) {
-        self.take(context, |shard| shard.dispatcher.departed(departed.0));
+        self.take(context, |shard| shard.local.dispatcher.departed(departed.0));
     }
 }
 
@@ -374,11 +389,11 @@ impl Handler<CountSessions> for HomeShard {
 
     fn handle(&mut self, _: CountSessions, _: &mut Self::Context) -> usize {
         self.measure();
-        if self.remote.is_none() {
-            return self.sessions.ports.len();
+        if self.local.remote.is_none() {
+            return self.local.sessions.ports.len();
         }
         // Each is counted where it lives.
-        let ports = self.sessions.ports.values();
+        let ports = self.local.sessions.ports.values();
         ports.filter(|port| port.far.is_none()).count()
     }
 }
@@ -387,7 +402,7 @@ impl Handler<SessionAt> for HomeShard {
     type Result = Option<SessionId>;
 
     fn handle(&mut self, SessionAt(client): SessionAt, _: &mut Self::Context) -> Self::Result {
-        let account = self.slots.of(&client.bare())?;
+        let account = self.local.slots.of(&client.bare())?;
         let registering = || account.home.waiting.registration(&client);
         account
             .home
@@ -401,7 +416,7 @@ impl Handler<WaitsForNodes> for HomeShard {
     type Result = bool;
 
     fn handle(&mut self, _: WaitsForNodes, _: &mut Self::Context) -> bool {
-        let remote = self.remote.as_ref();
+        let remote = self.local.remote.as_ref();
         remote.is_some_and(|remote| remote.is_sending())
     }
 }

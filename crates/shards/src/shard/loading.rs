@@ -5,11 +5,11 @@ use rookery_stanza::BareJid;
 use rookery_stanza::Condition;
 use rookery_storage::Opening;
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::message::Loaded;
 use super::slots::SlotIndex;
 
-impl HomeShard {
+impl LocalHomes {
     /// The store has an account's data, or has not.
     pub(super) fn loaded(&mut self, loaded: Loaded) {
         let Loaded { account, state } = loaded;
@@ -31,7 +31,9 @@ impl HomeShard {
         match state.and_then(kept) {
             Ok(Err(epoch)) => {
                 slot.home.scheduler.is_fenced = true;
-                self.fenced(&account, epoch);
+                if let Some(remote) = &mut self.remote {
+                    remote.fenced(slot, epoch);
+                }
             }
             Ok(Ok((stored, debt))) => {
                 slot.home.loaded(stored, debt);
@@ -54,7 +56,7 @@ impl HomeShard {
             rules: &self.rules,
             now: self.now,
             promised: true,
-            alone: self.remote.is_none(),
+            is_only_home: self.remote.is_none(),
         };
         if slot.is_leaving() {
             // What waits is for the next home.

@@ -1,13 +1,15 @@
 //! The home of one arbiter's part of the accounts: the actor around their state machines.
 //!
-//! A message is handled to its end before anything leaves: accounts take their inputs in turn (`work`), their effects are
-//! carried out (`perform`), and then each session and each other shard gets one batch. [`HomeShard`] coordinates five parts:
+//! A message is handled to its end before anything leaves. Then each session and each other shard gets one batch. Calls go downwards:
 //!
-//! * `Slots`: the accounts in memory;
-//! * `Sessions`: the ports and batches of sessions;
-//! * `Dispatcher`: routing to other accounts, shards and services;
-//! * `StoreJobs`: reads and writes in the background;
-//! * `Remote`: homes and sessions on other nodes.
+//! * [`HomeShard`]: the mailbox, timers and metrics;
+//! * `NodeProtocol`: finds the home of an input, and moves homes between nodes;
+//! * `LocalHomes`: runs the accounts whose home is here, with
+//!   * `Slots`: the accounts in memory;
+//!   * `Sessions`: the ports and batches of sessions;
+//!   * `Dispatcher`: routing to other accounts, shards and services;
+//!   * `StoreJobs`: reads and writes in the background;
+//!   * `Remote`: what is known of other nodes.
 
 mod absent;
 mod appends;
@@ -17,6 +19,7 @@ mod dispatcher;
 mod failure;
 mod handlers;
 mod loading;
+mod local_homes;
 mod message;
 mod perform;
 mod remote;
@@ -32,35 +35,27 @@ mod tests;
 mod todo;
 mod work;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fmt;
-use std::hash::{BuildHasher, Hash, RandomState};
+use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{Rules, Step};
-use rookery_delivery::{Close, Nodes, Routed};
+use rookery_accounts::Rules;
+use rookery_delivery::{Nodes, Routed};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_stanza::BareJid;
-use rookery_storage::message_log::MessageLog;
-use rookery_storage::{Entities, Store};
-use tokio::runtime::Handle;
+use rookery_storage::Entities;
 
 use crate::homes::Shards;
 use crate::metrics::{Actor, Mailbox, Metrics};
 
-use dispatcher::Dispatcher;
+use local_homes::LocalHomes;
 pub(crate) use message::{
     Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
     FromNode, HomeMoved, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit, Suspend, Unbind,
     WaitsForNodes, Wake,
 };
-use remote::Remote;
-use revoked::Revoked;
-use sessions::Sessions;
-use slots::Slots;
-use store_jobs::StoreJobs;
-use tasks::Tasks;
+use remote::NodeProtocol;
 use todo::Todo;
 
 /// How often the shard looks after sessions that do not unbind, and idle accounts.
@@ -69,43 +64,27 @@ const TICK: Duration = Duration::from_secs(1);
 /// How long an account without a session is kept in memory.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
-/// The home of the accounts of one arbiter.
+/// The actor of one arbiter's accounts.
 pub(crate) struct HomeShard {
-    rules: Arc<Rules>,
-    shards: Arc<Shards>,
-    clock: Clock,
-    metrics: Metrics,
-    numbers: Numbers,
-    slots: Slots,
-    sessions: Sessions,
-    dispatcher: Dispatcher,
-    store: StoreJobs,
-    revoked: Revoked,
-    /// Accounts whose sessions end when everything in hand has been handed over.
-    ending: Vec<(BareJid, Close)>,
+    local: LocalHomes,
     /// A timer is set to retry what waits for another shard or node.
     has_timer: bool,
-    /// Accounts of which the log could not note what clients have.
-    unnoted: BTreeSet<BareJid>,
-    /// Accounts that could not be read, and for which something waits.
-    unread: BTreeSet<BareJid>,
-    /// Wall time of the message in hand, in unix milliseconds.
-    now: u64,
-    /// An empty step, whose memory is used again.
-    scratch: Step,
     /// How many messages were handled since the rest of the thread had its turn.
     handled: usize,
     /// What the metrics say of this shard.
     measured: Measured,
-    /// What is known of other nodes, if there are any.
-    remote: Option<Box<Remote>>,
 }
 
-/// Makes numbers that nobody else has.
-#[derive(Debug, Default)]
-struct Numbers {
-    hasher: RandomState,
-    count: u64,
+/// What a shard is made of.
+pub(crate) struct ShardParts {
+    pub(crate) index: usize,
+    pub(crate) rules: Arc<Rules>,
+    pub(crate) entities: Entities,
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) scope: TaskScope,
+    pub(crate) clock: Clock,
+    pub(crate) metrics: Metrics,
+    pub(crate) nodes: Option<Arc<dyn Nodes>>,
 }
 
 /// What a shard has in memory.
@@ -118,86 +97,52 @@ struct Measured {
     messages: i64,
 }
 
-// === impl Numbers ===
-
-impl Numbers {
-    fn next(&mut self) -> u64 {
-        self.count += 1;
-        self.hasher.hash_one(self.count)
-    }
-}
-
 // === impl HomeShard ===
 
 impl HomeShard {
-    #[expect(clippy::too_many_arguments, reason = "called once, by the router")]
-    pub(crate) fn new(
-        index: usize,
-        rules: Arc<Rules>,
-        (store, log): (Arc<dyn Store>, Arc<dyn MessageLog>),
-        shards: Arc<Shards>,
-        scope: TaskScope,
-        clock: Clock,
-        metrics: Metrics,
-        nodes: Option<Arc<dyn Nodes>>,
-    ) -> Self {
-        let mut numbers = Numbers::default();
-        let (services, is_clustered) = (shards.services.clone(), nodes.is_some());
-        let remote = nodes.map(|nodes| Remote::new(nodes, services, clock.clone(), numbers.next()));
-        let tasks = Tasks {
-            // The store's answers are handled on this thread.
-            scope: scope.on(Handle::current()),
-            shards: Arc::clone(&shards),
-            index,
-            metrics: metrics.clone(),
-        };
+    pub(crate) fn new(parts: ShardParts) -> Self {
         Self {
-            slots: Slots::default(),
-            sessions: Sessions::new(metrics.clone()),
-            dispatcher: Dispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
-            store: StoreJobs::new(Entities { store, log }, tasks, is_clustered),
-            rules,
-            shards,
-            clock,
-            metrics,
-            numbers,
-            revoked: Revoked::default(),
-            ending: Vec::new(),
+            local: LocalHomes::new(parts),
             has_timer: false,
-            unnoted: BTreeSet::new(),
-            unread: BTreeSet::new(),
-            now: 0,
-            scratch: Step::default(),
             handled: 0,
             measured: Measured::default(),
-            remote: remote.map(Box::new),
         }
+    }
+
+    fn protocol(&mut self) -> NodeProtocol<'_> {
+        let local = &mut self.local;
+        NodeProtocol { local }
     }
 
     /// Lets sessions go that had their time to unbind, asks those again that shall end, and lets accounts go
     /// that nobody needs.
     fn tick(&mut self) {
-        for (session, reason) in self.sessions.take_closing() {
-            self.close(session, reason);
+        for (session, reason) in self.local.sessions.take_closing() {
+            self.local.close(session, reason);
         }
-        (self.sessions).sweep(self.clock.now(), &mut self.dispatcher.todo);
-        self.revoked.forget(self.now);
-        self.confirm_again();
-        for account in std::mem::take(&mut self.unread) {
-            self.go_on_with(&account);
+        (self.local.sessions).sweep(self.local.clock.now(), &mut self.local.dispatcher.todo);
+        self.local.revoked.forget(self.local.now);
+        self.local.confirm_again();
+        for account in std::mem::take(&mut self.local.unread) {
+            self.local.go_on_with(&account);
         }
-        self.sweep_remote();
-        self.refuse_overdue();
+        self.protocol().sweep_remote();
+        self.local.refuse_overdue();
         let idle = u64::try_from(IDLE_TIME.as_millis()).unwrap_or(u64::MAX);
-        self.slots.sweep(self.now.saturating_sub(idle));
+        self.local.slots.sweep(self.local.now.saturating_sub(idle));
         self.measure();
     }
 
     /// Tells the metrics what has changed.
     fn measure(&mut self) {
-        let waiting = || self.slots.watched().map(|slot| slot.home.waiting.len());
+        let waiting = || {
+            self.local
+                .slots
+                .watched()
+                .map(|slot| slot.home.waiting.len())
+        };
         let now = Measured {
-            accounts: self.slots.len(),
+            accounts: self.local.slots.len(),
             waiting: waiting().sum(),
             most_waiting: waiting().max().unwrap_or_default(),
             messages: self.messages(),
@@ -208,60 +153,74 @@ impl HomeShard {
             signed(now).saturating_sub(signed(before))
         };
         let accounts = change(now.accounts, before.accounts);
-        self.metrics.actors.of(Actor::Account).add(accounts);
+        self.local.metrics.actors.of(Actor::Account).add(accounts);
         let waiting = change(now.waiting, before.waiting);
-        self.metrics.waiting.of(Mailbox::Account).add(waiting);
-        let most = &self.metrics.most_waiting;
+        self.local.metrics.waiting.of(Mailbox::Account).add(waiting);
+        let most = &self.local.metrics.most_waiting;
         most.change(before.most_waiting, now.most_waiting);
-        self.metrics.in_flight.add(now.messages - before.messages);
+        self.local
+            .metrics
+            .in_flight
+            .add(now.messages - before.messages);
     }
 
     /// How many messages lie here.
     fn messages(&self) -> i64 {
-        let slots: i64 = self.slots.watched().map(|slot| slot.home.messages()).sum();
-        let posted = self.remote.as_ref().map_or(0, |it| it.messages());
-        slots + self.dispatcher.messages() + posted
+        let slots: i64 = self
+            .local
+            .slots
+            .watched()
+            .map(|slot| slot.home.messages())
+            .sum();
+        let posted = self.local.remote.as_ref().map_or(0, |it| it.messages());
+        slots + self.local.dispatcher.messages() + posted
     }
 
     /// Does everything that is to be done, and hands over what came of it.
     fn finish(&mut self) {
         loop {
-            while let Some(todo) = self.dispatcher.todo.pop_front() {
+            while let Some(todo) = self.local.dispatcher.todo.pop_front() {
                 match todo {
                     Todo::Receive(routed) => self.receive(routed),
-                    Todo::Input(account, input, permit) => self.input(&account, input, permit),
-                    Todo::Loaded(loaded) => self.loaded(*loaded),
-                    Todo::Written(written) => self.written(written),
-                    Todo::Noted(noted) => self.noted(*noted),
-                    Todo::Replied(replied) => self.dispatcher.replied(*replied),
+                    Todo::Input(account, input, permit) => {
+                        self.protocol().input(&account, input, permit);
+                    }
+                    Todo::Resend(account, batch) => self.protocol().send_again(&account, batch),
+                    Todo::Loaded(loaded) => self.local.loaded(*loaded),
+                    Todo::Written(written) => self.local.written(written),
+                    Todo::Noted(noted) => self.local.noted(*noted),
+                    Todo::Replied(replied) => self.local.dispatcher.replied(*replied),
                 }
             }
-            self.hand_over();
-            self.dispatcher.send_hops();
-            if let Some(remote) = &mut self.remote {
+            self.local.hand_over();
+            self.local.dispatcher.send_hops();
+            if let Some(remote) = &mut self.local.remote {
                 remote.send_back();
             }
             // Whatever is still on its way to a session that is to end comes first.
-            if !self.dispatcher.todo.is_empty() || !self.sessions.touched.is_empty() {
+            if !self.local.dispatcher.todo.is_empty() || !self.local.sessions.touched.is_empty() {
                 continue;
             }
-            self.store.look_for_absent();
-            if let Some(remote) = &mut self.remote {
-                remote.release(&mut self.slots, self.now);
+            self.local.store.look_for_absent();
+            if let Some(remote) = &mut self.local.remote {
+                remote.release(&mut self.local.slots, self.local.now);
             }
-            if self.ending.is_empty() {
+            if self.local.ending.is_empty() {
                 return;
             }
-            for (account, reason) in std::mem::take(&mut self.ending) {
-                self.close_account(&account, reason);
-                self.store.tell_contacts(account, &self.rules, &self.clock);
+            for (account, reason) in std::mem::take(&mut self.local.ending) {
+                self.local.close_account(&account, reason);
+                self.local
+                    .store
+                    .tell_contacts(account, &self.local.rules, &self.local.clock);
             }
         }
     }
 
     /// Takes a stanza that came from here or from another shard.
     fn receive(&mut self, routed: Routed) {
-        self.receive_by(routed.content, routed.permit.into());
+        self.protocol()
+            .receive_by(routed.content, routed.permit.into());
     }
 }
 
@@ -275,9 +234,9 @@ fn give_back<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
 impl fmt::Debug for HomeShard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("HomeShard")
-            .field("index", &self.store.tasks.index)
-            .field("accounts", &self.slots.len())
-            .field("sessions", &self.sessions.ports.len())
+            .field("index", &self.local.store.tasks.index)
+            .field("accounts", &self.local.slots.len())
+            .field("sessions", &self.local.sessions.ports.len())
             .finish_non_exhaustive()
     }
 }

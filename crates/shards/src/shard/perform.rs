@@ -2,17 +2,17 @@
 
 use rookery_accounts::{Effect, Input};
 use rookery_delivery::{
-    BoundResource, Close, Permit, Refusal, Refused, SessionId, SessionKey, Stanzas,
+    BoundResource, Close, Delivery, Permit, Refusal, Refused, SessionId, SessionKey, Stanzas,
 };
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::{BareJid, StanzaError, ns};
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::sessions::{Answer, Handed};
 use super::todo::Todo;
 use crate::metrics::Outcome;
 
-impl HomeShard {
+impl LocalHomes {
     /// Does one thing that `account` wants done.
     pub(super) fn perform(&mut self, account: &BareJid, effect: Effect, permit: Option<&Permit>) {
         match effect {
@@ -125,14 +125,24 @@ impl HomeShard {
 
     /// Hands a session its batch, if there is one.
     pub(super) fn hand_over_to(&mut self, session: SessionId) {
+        if let Some((account, batch)) = self.try_hand_over(session) {
+            self.dispatcher.todo.push_back(Todo::Resend(account, batch));
+        }
+    }
+
+    /// The same, but returns the batch of a session that has gone to another node.
+    pub(super) fn try_hand_over(&mut self, session: SessionId) -> Option<(BareJid, Vec<Delivery>)> {
         let (account, Refused { why, batch }, permit) = match self.sessions.hand_over(session) {
-            Handed::Nothing => return,
-            Handed::Taken => return self.watch_crowd(session),
+            Handed::Nothing => return None,
+            Handed::Taken => {
+                self.remote.as_mut()?.watch_crowd(session, &self.sessions);
+                return None;
+            }
             Handed::Refused(account, refused, permit) => (account, refused, permit),
         };
         let remote = self.remote.as_ref().filter(|_| why == Refusal::Gone);
         if remote.is_some_and(|it| it.lives_elsewhere(&account, session)) {
-            return self.send_again(&account, batch);
+            return Some((account, batch));
         }
         let input = Input::Refused {
             session,
@@ -142,6 +152,7 @@ impl HomeShard {
         self.dispatcher
             .todo
             .push_back(Todo::Input(account, input, permit));
+        None
     }
 
     /// Asks all sessions of an account to end, those that wait for a resource too, and has its data read

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::message::Replied;
-use super::{HomeShard, Todo};
+use super::{LocalHomes, Todo};
 
 /// Bytes that may wait for a client when it is handed more: a page of chat messages, and far less than what
 /// ends its session.
@@ -52,7 +52,7 @@ pub(super) struct Reader {
     port: Weak<dyn SessionPort>,
 }
 
-impl HomeShard {
+impl LocalHomes {
     /// Lets a feature send results to the session of `account` that sent the request.
     pub(super) fn results(
         &mut self,

@@ -15,6 +15,8 @@ pub(super) enum Todo {
     Receive(Routed),
     /// Hand an input to an account.
     Input(BareJid, Input, Option<Permit>),
+    /// Route again what a session was not handed before it went to another node.
+    Resend(BareJid, Vec<Delivery>),
     /// The store could not be asked.
     Loaded(Box<Loaded>),
     /// The store could not be asked.

@@ -8,7 +8,7 @@ use rookery_accounts::{
 use rookery_delivery::{Limit, Permit, Source};
 use rookery_stanza::{BareJid, Condition, Kind};
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::message::{Answered, Written};
 use super::slot::Slot;
 use super::slots::SlotIndex;
@@ -21,15 +21,7 @@ const WAIT_TIME: Duration = Duration::from_secs(15);
 /// The same for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
 const FAILOVER_TIME: Duration = Duration::from_secs(25);
 
-impl HomeShard {
-    /// Something happens to an account: it is handled now, or waits while the store works for the account.
-    pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
-        if self.remote.is_none() {
-            return self.enter(account, input, permit.into());
-        }
-        self.input_by(account, input, permit.into());
-    }
-
+impl LocalHomes {
     /// Something happens to an account whose home is here.
     pub(super) fn enter(&mut self, account: &BareJid, input: Input, cause: Cause) {
         if let Input::Bind(bind) = &input
@@ -41,9 +33,10 @@ impl HomeShard {
             return;
         }
         if let Input::Bind(_) = input {
-            for former in self.let_go_of_former(account) {
+            let slot = self.remote.as_ref().zip(self.slots.of(account));
+            let former = slot.map(|(remote, slot)| remote.former_sessions(slot, &self.sessions));
+            for session in former.unwrap_or_default() {
                 let undelivered = Vec::new();
-                let session = former;
                 let unbound = Input::Unbound {
                     session,
                     undelivered,
@@ -91,10 +84,12 @@ impl HomeShard {
     /// The home of an account begins here.
     pub(super) fn open(&mut self, account: &BareJid) -> SlotIndex {
         let mut slot = Slot::new(account.clone(), self.numbers.next());
-        slot.home.account.begin_epoch(self.epoch(account));
+        if let Some(remote) = &mut self.remote {
+            slot.home.account.begin_epoch(remote.epoch(account));
+            remote.gather(&mut slot, self.now);
+        }
         let place = self.slots.add(slot);
         self.make_room();
-        self.gather(account);
         place
     }
 
@@ -129,8 +124,9 @@ impl HomeShard {
         {
             match &mut input {
                 Input::Recall => {
-                    let account = slot.home.account.jid().clone();
-                    self.answer_recall(&account, cause.source);
+                    if let Some(remote) = &mut self.remote {
+                        remote.answer_recall(slot, cause.source, &mut self.sessions);
+                    }
                     continue;
                 }
                 Input::Unbound {
@@ -148,7 +144,7 @@ impl HomeShard {
                 rules: &self.rules,
                 now: self.now,
                 promised: cause.is_awaited(),
-                alone: self.remote.is_none(),
+                is_only_home: self.remote.is_none(),
             };
             // Presence is most of the fan-out, and needs no error if the account fails.
             let spare = input.answerable_unless_presence();
@@ -176,6 +172,18 @@ impl HomeShard {
         }
     }
 
+    /// Goes on with an account, unless it waits for the store.
+    pub(super) fn go_on_with(&mut self, account: &BareJid) {
+        if let Some(place) = self.slots.find(account)
+            && self
+                .slots
+                .get(place)
+                .is_some_and(|slot| !slot.home.scheduler.is_busy())
+        {
+            self.work(place, None, PendingSteps::new());
+        }
+    }
+
     /// Does what a step says, which waits for nothing.
     fn perform_all(&mut self, account: &BareJid, step: &mut Step, cause: &Cause) {
         for effect in step.effects.0.drain(..) {
@@ -193,8 +201,7 @@ impl HomeShard {
         }
         slot.rest(self.now);
         if slot.has_changed() {
-            let account = slot.home.account.jid().clone();
-            self.tell_states(&account);
+            self.sessions.send_states(slot);
         }
     }
 
@@ -234,7 +241,7 @@ impl HomeShard {
             rules: &self.rules,
             now: self.now,
             promised: true,
-            alone: self.remote.is_none(),
+            is_only_home: self.remote.is_none(),
         };
         let Next {
             steps,
@@ -252,8 +259,10 @@ impl HomeShard {
             slot.home.hold(&mut turn, &mut step, &cause);
             self.perform_all(&account, &mut step, &cause);
         }
-        if let Some(epoch) = fenced {
-            self.fenced(&account, epoch);
+        if let (Some(epoch), Some(remote), Some(slot)) =
+            (fenced, &mut self.remote, self.slots.get_mut(place))
+        {
+            remote.fenced(slot, epoch);
         }
         self.work(place, None, turn.steps);
     }

@@ -245,12 +245,10 @@ async fn when_too_much_waits_appends_wait_in_front_and_others_are_refused() {
         "{refused:?}"
     );
     assert!(appended.iter().all(Result::is_ok), "{appended:?}");
-    assert_eq!(
-        metric(
-            &lodging,
-            "operation=\"set_credentials\",result=\"circuit_open\""
-        ),
-        refused.len() as u64
+    assert!(
+        refused
+            .iter()
+            .all(|it| matches!(it, StoreError::Rejected(_)))
     );
     assert_eq!(metric(&lodging, "queue=\"writer\""), 0);
 }

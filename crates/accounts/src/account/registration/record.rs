@@ -5,7 +5,7 @@ use rookery_extension::{FeatureState, WrittenDown};
 use rookery_stanza::RowId;
 use rookery_storage::record::{Record, RecordError};
 
-/// What earlier versions write down when a node stops that runs alone: all sessions of an account in one record. Its other fields
+/// What earlier versions write down when a node stops that runs is_only_home: all sessions of an account in one record. Its other fields
 /// are found again in the store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AccountMessage {

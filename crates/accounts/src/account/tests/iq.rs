@@ -165,10 +165,10 @@ fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
 #[test]
 fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
     let (romeo, juliet) = ("romeo@example.com/orchard", "juliet@example.com/balcony");
-    let mut world = World::new(&["romeo@example.com", "juliet@example.com"]);
-    world.befriend("romeo@example.com", "juliet@example.com");
+    let mut world = World::new(&["romeo", "juliet"]);
     world.login(romeo);
     world.login(juliet);
+    world.befriend(romeo, juliet);
     world.forget();
     world.refuse(juliet, rookery_delivery::Refusal::Gone);
     // The session refuses the first one itself, and is not offered the second.

@@ -158,8 +158,10 @@ fn a_message_that_two_sessions_return_in_turn_is_told_once() {
     let (mut world, listener) = listening();
     world.login(JULIET);
     world.send(ROMEO, &message("1"));
-    world.login(CHAMBER);
-    world.login(GARDEN);
+    for client in [CHAMBER, GARDEN] {
+        world.login(client);
+        world.indicate(client, ClientState::Active);
+    }
     let unread = world.deliveries(JULIET);
     world.disconnect(JULIET, unread);
     let unread = world.deliveries(CHAMBER);

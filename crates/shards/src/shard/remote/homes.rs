@@ -9,7 +9,7 @@ use rookery_delivery::{
 use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
 
-use super::super::HomeShard;
+use super::NodeProtocol;
 use super::{Behind, Location, Remote};
 use crate::metrics::{Queue, Stale};
 
@@ -97,43 +97,38 @@ impl Remote {
     }
 }
 
-// === impl HomeShard ===
+// === impl NodeProtocol ===
 
-impl HomeShard {
-    /// The home of an account may be elsewhere now: its sessions here register there.
-    pub(super) fn follow_home(&mut self, account: &BareJid) {
-        if let Some(remote) = &mut self.remote {
-            remote.known_location(account);
-        }
-    }
-
+impl NodeProtocol<'_> {
     /// Something waits until it is known what comes back from the former home.
     pub(super) fn wait(&mut self, account: &BareJid, input: Input, cause: Cause) {
-        let config = self.rules.config.get();
+        let config = self.local.rules.config.get();
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
-        let remote = self.remote.as_mut();
+        let remote = self.local.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get_mut(account));
         let Some(RemoteHome { outbox, .. }) = home.filter(|it| it.outbox.is_moving()) else {
             return self.input_by(account, input, cause);
         };
         if input.may_be_refused() && !outbox.has_room(input.size(), inputs, bytes) {
-            self.metrics.rejected.of(Queue::Account).increment();
-            return self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
+            self.local.metrics.rejected.of(Queue::Account).increment();
+            return self
+                .local
+                .refuse(input, Condition::ResourceConstraint, cause.permit.as_ref());
         }
         outbox.hold(input.size(), (input, cause));
     }
 
     /// A node that is not the home of an account gives back what it has not begun.
     pub(super) fn given_back(&mut self, from: NodeId, back: &Returned) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let envelopes = remote.nodes.take_back(from, &back.unbegun);
         for envelope in envelopes {
-            self.metrics.stale.of(Stale::PassedOn).increment();
+            self.local.metrics.stale.of(Stale::PassedOn).increment();
             self.came_back(from, envelope, Outbox::returned);
         }
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let home = remote.homes.get_mut(&back.key);
@@ -158,8 +153,8 @@ impl HomeShard {
     ) {
         let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
-            (0..input.messages()).for_each(|_| self.metrics.accept());
-            let remote = self.remote.as_mut();
+            (0..input.messages()).for_each(|_| self.local.metrics.accept());
+            let remote = self.local.remote.as_mut();
             let home = remote.and_then(|remote| remote.homes.get_mut(&account));
             match home.filter(|home| home.outbox.owner() == from) {
                 Some(home) => put(&mut home.outbox, number, (input, cause)),
@@ -171,7 +166,7 @@ impl HomeShard {
     /// Nothing more comes back from the former home of an account: all that waits goes to the next one, behind the sessions that
     /// live here.
     fn go_on(&mut self, account: &BareJid) {
-        let remote = self.remote.as_mut();
+        let remote = self.local.remote.as_mut();
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
             return;
         };
@@ -189,7 +184,7 @@ impl HomeShard {
         sent: InFlight,
         waiting: VecDeque<Waiting>,
     ) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         if !sent.is_over() {
@@ -198,7 +193,7 @@ impl HomeShard {
         }
         for id in &sessions {
             let is_its = |(input, _): &&Waiting| matches!(input, Input::Suspend(it) if it == id);
-            if let Some(port) = self.sessions.ports.get_mut(id) {
+            if let Some(port) = self.local.sessions.ports.get_mut(id) {
                 // The former home answers nothing more.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
@@ -211,14 +206,14 @@ impl HomeShard {
 
     /// Lets sessions go on whose earlier stanzas have arrived.
     pub(super) fn catch_up(&mut self) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let is_over = |behind: &Behind| behind.former.iter().all(InFlight::is_over);
         let over = remote.behind.iter().filter(|(_, behind)| is_over(behind));
         let over: Vec<BareJid> = over.map(|(account, _)| account.clone()).collect();
         for account in over {
-            let remote = self.remote.as_mut();
+            let remote = self.local.remote.as_mut();
             let behind = remote.and_then(|remote| remote.behind.remove(&account));
             let mut behind = behind.unwrap_or_default();
             for (input, cause) in behind.waiting.take() {
@@ -233,11 +228,11 @@ impl HomeShard {
         account: &BareJid,
         permit: Option<Permit>,
     ) -> Option<Permit> {
-        let (permit, remote) = (permit?, self.remote.as_ref());
+        let (permit, remote) = (permit?, self.local.remote.as_ref());
         let home = remote.and_then(|remote| remote.homes.get(account));
         Some(match home {
             Some(home) => permit.by(&home.sent),
-            None => match self.slots.of(account) {
+            None => match self.local.slots.of(account) {
                 Some(slot) => permit.by(&slot.shared().sent),
                 None => permit,
             },
@@ -246,20 +241,20 @@ impl HomeShard {
 
     /// A node is gone. What it had not settled goes to the next homes, and they are told of the sessions here.
     pub(in crate::shard) fn fell(&mut self, node: NodeId, unsettled: Vec<Envelope>) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         remote.fallen.insert(node);
-        remote.last_failover = Some(self.clock.now().into_std());
+        remote.last_failover = Some(self.local.clock.now().into_std());
         remote.returns.forget(node);
         for envelope in unsettled {
             if let Some(envelope) = self.answer_request(envelope) {
-                let stale = self.metrics.stale.of(Stale::Rerouted);
+                let stale = self.local.metrics.stale.of(Stale::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
                 self.came_back(node, envelope, Outbox::unsettled);
             }
         }
-        let homes = self.remote.iter().flat_map(|remote| &remote.homes);
+        let homes = self.local.remote.iter().flat_map(|remote| &remote.homes);
         let moved = homes.filter(|(_, home)| home.outbox.owner() == node);
         let mut moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
         // The same order in each run, so that the simulation can play a history again.
@@ -267,7 +262,13 @@ impl HomeShard {
         for account in moved {
             self.go_on(&account);
         }
-        self.let_go_of_fallen(node);
+        let remote = self.local.remote.as_ref();
+        for session in remote
+            .map(|it| it.sessions_lost_with(node, &self.local.sessions))
+            .unwrap_or_default()
+        {
+            self.local.dispatcher.todo.unbound(session);
+        }
         self.look_after_gathering();
     }
 }

@@ -7,8 +7,10 @@ use rookery_accounts::{Cause, Input, Waiting};
 use rookery_delivery::{Delivery, Permit, SessionId, Source};
 use rookery_stanza::{BareJid, Kind};
 
-use super::super::HomeShard;
+use super::super::sessions::Sessions;
+use super::super::slot::Slot;
 use super::super::slots::Slots;
+use super::NodeProtocol;
 use super::Remote;
 use crate::metrics::{HomeMove, Outcome};
 
@@ -46,83 +48,114 @@ impl Remote {
     pub(in crate::shard) fn send_back(&mut self) {
         self.returns.post(&*self.nodes);
     }
-}
 
-// === impl HomeShard ===
-
-impl HomeShard {
-    /// Something came from another node for an account whose home is elsewhere.
-    pub(super) fn give_back(&mut self, account: &BareJid, cause: &Cause) {
-        if let Some(remote) = &mut self.remote {
-            (remote.returns).give_back(account, cause.source, cause.permit.clone());
-        }
+    /// A later home has opened the log of an account.
+    pub(in crate::shard) fn fenced(&mut self, slot: &mut Slot, epoch: u64) {
+        slot.shared().fenced_by = epoch;
+        self.leaving.insert(slot.home.account.jid().clone());
     }
 
-    /// A node wants back what has not begun of its peer messages about an account.
-    pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
-        if let Some(remote) = &mut self.remote {
-            remote.see_whether_it_leaves(account, &mut self.slots);
-        }
-        // A home that gathers may wait for that node to register its sessions, which that node does after the answer.
-        if self.slots.of(account).is_some_and(|it| !it.is_gathering()) {
-            return self.enter(account, Input::Recall, cause);
-        }
-        self.answer_recall(account, cause.source);
-    }
-
-    /// Gives back what the sender of a recall has waiting here, and answers it.
-    pub(in crate::shard) fn answer_recall(&mut self, account: &BareJid, recall: Source) {
-        if let (Source::Node { node, .. }, Some(slot)) = (recall, self.slots.of(account)) {
-            for (input, cause) in slot.home.waiting.take_from(node) {
-                self.give_back_unbegun(account, &input, &cause);
+    /// Returns the queued inputs of the node that has sent a recall, and answers the recall.
+    pub(in crate::shard) fn answer_recall(
+        &mut self,
+        slot: &mut Slot,
+        recall: Source,
+        sessions: &mut Sessions,
+    ) {
+        let account = slot.home.account.jid().clone();
+        if let Some(sender) = recall.node() {
+            for (input, cause) in slot
+                .home
+                .waiting
+                .take_if(|cause| cause.source.node() == Some(sender))
+            {
+                self.return_input(&account, &input, cause, sessions);
             }
         }
-        if let Some(remote) = &mut self.remote {
-            remote.returns.answer_recall(account, recall);
-        }
+        self.returns.answer_recall(&account, recall);
     }
 
-    /// What waited for a home here goes back.
-    pub(super) fn give_back_unbegun(&mut self, account: &BareJid, input: &Input, cause: &Cause) {
+    /// Returns an unprocessed input to the node that sent it.
+    pub(super) fn return_input(
+        &mut self,
+        account: &BareJid,
+        input: &Input,
+        cause: Cause,
+        sessions: &mut Sessions,
+    ) {
         if let Input::Bind(bind) = input {
-            self.sessions.binding.remove(&bind.session);
+            sessions.binding.remove(&bind.session);
         }
         if let Input::Received(stanza, _) = input
             && let Kind::Message(_) = stanza.kind
         {
             self.metrics.settle(stanza.kind, Outcome::Node);
         }
-        self.give_back(account, cause);
+        self.returns.give_back(account, cause.source, cause.permit);
+    }
+
+    /// Returns the queue of a home that leaves to the nodes that sent it. The result is what this node sent.
+    fn return_queue(
+        &mut self,
+        account: &BareJid,
+        queue: VecDeque<Waiting>,
+        sessions: &mut Sessions,
+    ) -> VecDeque<Waiting> {
+        let mut own = VecDeque::new();
+        for (input, mut cause) in queue {
+            if let Input::Recall = &input {
+                self.returns.answer_recall(account, cause.source);
+            } else if cause.source == Source::Here {
+                if let Input::Sent { .. } = &input {
+                    cause.permit = cause.permit.map(Permit::back);
+                }
+                own.push_back((input, cause));
+            } else {
+                self.return_input(account, &input, cause, sessions);
+            }
+        }
+        own
+    }
+}
+
+// === impl NodeProtocol ===
+
+impl NodeProtocol<'_> {
+    /// A node wants back what has not begun of its peer messages about an account.
+    pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
+        let Some(remote) = &mut self.local.remote else {
+            return;
+        };
+        remote.see_whether_it_leaves(account, &mut self.local.slots);
+        match self.local.slots.of(account) {
+            None => remote.returns.answer_recall(account, cause.source),
+            // A home that gathers may wait for that node to register its sessions, which that node does after the answer.
+            Some(slot) if slot.is_gathering() => {
+                remote.answer_recall(slot, cause.source, &mut self.local.sessions);
+            }
+            Some(_) => self.local.enter(account, Input::Recall, cause),
+        }
     }
 
     /// The home of an account has moved, as the routing table says.
     pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
-        if let Some(remote) = &mut self.remote {
-            remote.see_whether_it_leaves(account, &mut self.slots);
+        if let Some(remote) = &mut self.local.remote {
+            remote.see_whether_it_leaves(account, &mut self.local.slots);
+            remote.known_location(account);
         }
-        self.follow_home(account);
         self.look_after_leaving();
-    }
-
-    /// A later home has opened the log of an account.
-    pub(in crate::shard) fn fenced(&mut self, account: &BareJid, epoch: u64) {
-        if let Some(slot) = self.slots.of(account) {
-            slot.shared().fenced_by = epoch;
-        }
-        if let Some(remote) = &mut self.remote {
-            remote.leaving.insert(account.clone());
-        }
     }
 
     /// Has those homes leave that have nothing under way any more.
     pub(super) fn look_after_leaving(&mut self) {
         let leaving = self
+            .local
             .remote
             .as_mut()
             .map(|it| std::mem::take(&mut it.leaving));
         for account in leaving.unwrap_or_default() {
             if !self.leave(&account)
-                && let Some(remote) = &mut self.remote
+                && let Some(remote) = &mut self.local.remote
             {
                 remote.leaving.insert(account);
             }
@@ -131,12 +164,16 @@ impl HomeShard {
 
     /// Whether an account is where it belongs now.
     fn leave(&mut self, account: &BareJid) -> bool {
-        let there = self.remote.as_ref().and_then(|it| it.nodes.home(account));
-        let epoch = self.epoch(account);
-        let Some(place) = self.slots.find(account) else {
+        let there = self
+            .local
+            .remote
+            .as_ref()
+            .and_then(|it| it.nodes.home(account));
+        let epoch = self.local.remote.as_ref().map_or(0, |it| it.epoch(account));
+        let Some(place) = self.local.slots.find(account) else {
             return true;
         };
-        let Some(slot) = self.slots.get_mut(place) else {
+        let Some(slot) = self.local.slots.get_mut(place) else {
             return true;
         };
         if there.is_none() {
@@ -151,7 +188,7 @@ impl HomeShard {
         slot.home.scheduler.is_leaving = true;
         let had = slot.home.account.take_had();
         if !had.is_empty() {
-            self.confirm(account, had);
+            self.local.confirm(account, had);
             return false;
         }
         if !slot.may_leave() {
@@ -163,10 +200,10 @@ impl HomeShard {
 
     /// Lets a home go: its sessions here register with the next one.
     fn part_with(&mut self, account: &BareJid) {
-        let Some(place) = self.slots.find(account) else {
+        let Some(place) = self.local.slots.find(account) else {
             return;
         };
-        let Some(slot) = self.slots.get_mut(place) else {
+        let Some(slot) = self.local.slots.get_mut(place) else {
             return;
         };
         let (bound, _) = slot.home.account.session_ids();
@@ -176,18 +213,24 @@ impl HomeShard {
             .collect();
         let (held, unnoted) = (slot.home.account.take_held(), slot.home.account.unnoted());
         let (mut waiting, sent) = (slot.home.waiting.take(), slot.shared().sent.clone());
-        self.slots.remove(place);
+        self.local.slots.remove(place);
         if !states.is_empty() {
-            self.metrics.online(account.domain(), -1);
+            self.local.metrics.online(account.domain(), -1);
         }
-        self.metrics.moves.of(HomeMove::Left).increment();
-        let here = self.remote.as_ref().map(|it| it.sessions_here(account));
+        self.local.metrics.moves.of(HomeMove::Left).increment();
+        let here = self
+            .local
+            .remote
+            .as_ref()
+            .map(|it| it.sessions_here(account));
         let here = here.unwrap_or_default();
         let (mut sessions, mut late) = (Vec::new(), Vec::new());
         for (id, (state, rows)) in states {
-            self.hand_over_to(id);
+            if let Some((account, batch)) = self.local.try_hand_over(id) {
+                self.send_again(&account, batch);
+            }
             if here.contains(&id) {
-                self.sessions.keep_state(id, state, rows, &unnoted);
+                self.local.sessions.keep_state(id, state, rows, &unnoted);
                 sessions.push(id);
             } else {
                 late.push(self.part_with_one_elsewhere(account, id, &state));
@@ -198,16 +241,21 @@ impl HomeShard {
         let late = late.into_iter();
         let late = late.flat_map(|(batch, by)| self.sent_again(batch, Permit::of_all(by)));
         let mut own: VecDeque<Waiting> = late.collect();
-        own.extend(self.give_back_all(account, waiting));
+        if let Some(remote) = &mut self.local.remote {
+            own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
+        }
         self.register_and_send(account, (sessions, Vec::new()), sent, own);
         for (session, batch) in held {
-            self.dispatcher.todo.undelivered(account, session, batch);
+            self.local
+                .dispatcher
+                .todo
+                .undelivered(account, session, batch);
         }
     }
 
     /// A session that lives on another node, or does so by now: what it was not handed any more.
     fn part_with_one_elsewhere(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> Late {
-        let Some(port) = self.sessions.ports.get_mut(&id) else {
+        let Some(port) = self.local.sessions.ports.get_mut(&id) else {
             return Late::default();
         };
         let permits = std::mem::take(&mut port.permits);
@@ -219,7 +267,7 @@ impl HomeShard {
             far.tell_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
-        self.sessions.ports.remove(&id);
+        self.local.sessions.ports.remove(&id);
         (rest, permits)
     }
 
@@ -243,7 +291,8 @@ impl HomeShard {
                     late.push(self.part_with_one_elsewhere(account, id, &session.state));
                 } else if !sessions.contains(&id) {
                     let (state, rows) = (session.state.clone(), session.unconfirmed.clone());
-                    self.sessions
+                    self.local
+                        .sessions
                         .keep_state(id, state, rows, &session.confirmed);
                     sessions.push(id);
                 }
@@ -251,27 +300,5 @@ impl HomeShard {
             false
         });
         late
-    }
-
-    /// What waited for a home goes back to the nodes that sent it. Returns what was sent from this node.
-    fn give_back_all(
-        &mut self,
-        account: &BareJid,
-        waiting: VecDeque<Waiting>,
-    ) -> VecDeque<Waiting> {
-        let mut own = VecDeque::new();
-        for (input, mut cause) in waiting {
-            if let (Input::Recall, Some(remote)) = (&input, &mut self.remote) {
-                remote.returns.answer_recall(account, cause.source);
-            } else if cause.source == Source::Here {
-                if let Input::Sent { .. } = &input {
-                    cause.permit = cause.permit.map(Permit::back);
-                }
-                own.push_back((input, cause));
-            } else {
-                self.give_back_unbegun(account, &input, &cause);
-            }
-        }
-        own
     }
 }

@@ -7,45 +7,86 @@ use rookery_delivery::{
 };
 use rookery_stanza::{BareJid, Kind};
 
-use super::super::HomeShard;
-use super::super::sessions::Port;
-use super::Location;
+use super::super::sessions::{Port, Sessions};
+use super::NodeProtocol;
 use super::homes::RemoteHome;
+use super::{Location, Remote};
 use crate::metrics::Stale;
 
 /// Bytes that wait for the client of a session before its home, elsewhere, hears of it.
 const MUCH: usize = 64 * 1024;
 
-// === impl HomeShard: sessions here, with their homes elsewhere ===
+// === impl Remote ===
 
-impl HomeShard {
+impl Remote {
+    /// Notes a session here whose client reads slowly, if its home is elsewhere and has to know.
+    pub(in crate::shard) fn watch_crowd(&mut self, session: SessionId, sessions: &Sessions) {
+        let port = sessions
+            .ports
+            .get(&session)
+            .filter(|port| port.known.is_some());
+        if port.is_some_and(|port| port.port.queued() >= MUCH)
+            && self.crowded.iter().all(|(known, _)| *known != session)
+        {
+            self.crowded.push((session, false));
+        }
+    }
+
+    /// A session lives here whose home is, or was of late, on that node.
+    fn lives_here(&mut self, session: &SessionKey, node: NodeId, sessions: &mut Sessions) {
+        let Some(port) = sessions.ports.get_mut(&session.id) else {
+            return;
+        };
+        port.known.get_or_insert_default();
+        let home = self.homes.entry(session.jid.bare());
+        let home = home.or_insert_with(|| RemoteHome::new(node));
+        if !home.sessions.contains(&session.id) {
+            home.sessions.push(session.id);
+        }
+    }
+
+    /// Keeps the state of a session that has ended until its home confirms that.
+    fn keep_ended(&mut self, account: &BareJid, ended: Option<Registration>) {
+        if let (Some(mut ended), Some(home)) = (ended, self.homes.get_mut(account)) {
+            ended.is_suspended = false;
+            home.ended.push(ended);
+        }
+    }
+}
+
+// === impl NodeProtocol: sessions here, with their homes elsewhere ===
+
+impl NodeProtocol<'_> {
     /// The home of an account, elsewhere, has something to say to a session that lives here.
     pub(super) fn told(&mut self, home: NodeId, key: &SessionKey, told: ToSession) {
         let account = key.jid.bare();
         match told {
             ToSession::Bound(bound) => {
                 let is_bound = bound.is_ok();
-                self.bound(Some(&account), key.id, bound.map_err(Box::new), None);
-                if is_bound {
-                    self.lives_here(&account, key.id, home);
-                    self.follow_home(&account);
+                self.local
+                    .bound(Some(&account), key.id, bound.map_err(Box::new), None);
+                if let Some(remote) = self.local.remote.as_mut().filter(|_| is_bound) {
+                    remote.lives_here(key, home, &mut self.local.sessions);
+                    remote.known_location(&account);
                 }
             }
             ToSession::Deliver(batch) => {
-                let todo = &mut self.dispatcher.todo;
-                self.sessions.deliver_all(&account, key.id, batch, todo);
+                let todo = &mut self.local.dispatcher.todo;
+                self.local
+                    .sessions
+                    .deliver_all(&account, key.id, batch, todo);
             }
-            ToSession::Close(reason) => self.close(key.id, reason),
+            ToSession::Close(reason) => self.local.close(key.id, reason),
             ToSession::State(state) => {
-                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
+                if let Some(port) = self.local.sessions.ports.get_mut(&key.id) {
                     port.known.get_or_insert_default().state = state;
-                } else if let Some(binding) = self.sessions.binding.get_mut(&key.id) {
+                } else if let Some(binding) = self.local.sessions.binding.get_mut(&key.id) {
                     binding.state = state;
                 }
             }
             ToSession::Suspended => {
-                self.hand_over_to(key.id);
-                if let Some(port) = self.sessions.ports.get_mut(&key.id) {
+                self.local.hand_over_to(key.id);
+                if let Some(port) = self.local.sessions.ports.get_mut(&key.id) {
                     let known = port.known.as_deref();
                     let state = known.map(|known| known.state.clone());
                     port.suspended(state.unwrap_or_default());
@@ -54,9 +95,12 @@ impl HomeShard {
             ToSession::Released => {
                 let rest = self.part_with_session(&account, key.id);
                 if !rest.is_empty() {
-                    self.dispatcher.todo.undelivered(&account, key.id, rest);
+                    self.local
+                        .dispatcher
+                        .todo
+                        .undelivered(&account, key.id, rest);
                 }
-                if let Some(remote) = &mut self.remote {
+                if let Some(remote) = &mut self.local.remote {
                     if let Some(home) = remote.homes.get_mut(&account) {
                         home.ended.retain(|it| it.key.id != key.id);
                     }
@@ -66,29 +110,12 @@ impl HomeShard {
         }
     }
 
-    /// A session lives here whose home is, or was of late, on that node.
-    fn lives_here(&mut self, account: &BareJid, session: SessionId, node: NodeId) {
-        if let Some(remote) = &mut self.remote
-            && let Some(port) = self.sessions.ports.get_mut(&session)
-        {
-            port.known.get_or_insert_default();
-            let home = remote.homes.entry(account.clone());
-            let home = home.or_insert_with(|| RemoteHome::new(node));
-            if !home.sessions.contains(&session) {
-                home.sessions.push(session);
-            }
+    /// The same as [`Self::part_with_session`], but keeps its state until its home has confirmed the end.
+    pub(super) fn end_session(&mut self, account: &BareJid, session: SessionId) -> Vec<Delivery> {
+        if let Some(remote) = &mut self.local.remote {
+            remote.keep_ended(account, self.local.sessions.registration(session));
         }
-    }
-
-    /// Keeps the state of a session that has ended until its home confirms that.
-    pub(super) fn keep_ended(&mut self, account: &BareJid, session: SessionId) {
-        if let (Some(mut ended), Some(remote)) =
-            (self.sessions.registration(session), &mut self.remote)
-            && let Some(home) = remote.homes.get_mut(account)
-        {
-            ended.is_suspended = false;
-            home.ended.push(ended);
-        }
+        self.part_with_session(account, session)
     }
 
     /// A session that lives here and has its home elsewhere ends: what it was about to be handed.
@@ -97,13 +124,19 @@ impl HomeShard {
         account: &BareJid,
         session: SessionId,
     ) -> Vec<Delivery> {
-        if !self.sessions.ports.get(&session).is_some_and(Port::is_here) {
+        if !self
+            .local
+            .sessions
+            .ports
+            .get(&session)
+            .is_some_and(Port::is_here)
+        {
             return Vec::new();
         }
-        let Some(port) = self.sessions.remove(session) else {
+        let Some(port) = self.local.sessions.remove(session) else {
             return Vec::new();
         };
-        let remote = self.remote.as_mut();
+        let remote = self.local.remote.as_mut();
         if let Some(home) = remote.and_then(|remote| remote.homes.get_mut(account)) {
             home.sessions.retain(|it| *it != session);
         }
@@ -122,14 +155,14 @@ impl HomeShard {
         let is_sent = |delivery: &Delivery| match delivery.custody {
             Custody::Session => true,
             Custody::Copy(_) | Custody::RepeatedCopy(_) => {
-                self.metrics.stale.of(Stale::Archived).increment();
+                self.local.metrics.stale.of(Stale::Archived).increment();
                 false
             }
             Custody::Log(_) => false,
         };
         let again = |delivery: Delivery| {
             if let Kind::Message(_) = delivery.stanza.kind {
-                self.metrics.accept();
+                self.local.metrics.accept();
             }
             let cause = Cause::from(permit.clone());
             (Input::Received(delivery.stanza, None), cause)
@@ -139,33 +172,39 @@ impl HomeShard {
 
     /// A session that lived on another node lives here from now on.
     pub(in crate::shard) fn arrived(&mut self, key: SessionKey, written: &[u8]) {
-        let local_sessions = self.shards.local_sessions.get();
+        let local_sessions = self.local.shards.local_sessions.get();
         let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
         match arrived {
             Some(arrived) => self.register_arrived(key, arrived),
-            None => self.dispatcher.todo.unbound(key),
+            None => self.local.dispatcher.todo.unbound(key),
         }
     }
 
     fn register_arrived(&mut self, key: SessionKey, arrived: ReceivedSession) {
         let account = key.jid.bare();
-        let registration = self.sessions.move_in(&key, arrived);
-        let there = self.remote.as_ref().and_then(|it| it.nodes.home(&account));
-        let own = self.remote.as_ref().map(|it| it.nodes.own());
+        let registration = self.local.sessions.move_in(&key, arrived);
+        let there = self
+            .local
+            .remote
+            .as_ref()
+            .and_then(|it| it.nodes.home(&account));
+        let own = self.local.remote.as_ref().map(|it| it.nodes.own());
         match (there, own) {
-            (Some(node), _) if self.slots.find(&account).is_none() => {
-                self.lives_here(&account, key.id, node);
+            (Some(node), _) if self.local.slots.find(&account).is_none() => {
+                if let Some(remote) = &mut self.local.remote {
+                    remote.lives_here(&key, node, &mut self.local.sessions);
+                }
                 if self.location(&account, Source::Here) == Location::There(node) {
                     let message = PeerMessage::Register(account.clone(), vec![registration]);
-                    let permit = self.remote.as_ref().map(|it| it.empty_permit());
-                    let permit = permit.map(|it| it.by(&self.shards.registering));
+                    let permit = self.local.remote.as_ref().map(|it| it.empty_permit());
+                    let permit = permit.map(|it| it.by(&self.local.shards.registering));
                     self.post(node, [&account], message, permit);
                 }
             }
             (_, Some(own)) => self.register(own, &account, vec![registration]),
             (_, None) => {
                 let registered = Input::Registered(vec![registration]);
-                self.enter(&account, registered, Cause::default());
+                self.local.enter(&account, registered, Cause::default());
             }
         }
     }
@@ -180,10 +219,10 @@ impl HomeShard {
         let Some(known) = known else {
             return self.arrived(key, written);
         };
-        let local_sessions = self.shards.local_sessions.get();
+        let local_sessions = self.local.shards.local_sessions.get();
         let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
         let Some(arrived) = arrived else {
-            return self.dispatcher.todo.unbound(key);
+            return self.local.dispatcher.todo.unbound(key);
         };
         let Registration {
             state, unconfirmed, ..
@@ -200,7 +239,7 @@ impl HomeShard {
     pub(in crate::shard) fn has_left(&mut self, session: &SessionKey) {
         let account = session.jid.bare();
         // If its home is here, that keeps what comes for it until the other node registers it.
-        let slot = self.slots.of(&account);
+        let slot = self.local.slots.of(&account);
         let is_known = slot.is_some_and(|slot| {
             let Home {
                 account, waiting, ..
@@ -215,35 +254,18 @@ impl HomeShard {
     }
 }
 
-// === impl HomeShard: clients that read slowly ===
+// === impl NodeProtocol: clients that read slowly ===
 
-impl HomeShard {
-    /// Much waits for the client of a session: its home has to know if it is elsewhere.
-    pub(in crate::shard) fn watch_crowd(&mut self, session: SessionId) {
-        let Some(remote) = &mut self.remote else {
-            return;
-        };
-        let port = self
-            .sessions
-            .ports
-            .get(&session)
-            .filter(|port| port.known.is_some());
-        if port.is_some_and(|port| port.port.queued() >= MUCH)
-            && remote.crowded.iter().all(|(known, _)| *known != session)
-        {
-            remote.crowded.push((session, false));
-        }
-    }
-
+impl NodeProtocol<'_> {
     /// Tells homes elsewhere how much waits for the clients of their sessions: once when it is much, and once when it is little
     /// again.
     pub(super) fn report_crowds(&mut self) {
-        let crowded = match &mut self.remote {
+        let crowded = match &mut self.local.remote {
             Some(remote) if !remote.crowded.is_empty() => std::mem::take(&mut remote.crowded),
             _ => return,
         };
         for (session, is_told) in crowded {
-            let Some(port) = self.sessions.ports.get(&session) else {
+            let Some(port) = self.local.sessions.ports.get(&session) else {
                 continue;
             };
             // What is read by nobody for now does not hold up what is still to come.
@@ -254,7 +276,7 @@ impl HomeShard {
             };
             let is_little = queued < MUCH / 2;
             if is_little != is_told {
-                if let (false, Some(remote)) = (is_little, &mut self.remote) {
+                if let (false, Some(remote)) = (is_little, &mut self.local.remote) {
                     remote.crowded.push((session, is_told));
                 }
                 continue;
@@ -264,7 +286,7 @@ impl HomeShard {
                 let key = SessionKey { jid, id: session };
                 let message = PeerMessage::FromSession(key, FromSession::Queued(queued));
                 self.post(node, [&account], message, None);
-                if let (false, Some(remote)) = (is_little, &mut self.remote) {
+                if let (false, Some(remote)) = (is_little, &mut self.local.remote) {
                     remote.crowded.push((session, true));
                 }
             }

@@ -10,16 +10,16 @@ use rookery_delivery::{
 };
 use rookery_stanza::{BareJid, Condition, Jid, Kind};
 
-use super::super::HomeShard;
 use super::super::sessions::Binding;
 use super::Location;
+use super::NodeProtocol;
 use super::homes::RemoteHome;
 use super::returned::input_of;
 use crate::metrics::{Queue, SessionState};
 
-// === impl HomeShard: peer messages to other nodes ===
+// === impl NodeProtocol: peer messages to other nodes ===
 
-impl HomeShard {
+impl NodeProtocol<'_> {
     /// Has the home of an account on another node know what happens to it.
     pub(super) fn send_away(
         &mut self,
@@ -53,7 +53,9 @@ impl HomeShard {
                 let resource = bind.resource.as_ref().unwrap_or(&bind.random);
                 let Ok(jid) = account.with_resource(resource) else {
                     // RFC 6120 §7.7.2.1.
-                    return self.refuse(Input::Bind(bind), Condition::BadRequest, None);
+                    return self
+                        .local
+                        .refuse(Input::Bind(bind), Condition::BadRequest, None);
                 };
                 let id = bind.session;
                 (SessionKey { jid, id }, FromSession::Bind(bind.terms))
@@ -62,23 +64,20 @@ impl HomeShard {
                 session,
                 mut undelivered,
             } => {
-                self.keep_ended(account, session.id);
-                undelivered.extend(self.part_with_session(account, session.id));
+                undelivered.extend(self.end_session(account, session.id));
                 (session, FromSession::Unbind(undelivered))
             }
             Input::Detached { session, waiting } => {
-                self.sessions.count_as(session, SessionState::Detached);
-                self.sessions.resume_port(session);
+                self.local.sessions.stays(session, SessionState::Detached);
                 (by(session), FromSession::Detached(waiting))
             }
             Input::Connected(session, state) => {
-                self.sessions.count_as(session, state.into());
-                self.sessions.resume_port(session);
+                self.local.sessions.stays(session, state.into());
                 (by(session), FromSession::Connected(state))
             }
             Input::Suspend(session) => (by(session), FromSession::Suspend),
             Input::Confirmed { session, rows } => {
-                self.sessions.note_confirmed(session, &rows);
+                self.local.sessions.note_confirmed(session, &rows);
                 (by(session), FromSession::Confirmed(rows))
             }
             Input::Refused {
@@ -97,7 +96,7 @@ impl HomeShard {
     /// to be done, and it comes to the next one then.
     fn recognised(&mut self, mut sent: Sent) -> Sent {
         if let (Kind::Message(_), None, Some(remote)) =
-            (sent.stanza.kind, sent.ingress, &mut self.remote)
+            (sent.stanza.kind, sent.ingress, &mut self.local.remote)
         {
             sent.ingress = Some(remote.ingress.mint());
         }
@@ -115,7 +114,7 @@ impl HomeShard {
         let permit = match &message {
             PeerMessage::FromSession(session, FromSession::Submit(_)) => {
                 let account = session.jid.bare();
-                let remote = self.remote.as_mut();
+                let remote = self.local.remote.as_mut();
                 if let Some(remote) = remote {
                     let new = || RemoteHome::new(node);
                     remote.homes.entry(account.clone()).or_insert_with(new);
@@ -124,7 +123,7 @@ impl HomeShard {
             }
             _ => permit,
         };
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let stanzas = stanzas(&message);
@@ -143,7 +142,7 @@ impl HomeShard {
                         remote.homes.insert(account.borrow().clone(), home);
                     }
                 }
-                self.metrics.passed_on(stanzas);
+                self.local.metrics.passed_on(stanzas);
             }
             Err(envelope) => self.not_posted(node, *envelope),
         }
@@ -156,27 +155,30 @@ impl HomeShard {
                 self.input_by(&account, input, cause);
                 continue;
             }
-            self.metrics.rejected.of(Queue::Node).increment();
+            self.local.metrics.rejected.of(Queue::Node).increment();
             match &input {
                 Input::Sent { stanza, .. } | Input::Received(stanza, _)
                     if !stanza.kind.is_answerable() =>
                 {
-                    self.dispatcher
+                    self.local
+                        .dispatcher
                         .drop_parcel(&Stanzas::One(stanza.clone(), None));
                 }
-                _ => self.refuse(input, Condition::ResourceConstraint, cause.permit.as_ref()),
+                _ => self
+                    .local
+                    .refuse(input, Condition::ResourceConstraint, cause.permit.as_ref()),
             }
         }
     }
 }
 
-// === impl HomeShard: peer messages from other nodes ===
+// === impl NodeProtocol: peer messages from other nodes ===
 
-impl HomeShard {
+impl NodeProtocol<'_> {
     /// Takes a peer message from another node.
     pub(in crate::shard) fn message(&mut self, from: NodeId, envelope: Envelope) {
         let is_over = |remote: &super::Remote| remote.fallen.contains(&from);
-        if self.remote.as_deref().is_some_and(is_over) {
+        if self.local.remote.as_deref().is_some_and(is_over) {
             return;
         }
         self.take_up(&envelope.message);
@@ -211,7 +213,7 @@ impl HomeShard {
     /// This node takes responsibility for the messages of a peer message.
     fn take_up(&self, message: &PeerMessage) {
         if let Some((kind, count)) = stanzas(message) {
-            (0..messages(kind) * count).for_each(|_| self.metrics.accept());
+            (0..messages(kind) * count).for_each(|_| self.local.metrics.accept());
         }
     }
 
@@ -257,7 +259,14 @@ impl HomeShard {
             let at = item.unwrap_or(at);
             match self.location(&account, cause.source) {
                 Location::There(node) => nodes.entry(node).or_default().push(to),
-                _ => self.input_by(&account, input(to), cause.item(at)),
+                _ => self.input_by(
+                    &account,
+                    input(to),
+                    Cause {
+                        source: cause.source.item(at),
+                        ..cause.clone()
+                    },
+                ),
             }
         }
         for (node, to) in nodes {
@@ -275,8 +284,8 @@ impl HomeShard {
         mut cause: Cause,
     ) {
         let account = session.jid.bare();
-        if self.remote.is_some() && cause.source == Source::Here {
-            let remote = self.remote.as_ref();
+        if self.local.remote.is_some() && cause.source == Source::Here {
+            let remote = self.local.remote.as_ref();
             let is_behind = remote.is_some_and(|remote| remote.behind.contains_key(&account));
             match self.location(&account, cause.source) {
                 Location::There(node) if !is_behind => {
@@ -298,7 +307,14 @@ impl HomeShard {
                 stanza,
                 ingress,
             };
-            self.input_by(&account, input, cause.item(at));
+            self.input_by(
+                &account,
+                input,
+                Cause {
+                    source: cause.source.item(at),
+                    ..cause.clone()
+                },
+            );
         }
     }
 
@@ -308,6 +324,7 @@ impl HomeShard {
         match &said {
             FromSession::Queued(bytes) => {
                 let far = self
+                    .local
                     .sessions
                     .ports
                     .get(&key.id)
@@ -332,13 +349,16 @@ impl HomeShard {
     /// A session that lives elsewhere waits for its resource.
     fn expect_binding(&mut self, key: &SessionKey, source: Source) {
         // One that is bound asks again when a node has fallen, and is not answered twice.
-        let is_known = self.sessions.binding.contains_key(&key.id)
-            || self.sessions.ports.contains_key(&key.id);
+        let is_known = self.local.sessions.binding.contains_key(&key.id)
+            || self.local.sessions.ports.contains_key(&key.id);
         if let (Source::Node { node, .. }, false) = (source, is_known)
-            && let Some(remote) = &self.remote
+            && let Some(remote) = &self.local.remote
         {
             let far = remote.far_session(key, node);
-            self.sessions.binding.insert(key.id, Binding::there(far));
+            self.local
+                .sessions
+                .binding
+                .insert(key.id, Binding::there(far));
         }
     }
 }

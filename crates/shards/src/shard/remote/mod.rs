@@ -30,23 +30,34 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rookery_accounts::{Cause, Ingress, Input, Inputs};
-use rookery_delivery::{Close, InFlight, NodeId, Nodes, PeerMessage, Services, SessionId, Source};
+use rookery_delivery::{
+    Close, InFlight, NodeId, Nodes, PeerMessage, Permit, Services, SessionId, Source,
+};
 use rookery_homes::Returns;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 
-use super::HomeShard;
+use super::LocalHomes;
 use super::slots::Slots;
+use crate::metrics::Metrics;
 
 pub(super) use far_session::FarSession;
 use homes::RemoteHome;
 use releasing::Released;
+
+/// Takes the inputs of accounts to their homes, here or on other nodes, and moves homes.
+///
+/// It calls the local homes, and they never call it. Its state is [`Remote`], which they consult.
+pub(super) struct NodeProtocol<'a> {
+    pub(super) local: &'a mut LocalHomes,
+}
 
 /// What a shard knows of other nodes.
 pub(super) struct Remote {
     nodes: Arc<dyn Nodes>,
     services: Services,
     clock: Clock,
+    metrics: Metrics,
     /// What messages are recognised by that clients here send to homes elsewhere.
     ingress: Ingress,
     /// The homes on other nodes that were written to of late, or that have sessions here.
@@ -102,12 +113,14 @@ impl Remote {
         nodes: Arc<dyn Nodes>,
         services: Services,
         clock: Clock,
+        metrics: Metrics,
         ingress: u64,
     ) -> Self {
         Self {
             nodes,
             services,
             clock,
+            metrics,
             ingress: Ingress::new(ingress),
             homes: HashMap::new(),
             behind: BTreeMap::new(),
@@ -175,40 +188,62 @@ impl Remote {
         let behind = self.behind.values().map(|it| it.waiting.messages());
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
+
+    /// The epoch of a home that begins here; 0 if another node is the owner.
+    pub(super) fn epoch(&self, account: &BareJid) -> u64 {
+        self.nodes.epoch(account).unwrap_or_default()
+    }
 }
 
-// === impl HomeShard ===
+// === impl NodeProtocol ===
 
-impl HomeShard {
+impl NodeProtocol<'_> {
+    /// An input of this node for an account, wherever its home is.
+    pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
+        if self.local.remote.is_none() {
+            return self.local.enter(account, input, permit.into());
+        }
+        self.input_by(account, input, permit.into());
+    }
+
     /// Something happens to an account, wherever its home is.
     pub(super) fn input_by(&mut self, account: &BareJid, input: Input, cause: Cause) {
         if cause.source == Source::Here
             && input.is_of_session()
-            && let Some(remote) = &mut self.remote
+            && let Some(remote) = &mut self.local.remote
             && let Some(behind) = remote.behind.get_mut(account)
         {
             return behind.waiting.push_back((input, cause));
         }
         let location = self.location(account, cause.source);
         match location {
-            Location::Here => self.enter(account, input, cause),
+            Location::Here => self.local.enter(account, input, cause),
             Location::There(node) => self.send_away(node, account, input, cause.permit),
             Location::Waits => self.wait(account, input, cause),
-            Location::Back => self.give_back_unbegun(account, &input, &cause),
+            Location::Back => {
+                if let Some(remote) = &mut self.local.remote {
+                    remote.return_input(account, &input, cause, &mut self.local.sessions);
+                }
+            }
         }
     }
 
     fn location(&mut self, account: &BareJid, source: Source) -> Location {
         // A host is on every node.
-        match self.remote.as_mut().filter(|_| account.local().is_some()) {
-            Some(remote) => remote.location(account, source, &mut self.slots),
+        match self
+            .local
+            .remote
+            .as_mut()
+            .filter(|_| account.local().is_some())
+        {
+            Some(remote) => remote.location(account, source, &mut self.local.slots),
             None => Location::Here,
         }
     }
 
     /// Once in a while, forgets what is over, and asks again for what has not worked.
     pub(super) fn sweep_remote(&mut self) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let nodes = Arc::clone(&remote.nodes);
@@ -217,21 +252,16 @@ impl HomeShard {
         let closing = std::mem::take(&mut remote.closing);
         // What former homes could not have noted is to be tried again as well.
         let unnoted = self
+            .local
             .slots
             .watched()
             .filter(|slot| slot.home.account.has_unnoted());
-        self.unnoted
+        self.local
+            .unnoted
             .extend(unnoted.map(|slot| slot.home.account.jid().clone()));
         for (account, reason) in closing {
             self.close_by(&account, reason, Cause::default());
         }
-    }
-
-    /// Which epoch a home of this account has that begins here; 0 if that is not to be.
-    pub(super) fn epoch(&self, account: &BareJid) -> u64 {
-        let epoch = |remote: &Remote| remote.nodes.epoch(account);
-        let remote = self.remote.as_deref();
-        remote.and_then(epoch).unwrap_or_default()
     }
 
     /// The sessions of an account shall end, wherever its home is.
@@ -241,18 +271,25 @@ impl HomeShard {
                 let message = PeerMessage::CloseAccount(account.clone(), reason);
                 self.post(node, [account], message, cause.permit);
             }
-            Location::Back => self.give_back(account, &cause),
+            Location::Back => {
+                if let Some(remote) = &mut self.local.remote {
+                    remote
+                        .returns
+                        .give_back(account, cause.source, cause.permit);
+                }
+            }
             Location::Here
                 if self
+                    .local
                     .slots
                     .of(account)
                     .is_none_or(|slot| slot.knows_sessions()) =>
             {
-                self.close_account(account, reason);
+                self.local.close_account(account, reason);
             }
             // Not all of them are known yet.
             Location::Here | Location::Waits => {
-                if let Some(remote) = &mut self.remote {
+                if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));
                 }
             }
@@ -261,7 +298,7 @@ impl HomeShard {
 
     /// Looks after everything that waits for other nodes.
     pub(super) fn look_after_remote(&mut self) {
-        if self.remote.is_some() {
+        if self.local.remote.is_some() {
             self.look_after_leaving();
             self.look_after_gathering();
             self.catch_up();

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rookery_accounts::{Input, PendingSteps, Waiting};
+use rookery_accounts::{Input, Waiting};
 use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, Source};
 use rookery_stanza::BareJid;
 
-use super::super::HomeShard;
-use super::super::slot::Gathering;
+use super::super::slot::{Gathering, Slot};
 use super::super::slots::Slots;
+use super::NodeProtocol;
 use super::{Location, Remote};
 use crate::metrics::HomeMove;
 
@@ -51,11 +51,45 @@ impl Remote {
         });
         complete
     }
+
+    /// A home begins here. It waits until the nodes of the account's sessions have registered them.
+    pub(in crate::shard) fn gather(&mut self, slot: &mut Slot, now: u64) {
+        let account = &slot.home.account.jid().clone();
+        if account.local().is_none() {
+            return;
+        }
+        let own = self.nodes.own();
+        let sessions = self.nodes.sessions(account).into_iter();
+        let mut nodes: BTreeSet<NodeId> = sessions.map(|(_, node)| node).collect();
+        nodes.remove(&own);
+        for node in &nodes {
+            let ask = PeerMessage::AskToRegister(account.clone());
+            // If that node is gone, nobody waits for it.
+            drop(self.nodes.post(*node, ask.into()));
+        }
+        if self
+            .homes
+            .get(account)
+            .is_some_and(|home| !home.sessions.is_empty())
+        {
+            nodes.insert(own);
+        }
+        if nodes.is_empty() && self.nodes.moved_sessions(account).is_empty() {
+            return;
+        }
+        self.gathering.insert(account.clone());
+        slot.shared().gathering = Some(Gathering {
+            nodes,
+            known: BTreeSet::new(),
+            since: now,
+        });
+        self.known_location(account);
+    }
 }
 
-// === impl HomeShard: the nodes of the sessions ===
+// === impl NodeProtocol: the nodes of the sessions ===
 
-impl HomeShard {
+impl NodeProtocol<'_> {
     /// The sessions of an account that live here register with its home. `waiting` follows them.
     pub(super) fn register_own(
         &mut self,
@@ -73,12 +107,12 @@ impl HomeShard {
         };
         let living = sessions
             .iter()
-            .filter_map(|id| self.sessions.registration(*id));
+            .filter_map(|id| self.local.sessions.registration(*id));
         let mut registered: Vec<Registration> = living.chain(ended).collect();
         for session in &mut registered {
             session.confirmed.extend(confirmed(session.key.id));
         }
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         let asked = remote.asked.remove(account);
@@ -102,61 +136,27 @@ impl HomeShard {
 
     /// A new home of an account wants to know of the sessions here.
     pub(super) fn asked_to_register(&mut self, account: &BareJid) {
-        let Some(remote) = &mut self.remote else {
+        let Some(remote) = &mut self.local.remote else {
             return;
         };
         remote.asked.insert(account.clone());
-        if self.slots.find(account).is_some() {
+        if self.local.slots.find(account).is_some() {
             // It leaves first.
             return self.moved(account);
         }
         if self.location(account, Source::Here) == Location::Waits {
             return;
         }
-        let remote = self.remote.as_mut();
+        let remote = self.local.remote.as_mut();
         let home = remote.and_then(|remote| remote.homes.get(account));
         let sessions = home.map(|home| home.sessions.clone()).unwrap_or_default();
         self.register_own(account, sessions, Vec::new(), &VecDeque::new());
     }
 }
 
-// === impl HomeShard: the home ===
+// === impl NodeProtocol: the home ===
 
-impl HomeShard {
-    /// The home of an account begins here, or was elsewhere for a while: it waits until the nodes have registered where its
-    /// sessions live.
-    pub(in crate::shard) fn gather(&mut self, account: &BareJid) {
-        let Some(remote) = self.remote.as_mut().filter(|_| account.local().is_some()) else {
-            return;
-        };
-        let own = remote.nodes.own();
-        let sessions = remote.nodes.sessions(account).into_iter();
-        let mut nodes: BTreeSet<NodeId> = sessions.map(|(_, node)| node).collect();
-        nodes.remove(&own);
-        let others: Vec<NodeId> = nodes.iter().copied().collect();
-        let are_here = |home: &super::homes::RemoteHome| !home.sessions.is_empty();
-        if remote.homes.get(account).is_some_and(are_here) {
-            nodes.insert(own);
-        }
-        if nodes.is_empty() && remote.nodes.moved_sessions(account).is_empty() {
-            return;
-        }
-        remote.gathering.insert(account.clone());
-        for node in others {
-            let ask = PeerMessage::AskToRegister(account.clone());
-            // If that node is gone, nobody waits for it.
-            drop(remote.nodes.post(node, ask.into()));
-        }
-        if let Some(slot) = self.slots.of(account) {
-            slot.shared().gathering = Some(Gathering {
-                nodes,
-                known: BTreeSet::new(),
-                since: self.now,
-            });
-        }
-        self.follow_home(account);
-    }
-
+impl NodeProtocol<'_> {
     /// A node registers the sessions of an account that live there.
     pub(super) fn register(
         &mut self,
@@ -164,7 +164,7 @@ impl HomeShard {
         account: &BareJid,
         mut sessions: Vec<Registration>,
     ) {
-        if let Some(remote) = &self.remote {
+        if let Some(remote) = &self.local.remote {
             // One that has ended, or lives elsewhere by now, is nothing to that node.
             let there = remote.nodes.sessions(account);
             let is_there = |id| {
@@ -175,25 +175,29 @@ impl HomeShard {
             sessions.retain(|session| is_there(session.key.id));
         }
         let is_elsewhere = |it: &Remote| it.nodes.home(account).is_some();
-        if self.slots.find(account).is_none() {
-            if self.remote.as_deref().is_some_and(is_elsewhere) {
+        if self.local.slots.find(account).is_none() {
+            if self.local.remote.as_deref().is_some_and(is_elsewhere) {
                 // It registers there, when it sees that as well.
                 return;
             }
-            self.open(account);
+            self.local.open(account);
         }
         for session in &sessions {
-            let remote = self.remote.as_ref().filter(|it| it.nodes.own() != from);
+            let remote = self
+                .local
+                .remote
+                .as_ref()
+                .filter(|it| it.nodes.own() != from);
             let far = remote.map(|it| it.far_session(&session.key, from));
-            self.sessions.connect(&session.key, far);
-            if let Some(port) = self.sessions.ports.get_mut(&session.key.id) {
+            self.local.sessions.connect(&session.key, far);
+            if let Some(port) = self.local.sessions.ports.get_mut(&session.key.id) {
                 port.is_suspended = session.is_suspended;
             }
         }
         // One that has just come here registers before those that wait for what comes back from the former home.
         let is_first = |it: &Remote| from == it.nodes.own() && it.homes.contains_key(account);
-        let is_first = self.remote.as_deref().is_some_and(is_first);
-        if let Some(slot) = self.slots.of(account) {
+        let is_first = self.local.remote.as_deref().is_some_and(is_first);
+        if let Some(slot) = self.local.slots.of(account) {
             if let Some(gathering) = &mut slot.shared().gathering {
                 gathering.known.extend(sessions.iter().map(|it| it.key.id));
                 if !is_first {
@@ -205,28 +209,16 @@ impl HomeShard {
             }
         }
         self.look_after_gathering();
-        self.go_on_with(account);
+        self.local.go_on_with(account);
     }
 
     /// Lets homes go on whose sessions have all registered, or have ended.
     pub(super) fn look_after_gathering(&mut self) {
-        let remote = self.remote.as_mut();
-        let complete = remote.map(|it| it.take_gathered(&mut self.slots, self.now));
+        let remote = self.local.remote.as_mut();
+        let complete = remote.map(|it| it.take_gathered(&mut self.local.slots, self.local.now));
         for account in complete.unwrap_or_default() {
-            self.metrics.moves.of(HomeMove::Arrived).increment();
-            self.go_on_with(&account);
-        }
-    }
-
-    /// Goes on with an account, unless it waits for the store.
-    pub(in crate::shard) fn go_on_with(&mut self, account: &BareJid) {
-        if let Some(place) = self.slots.find(account)
-            && self
-                .slots
-                .get(place)
-                .is_some_and(|slot| !slot.home.scheduler.is_busy())
-        {
-            self.work(place, None, PendingSteps::new());
+            self.local.metrics.moves.of(HomeMove::Arrived).increment();
+            self.local.go_on_with(&account);
         }
     }
 }

@@ -6,10 +6,10 @@ use rookery_delivery::{
 };
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza};
 
-use super::super::HomeShard;
+use super::NodeProtocol;
 use crate::metrics::Stale;
 
-impl HomeShard {
+impl NodeProtocol<'_> {
     /// What a peer message of ours says that has come back, as it came from whoever said it here.
     pub(super) fn inputs_of(&mut self, envelope: Envelope) -> Vec<(BareJid, Input, Cause)> {
         let is_counted = matches!(
@@ -38,7 +38,7 @@ impl HomeShard {
             }
             PeerMessage::FromSession(key, said) => (key, said),
             PeerMessage::CloseAccount(account, reason) => {
-                if let Some(remote) = &mut self.remote {
+                if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account, reason));
                 }
                 return Vec::new();
@@ -82,8 +82,9 @@ impl HomeShard {
         let error = Condition::RemoteServerTimeout;
         match &mut envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
-                self.metrics.stale.of(Stale::Bounced).increment();
-                self.dispatcher
+                self.local.metrics.stale.of(Stale::Bounced).increment();
+                self.local
+                    .dispatcher
                     .bounce(stanza, &error.into(), permit.as_ref());
                 None
             }
@@ -92,14 +93,14 @@ impl HomeShard {
                 let requests: Vec<Sent> = batch.extract_if(.., is_request).collect();
                 let session = session.clone();
                 for Sent { stanza, ingress } in requests {
-                    self.metrics.stale.of(Stale::Bounced).increment();
+                    self.local.metrics.stale.of(Stale::Bounced).increment();
                     let session = session.clone();
                     let input = Input::Sent {
                         session,
                         stanza,
                         ingress,
                     };
-                    self.refuse(input, error, permit.as_ref());
+                    self.local.refuse(input, error, permit.as_ref());
                 }
                 Some(envelope)
             }

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rookery_accounts::Input;
-use rookery_delivery::{NodeId, Permit, SessionId, SessionKey, Source};
+use rookery_delivery::{NodeId, SessionId, SessionKey, Source};
 use rookery_stanza::BareJid;
 
-use super::super::HomeShard;
-use super::super::sessions::Answer;
+use super::super::sessions::{Answer, Sessions};
+use super::super::slot::Slot;
 use super::Remote;
 use super::far_session::FarSession;
 
@@ -53,94 +53,52 @@ impl Remote {
         let mut sessions = self.nodes.sessions(account).into_iter();
         !sessions.any(|(key, node)| key.id == *session && node != from)
     }
-}
 
-// === impl HomeShard: sessions elsewhere, with their homes here ===
-
-impl HomeShard {
-    /// Tells other nodes what is known of sessions that live there, where that has changed. The permits are of those who changed
-    /// it.
-    pub(in crate::shard) fn tell_states(&mut self, account: &BareJid) {
-        let Some(slot) = self.slots.of(account) else {
-            return;
-        };
-        let shared = slot.shared();
-        shared.is_changed = false;
-        let permits = std::mem::take(&mut shared.changed);
-        let permit = Permit::of_all(permits);
-        for id in slot.home.account.session_ids().0 {
-            let far = self
-                .sessions
-                .ports
-                .get(&id)
-                .and_then(|port| port.far.as_ref());
-            // It is written down for those only whose nodes have to know.
-            if let Some(far) = far
-                && let Some((state, _)) = slot.home.account.state(id)
-            {
-                far.tell_state(state, permit.clone());
-            }
-        }
-    }
-
-    /// Sessions that lived on a node which is gone are over.
-    pub(super) fn let_go_of_fallen(&mut self, node: NodeId) {
-        let bound = self
-            .sessions
-            .ports
-            .values()
-            .filter_map(|port| port.far.as_ref());
-        let binding = self.sessions.binding.values();
-        let binding = binding.filter_map(|binding| match &binding.answer {
-            Answer::There(far) => Some(far),
-            Answer::Here(_) => None,
-        });
-        let fallen = bound.chain(binding).filter(|far| far.node == node);
-        let mut fallen: Vec<SessionKey> = fallen.map(|far| far.key.clone()).collect();
-        // One that had moved there, or away from there, may not have registered yet.
-        let moving = self
-            .sessions
-            .ports
-            .iter()
-            .filter(|(_, port)| port.is_suspended);
-        let moving = moving.map(|(id, port)| SessionKey {
-            jid: port.jid.clone(),
-            id: *id,
-        });
-        let is_listed = |session: &SessionKey| {
-            let mut listed = self
-                .remote
-                .iter()
-                .flat_map(|it| it.nodes.sessions(&session.jid.bare()));
-            listed.any(|(key, _)| key.id == session.id)
-        };
-        fallen.extend(moving);
-        fallen.retain(|it| !is_listed(it));
-        for session in fallen {
-            self.dispatcher.todo.unbound(session);
-        }
-    }
-
-    /// Before a session gets its resource: those that have none any more, by the routing table, are over.
-    pub(in crate::shard) fn let_go_of_former(&mut self, account: &BareJid) -> Vec<SessionKey> {
-        let Some(remote) = &self.remote else {
-            return Vec::new();
-        };
-        let Some(slot) = self.slots.of(account) else {
-            return Vec::new();
-        };
+    /// The sessions of a home here that lived on other nodes, and that the routing table no longer has.
+    pub(in crate::shard) fn former_sessions(
+        &self,
+        slot: &Slot,
+        sessions: &Sessions,
+    ) -> Vec<SessionKey> {
         let (bound, _) = slot.home.account.session_ids();
         if bound.is_empty() {
             return Vec::new();
         }
-        let there = remote.nodes.sessions(account);
-        let is_over = |id: &SessionId| there.iter().all(|(key, _)| key.id != *id);
-        let over = bound.into_iter().filter(is_over);
+        let listed = self.nodes.sessions(slot.home.account.jid());
+        let is_over = |id: &SessionId| listed.iter().all(|(key, _)| key.id != *id);
         let key = |id: SessionId| {
-            let port = self.sessions.ports.get(&id)?;
+            let port = sessions.ports.get(&id).filter(|port| !port.is_here())?;
             let jid = port.jid.clone();
-            port.far.is_some().then_some(SessionKey { jid, id })
+            Some(SessionKey { jid, id })
         };
-        over.filter_map(key).collect()
+        bound.into_iter().filter(is_over).filter_map(key).collect()
+    }
+
+    /// The sessions of homes here that have ended with this node.
+    pub(super) fn sessions_lost_with(&self, node: NodeId, sessions: &Sessions) -> Vec<SessionKey> {
+        let bound = sessions.ports.values().filter_map(|port| port.far.as_ref());
+        let binding = sessions
+            .binding
+            .values()
+            .filter_map(|binding| match &binding.answer {
+                Answer::There(far) => Some(far),
+                Answer::Here(_) => None,
+            });
+        let there = bound.chain(binding).filter(|far| far.node == node);
+        // One that had moved there, or away from there, may not have registered yet.
+        let moving = sessions.ports.iter().filter(|(_, port)| port.is_suspended);
+        let moving = moving.map(|(id, port)| SessionKey {
+            jid: port.jid.clone(),
+            id: *id,
+        });
+        let is_lost = |session: &SessionKey| {
+            let listed = self.nodes.sessions(&session.jid.bare());
+            listed.iter().all(|(key, _)| key.id != session.id)
+        };
+        there
+            .map(|far| far.key.clone())
+            .chain(moving)
+            .filter(is_lost)
+            .collect()
     }
 }

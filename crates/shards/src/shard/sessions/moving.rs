@@ -12,6 +12,7 @@ use super::Sessions;
 use super::port::{Known, Port};
 use crate::metrics::{SessionState, Stale};
 use crate::shard::remote::FarSession;
+use crate::shard::slot::Slot;
 use crate::shard::todo::Todos;
 
 /// Rows that a session has confirmed of late: of so many is remembered that they need not come again.
@@ -24,6 +25,12 @@ impl Sessions {
             suspension.unanswered += usize::from(is_wanted);
             suspension.is_wanted = is_wanted;
         }
+    }
+
+    /// A session whose home is elsewhere reports its state, so it is not moving.
+    pub(in crate::shard) fn stays(&mut self, session: SessionId, state: SessionState) {
+        self.count_as(session, state);
+        self.resume_port(session);
     }
 
     /// A session is handed what it gets from now on.
@@ -70,6 +77,20 @@ impl Sessions {
                 known.unconfirmed.add(row);
             }
             port.known = Some(Box::new(known));
+        }
+    }
+
+    /// Sends the changed state of a home's sessions to the nodes where they live.
+    pub(in crate::shard) fn send_states(&self, slot: &mut Slot) {
+        let shared = slot.shared();
+        shared.is_changed = false;
+        let permit = Permit::of_all(std::mem::take(&mut shared.changed));
+        for id in slot.home.account.session_ids().0 {
+            if let Some(far) = self.ports.get(&id).and_then(|port| port.far.as_ref())
+                && let Some((state, _)) = slot.home.account.state(id)
+            {
+                far.tell_state(state, permit.clone());
+            }
         }
     }
 

@@ -80,7 +80,7 @@ pub(super) struct World {
     /// Senders may be told that what they send is settled.
     pub(super) promised: bool,
     /// There are no other nodes.
-    alone: bool,
+    is_only_home: bool,
 }
 
 pub(super) fn bare(jid: &str) -> BareJid {
@@ -153,7 +153,7 @@ impl World {
             told: Vec::new(),
             reads: 0,
             promised: true,
-            alone: true,
+            is_only_home: true,
             now: 1_000_000,
         }
     }
@@ -399,7 +399,7 @@ impl World {
 
     /// Another node is the home of the account from now on, if it has one and the store works. Its sessions register there.
     pub(super) fn move_home(&mut self, account: &str) {
-        self.alone = false;
+        self.is_only_home = false;
         let jid = bare(account);
         if self.failing || !self.accounts.contains_key(&jid) {
             return;
@@ -435,7 +435,7 @@ impl World {
 
     /// A later home has opened the log of the account, which this one does not know yet.
     pub(super) fn fence(&mut self, account: &str) {
-        self.alone = false;
+        self.is_only_home = false;
         let account = bare(account);
         let home = self.accounts.get(&account);
         let epoch = home.map_or(0, |home| home.account.epoch()) + 1;

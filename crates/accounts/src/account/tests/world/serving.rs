@@ -98,7 +98,7 @@ impl World {
             rules: &self.rules,
             now: self.now,
             promised: self.promised,
-            alone: self.alone,
+            is_only_home: self.is_only_home,
         };
         Some((self.accounts.get_mut(jid)?, cx))
     }

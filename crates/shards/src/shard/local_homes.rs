@@ -1,0 +1,117 @@
+//! The accounts whose home is here. `work` runs their inputs, `perform` their effects, and `loading` opens them.
+
+use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+
+use rookery_accounts::{Rules, Step};
+use rookery_delivery::Close;
+use rookery_lifecycle::Clock;
+use rookery_stanza::BareJid;
+use tokio::runtime::Handle;
+
+use super::ShardParts;
+use super::dispatcher::Dispatcher;
+use super::remote::Remote;
+use super::revoked::Revoked;
+use super::sessions::Sessions;
+use super::slots::Slots;
+use super::store_jobs::StoreJobs;
+use super::tasks::Tasks;
+use crate::homes::Shards;
+use crate::metrics::Metrics;
+
+/// The accounts of one shard whose home is this node, with what they work with.
+pub(super) struct LocalHomes {
+    pub(super) rules: Arc<Rules>,
+    pub(super) shards: Arc<Shards>,
+    pub(super) clock: Clock,
+    pub(super) metrics: Metrics,
+    pub(super) numbers: Numbers,
+    pub(super) slots: Slots,
+    pub(super) sessions: Sessions,
+    pub(super) dispatcher: Dispatcher,
+    pub(super) store: StoreJobs,
+    pub(super) revoked: Revoked,
+    /// Accounts whose sessions end when everything in hand has been handed over.
+    pub(super) ending: Vec<(BareJid, Close)>,
+    /// Accounts of which the log could not note what clients have.
+    pub(super) unnoted: BTreeSet<BareJid>,
+    /// Accounts that could not be read, and for which something waits.
+    pub(super) unread: BTreeSet<BareJid>,
+    /// Wall time of the message in hand, in unix milliseconds.
+    pub(super) now: u64,
+    /// An empty step, whose memory is used again.
+    pub(super) scratch: Step,
+    /// What is known of other nodes, if there are any.
+    pub(super) remote: Option<Box<Remote>>,
+}
+
+/// Makes numbers that nobody else has.
+#[derive(Debug, Default)]
+pub(super) struct Numbers {
+    hasher: RandomState,
+    count: u64,
+}
+
+// === impl Numbers ===
+
+impl Numbers {
+    pub(super) fn next(&mut self) -> u64 {
+        self.count += 1;
+        self.hasher.hash_one(self.count)
+    }
+}
+
+// === impl LocalHomes ===
+
+impl LocalHomes {
+    pub(super) fn new(parts: ShardParts) -> Self {
+        let ShardParts {
+            index,
+            rules,
+            entities,
+            shards,
+            scope,
+            clock,
+            metrics,
+            nodes,
+        } = parts;
+        let mut numbers = Numbers::default();
+        let (services, is_clustered) = (shards.services.clone(), nodes.is_some());
+        let remote = nodes.map(|nodes| {
+            Remote::new(
+                nodes,
+                services,
+                clock.clone(),
+                metrics.clone(),
+                numbers.next(),
+            )
+        });
+        let tasks = Tasks {
+            // The store's answers are handled on this thread.
+            scope: scope.on(Handle::current()),
+            shards: Arc::clone(&shards),
+            index,
+            metrics: metrics.clone(),
+        };
+        Self {
+            slots: Slots::default(),
+            sessions: Sessions::new(metrics.clone()),
+            dispatcher: Dispatcher::new(Arc::clone(&rules), tasks.clone(), clock.clone()),
+            store: StoreJobs::new(entities, tasks, is_clustered),
+            rules,
+            shards,
+            clock,
+            metrics,
+            numbers,
+            revoked: Revoked::default(),
+            ending: Vec::new(),
+            unnoted: BTreeSet::new(),
+            unread: BTreeSet::new(),
+            now: 0,
+            scratch: Step::default(),
+            remote: remote.map(Box::new),
+        }
+    }
+}
