@@ -1,7 +1,7 @@
 //! The way to the homes of accounts, for sessions and for the operator.
 
 use std::fmt;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::sync::{Arc, OnceLock};
 
 use actix::dev::ToEnvelope;
@@ -399,10 +399,9 @@ impl Shards {
     /// The number of the home of the account of an address.
     pub(crate) fn index_of(&self, jid: &Jid) -> usize {
         let shards = self.all().len().max(1);
-        let mut hasher = DefaultHasher::new();
-        jid.bare_str().hash(&mut hasher);
+        let hash = foldhash::quality::FixedState::default().hash_one(jid.bare_str());
         // The remainder is less than the number of shards.
-        usize::try_from(hasher.finish() % shards as u64).unwrap_or_default()
+        usize::try_from(hash % shards as u64).unwrap_or_default()
     }
 }
 

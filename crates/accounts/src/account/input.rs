@@ -113,11 +113,15 @@ impl Input {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
-    /// The same as [`Self::answerable`], except for presence from others.
+    /// The same as [`Self::answerable`], except for presence and results from others, which get no error.
     #[inline]
-    pub fn answerable_unless_presence(&self) -> Option<Self> {
+    pub fn owed_an_error(&self) -> Option<Self> {
         match self {
-            Self::Received(stanza, _) if matches!(stanza.kind, Kind::Presence(_)) => None,
+            Self::Received(stanza, _)
+                if matches!(stanza.kind, Kind::Presence(_) | Kind::Iq(IqType::Result)) =>
+            {
+                None
+            }
             _ => self.answerable(),
         }
     }
@@ -240,6 +244,7 @@ pub(super) fn is_departure(stanza: &Stanza) -> bool {
 }
 
 /// Whether a client of another domain sent it to the account as a whole.
+#[inline]
 pub(super) fn is_from_foreign_client(stanza: &Stanza) -> bool {
     let addresses = stanza.from.as_ref().zip(stanza.to.as_ref());
     addresses

@@ -147,7 +147,7 @@ impl LocalHomes {
                 is_only_home: self.remote.is_none(),
             };
             // Presence is most of the fan-out, and needs no error if the account fails.
-            let spare = input.answerable_unless_presence();
+            let spare = input.owed_an_error();
             #[cfg(test)]
             if super::tests::breaks_account(&input) {
                 return self.broken(place, spare, cause.permit, turn.steps);
