@@ -1,7 +1,7 @@
 //! XEP-0398: User Avatar to vCard-Based Avatars Conversion.
 //!
-//! An avatar lies at the nodes of XEP-0084 alone. Who asks for the vCard gets it there if he may read the nodes, and a photo that
-//! comes with a vCard is published at them.
+//! Avatars are stored only in the XEP-0084 nodes. A vCard reply includes the avatar if the requester may read those
+//! nodes, and a photo in an uploaded vCard is published to them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -13,27 +13,27 @@ use rookery_xml::Element;
 use crate::vcard::NAMESPACE as VCARD;
 use crate::vcard_avatar::PhotoHash;
 
-/// The node that says what the avatar is.
+/// The avatar metadata node.
 pub(crate) const METADATA: &str = "urn:xmpp:avatar:metadata";
-/// The node that has the image.
+/// The avatar image node.
 pub(crate) const DATA: &str = "urn:xmpp:avatar:data";
 
-/// A vCard is for everybody to read, and so is its photo.
+/// Node settings: a vCard is public, and so is its photo.
 const SETTINGS: &[(&str, &str)] = &[("access_model", "open")];
 
-/// The hash of the avatar that this metadata describes: the id of the image that is at the node (§"From PEP to vCard").
+/// Returns the avatar hash in the metadata, which is the item id in the data node (§"From PEP to vCard").
 pub(crate) fn hash(metadata: Option<&Element>) -> Option<PhotoHash> {
     let info = metadata.and_then(info)?;
     Some(PhotoHash::from_id(info.attribute("id")?))
 }
 
-/// The description of the image that is not elsewhere.
+/// Returns the `<info/>` of the image in the data node, that is, the one without a URL.
 fn info(metadata: &Element) -> Option<&Element> {
     let mut all = metadata.children().filter(|it| it.is("info", METADATA));
     all.find(|info| info.attribute("url").is_none())
 }
 
-/// The photo for a vCard, if there is an avatar.
+/// Builds a vCard `<PHOTO/>` from the avatar, if there is one.
 pub(crate) async fn photo(
     records: &AccountRecords,
     account: &BareJid,
@@ -58,7 +58,7 @@ pub(crate) async fn photo(
     Ok(Some(photo))
 }
 
-/// What becomes of the nodes when a vCard is set, which has the photo with this hash.
+/// Returns the node changes for a new vCard whose photo has this hash.
 pub(crate) fn changes(
     service: Service<'_>,
     vcard: &Element,
@@ -87,7 +87,7 @@ pub(crate) fn changes(
     Ok(vec![publish(DATA, data)?, publish(METADATA, metadata)?])
 }
 
-/// The image in a vCard, and of what type it is.
+/// Returns the media type and bytes of a vCard's photo.
 fn image(vcard: &Element) -> Option<(String, Vec<u8>)> {
     let photo = vcard.child("PHOTO", VCARD)?;
     let kind = photo
@@ -157,7 +157,7 @@ mod tests {
             metadata.contains("bytes='5'") && metadata.contains("type='image/png'"),
             "{metadata}"
         );
-        // Without the photo there is none any more.
+        // A vCard without a photo removes the avatar.
         scene
             .tell_own_account("<vCard xmlns='vcard-temp'><FN>Juliet</FN></vCard>")
             .unwrap()

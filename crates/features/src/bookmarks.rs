@@ -1,26 +1,27 @@
-//! XEP-0402: PEP Native Bookmarks, which are those of XEP-0048 too.
+//! XEP-0402: PEP Native Bookmarks, kept in sync with legacy XEP-0048 bookmarks.
 //!
-//! They lie at the account's node. A client that keeps its bookmarks as one private element (XEP-0049) reads and changes the same ones;
-//! what else is in that element stays there. What it had before there was a node is taken over when the node is first asked for.
+//! Bookmarks are stored in the account's PEP node. A client that uses private XML storage (XEP-0049) reads and
+//! changes the same bookmarks; other children of its element stay in private storage. Existing legacy bookmarks are
+//! imported on the first request to the node.
 
 use rookery_pubsub::{Change, Item, Nodes, Service, all_items};
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
 
-/// The node; also the namespace of what is there.
+/// The node name, which is also the payload namespace.
 pub(crate) const NODE: &str = "urn:xmpp:bookmarks:1";
 /// The namespace of the XEP-0048 element; also its node.
 pub(crate) const LEGACY: &str = "storage:bookmarks";
 
-/// What a client would set for the node (§3.3).
+/// The node configuration that a client would set (§3.3).
 const SETTINGS: &[(&str, &str)] = &[
     ("access_model", "whitelist"),
     ("max_items", "max"),
     ("send_last_published_item", "never"),
 ];
 
-/// A bookmark: the address of the room, and the element at the node.
+/// A bookmark: the room address and the item payload.
 type Bookmark = (Box<str>, Element);
 
 /// Bookmarks hold room passwords, and private storage writes to their node. So no configuration opens it to others.
@@ -29,7 +30,7 @@ pub(crate) fn keep_private(nodes: &mut Nodes) {
     nodes.keep_private(LEGACY);
 }
 
-/// Whether this is the private element that has bookmarks.
+/// Whether this is the XEP-0048 `<storage/>` element.
 pub(crate) fn is_storage(element: &Element) -> bool {
     element.is("storage", LEGACY)
 }
@@ -51,7 +52,7 @@ pub(crate) fn legacy_items(namespace: &'static str, storage: Element) -> Element
     items.with_child(item.with_child(storage))
 }
 
-/// The bookmarks in a private element. Of two for one room the last counts.
+/// Extracts the bookmarks from a XEP-0048 element. If a room has several, the last one wins.
 pub(crate) fn of_storage(storage: &Element) -> Vec<Bookmark> {
     let rooms = storage.children().filter(|it| it.is("conference", LEGACY));
     let mut bookmarks: Vec<Bookmark> = Vec::new();
@@ -62,7 +63,7 @@ pub(crate) fn of_storage(storage: &Element) -> Vec<Bookmark> {
     bookmarks
 }
 
-/// A bookmark of XEP-0048 as one of XEP-0402; nothing without a good address.
+/// Converts a XEP-0048 bookmark to XEP-0402. Returns `None` if it has no valid JID.
 fn newer(older: &Element) -> Option<Bookmark> {
     let room = Jid::parse(older.attribute("jid")?.trim()).ok()?;
     let mut newer = Element::new("conference", NODE);
@@ -88,7 +89,7 @@ fn extensions(bookmark: &Element) -> impl Iterator<Item = &Element> {
     extensions.into_iter().flat_map(Element::children)
 }
 
-/// Adds those extensions to a bookmark of which it has none with the same name.
+/// Adds extensions to a bookmark, skipping those whose name it already has.
 fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
     added.retain(|new| !extensions(bookmark).any(|it| it.is(new.name(), new.namespace())));
     if added.is_empty() {
@@ -100,7 +101,7 @@ fn add_extensions(bookmark: &mut Element, mut added: Vec<Element>) {
     bookmark.push(all);
 }
 
-/// A bookmark of XEP-0402 as one of XEP-0048.
+/// Converts a XEP-0402 bookmark to XEP-0048.
 fn older(item: &Item) -> Option<Element> {
     let newer = item.payload.as_ref()?;
     let mut older = Element::new("conference", LEGACY).with_attribute("jid", item.id.to_string());
@@ -118,7 +119,7 @@ fn older(item: &Item) -> Option<Element> {
     Some(older)
 }
 
-/// The private element, with the bookmarks that are at the node.
+/// Fills the XEP-0048 element with the bookmarks from the node.
 pub(crate) async fn storage(
     mut storage: Element,
     records: &AccountRecords,
@@ -134,13 +135,13 @@ pub(crate) async fn storage(
     Ok(storage)
 }
 
-/// The node, about to get this many bookmarks. A client may have created it with a lower limit.
+/// Starts a change of the node with room for `count` bookmarks. A client may have created it with a lower limit.
 pub(crate) fn node(service: Service<'_>, count: usize) -> Result<Change, StanzaError> {
     service.with_room_for(service.on_behalf(NODE, SETTINGS)?, count)
 }
 
-/// Makes the node have these bookmarks. What is the same already is not published (§"Publishing via the old specification"), and what
-/// the older form does not know stays (§2).
+/// Replaces the node's bookmarks. Unchanged ones are not republished (§"Publishing via the old specification"), and
+/// extensions missing from the legacy form are preserved (§2).
 pub(crate) async fn replace(
     change: Change,
     wanted: Vec<Bookmark>,

@@ -1,7 +1,7 @@
 //! XEP-0280: Message Carbons.
 //!
-//! A client asks for copies of what the account's other clients send and receive, by following the topic
-//! [`ns::CARBONS`]. The home of the account makes the copies (§7, §8).
+//! A client requests copies of the messages that the account's other clients send and receive by following the
+//! topic [`ns::CARBONS`]. The account's home makes the copies (§7, §8).
 
 use futures_util::FutureExt;
 use futures_util::future::ready;
@@ -15,11 +15,11 @@ use rookery_stanza::payload::carbon::Switch;
 /// Announced by servers that treat the rules of §6.1 as required (§6.2).
 const RULES: &str = "urn:xmpp:carbons:rules:0";
 
-/// Lets clients have copies, and do without them.
+/// Lets clients enable and disable carbons.
 #[derive(Debug)]
 pub struct Carbons;
 
-/// `<enable/>` (§4) or `<disable/>` (§5). A client decides for itself only, which its own account stands for.
+/// `<enable/>` (§4) or `<disable/>` (§5). It is addressed to the client's own account and affects only that client.
 const fn asking(switch: Switch) -> PlainRequest {
     PlainRequest {
         method: IqMethod::Set,
@@ -52,7 +52,7 @@ impl Feature for Carbons {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        // To ask once more is no error (§10.1).
+        // A repeated request is not an error (§10.1).
         registry.answer(asking(Switch::Enable), |_| {
             switched(Order::Follow(ns::CARBONS))
         });
@@ -62,7 +62,7 @@ impl Feature for Carbons {
     }
 }
 
-/// The change is made before the client is told of it.
+/// Applies the change, then replies.
 fn switched(order: Order) -> Answer {
     let outcome = Outcome {
         answer: Ok(None),

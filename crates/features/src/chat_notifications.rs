@@ -1,6 +1,7 @@
 //! XEP-0492: Chat notification settings.
 //!
-//! A client says with a bookmark when it wants to be heard of a chat. The server obeys it where it calls devices (XEP-0357).
+//! A client stores a chat's notification setting in its bookmark. The server applies it to push notifications
+//! (XEP-0357).
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::bookmarks;
 const NAMESPACE: &str = "urn:xmpp:notification-settings:1";
 /// COMPAT: Movim writes version 0.1, which has `client-type` in place of the identity.
 const NAMESPACE_0: &str = "urn:xmpp:notification-settings:0";
-/// The kind of the records; the name of each is the address of the chat.
+/// Record kind. Each record is named by the chat's address.
 const KIND: &str = "chat_notifications";
 /// XEP-0372.
 const REFERENCE: &str = "urn:xmpp:reference:0";
@@ -25,16 +26,16 @@ const REFERENCE: &str = "urn:xmpp:reference:0";
 /// XEP-0452.
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 
-/// When phones are called for messages of a chat, where that is not always.
+/// A chat's push setting, if it is not the default of always notifying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Setting {
+enum NotifySetting {
     Never,
     OnMention,
 }
 
 /// The settings of an account, by chat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ChatSettings(BTreeMap<Box<str>, Setting>);
+pub(crate) struct ChatSettings(BTreeMap<Box<str>, NotifySetting>);
 
 #[derive(Clone, PartialEq, Message)]
 struct SettingMessage {
@@ -44,8 +45,8 @@ struct SettingMessage {
 
 // === impl Setting ===
 
-impl Setting {
-    /// That of phones in a bookmark: the most specific that there is (§4).
+impl NotifySetting {
+    /// Returns the most specific setting in a bookmark that applies to phones (§4).
     fn of(bookmark: &Element) -> Option<Self> {
         let extensions = bookmark.child("extensions", bookmarks::NODE)?;
         let notify = [NAMESPACE, NAMESPACE_0]
@@ -72,7 +73,7 @@ impl Setting {
     }
 }
 
-impl Record for Setting {
+impl Record for NotifySetting {
     const NAME: &'static str = "notifications of a chat";
     const VERSION: u32 = 1;
 
@@ -97,7 +98,7 @@ impl AccountData for ChatSettings {
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
         let read = |datum: &Datum| {
-            let setting = Setting::from_record(&datum.value)?;
+            let setting = NotifySetting::from_record(&datum.value)?;
             Ok((datum.name.as_str().into(), setting))
         };
         let settings: BTreeMap<_, _> = records
@@ -109,9 +110,9 @@ impl AccountData for ChatSettings {
 }
 
 impl ChatSettings {
-    /// A bookmark is another one now, or there is none: what is to be written.
+    /// Applies a changed or removed bookmark, and returns the write if the setting changed.
     pub(crate) fn change(&mut self, chat: &str, bookmark: Option<&Element>) -> Option<DataWrite> {
-        let setting = bookmark.and_then(Setting::of);
+        let setting = bookmark.and_then(NotifySetting::of);
         let before = match setting {
             Some(setting) => self.0.insert(chat.into(), setting),
             None => self.0.remove(chat),
@@ -128,7 +129,7 @@ impl ChatSettings {
         })
     }
 
-    /// There are no bookmarks any more: what is to be written.
+    /// Removes all settings and returns the write.
     pub(crate) fn clear(&mut self) -> DataWrite {
         self.0.clear();
         DataWrite::Clear { kind: KIND }
@@ -139,8 +140,8 @@ impl ChatSettings {
     }
 }
 
-/// Whether phones are called for a message.
-pub(crate) fn is_heard(message: &Stanza, account: AccountView<'_>) -> bool {
+/// Whether the chat's setting allows a push notification for this message.
+pub(crate) fn allows_push(message: &Stanza, account: AccountView<'_>) -> bool {
     let settings = account.kept.get::<ChatSettings>();
     let chat = message.from.as_ref().map(Jid::bare_str);
     let setting = settings
@@ -148,13 +149,13 @@ pub(crate) fn is_heard(message: &Stanza, account: AccountView<'_>) -> bool {
         .and_then(|(ChatSettings(all), chat)| all.get(chat));
     match setting {
         None => true,
-        Some(Setting::Never) => false,
-        Some(Setting::OnMention) => mentions(message, account),
+        Some(NotifySetting::Never) => false,
+        Some(NotifySetting::OnMention) => mentions(message, account),
     }
 }
 
-/// Whether a message may mention the user. Only the client can tell for an encrypted one, and a room forwards only those that
-/// concern the user (XEP-0452).
+/// Whether a message may mention the user. Only the client can tell for an encrypted one, and a room forwards only
+/// those that concern the user (XEP-0452).
 fn mentions(message: &Stanza, account: AccountView<'_>) -> bool {
     let Some(room) = &message.from else {
         return false;
@@ -192,11 +193,11 @@ fn has_word(text: &str, word: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn setting(notify: &str) -> Option<Setting> {
+    fn setting(notify: &str) -> Option<NotifySetting> {
         let xml = format!(
             "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:1'>{notify}</notify></extensions></conference>"
         );
-        Setting::of(&Element::parse_str(&xml).unwrap())
+        NotifySetting::of(&Element::parse_str(&xml).unwrap())
     }
 
     #[test]
@@ -204,15 +205,15 @@ mod tests {
         let xml = "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:0'>\
             <never/><always client-type='desktop'/></notify></extensions></conference>";
         assert_eq!(
-            Setting::of(&Element::parse_str(xml).unwrap()),
-            Some(Setting::Never)
+            NotifySetting::of(&Element::parse_str(xml).unwrap()),
+            Some(NotifySetting::Never)
         );
     }
 
     #[test]
     fn the_most_specific_setting_of_a_phone_counts_s4() {
         let rows = [
-            ("<never/>", Some(Setting::Never)),
+            ("<never/>", Some(NotifySetting::Never)),
             ("<always/>", None),
             (
                 "<never identity-category='client' identity-type='pc'/><always/>",
@@ -220,7 +221,7 @@ mod tests {
             ),
             (
                 "<on-mention identity-category='client' identity-type='phone'/><never identity-category='client'/><always/>",
-                Some(Setting::OnMention),
+                Some(NotifySetting::OnMention),
             ),
         ];
         for (notify, expected) in rows {

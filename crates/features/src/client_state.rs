@@ -1,6 +1,6 @@
 //! XEP-0352: Client State Indication.
 //!
-//! What it does is decided in the session: `crates/session/src/client_state/mod.rs`.
+//! The session implements the behaviour: `crates/session/src/client_state/mod.rs`.
 
 use rookery_extension::{
     Feature, Features, Host, Registry, Spec, Stage, Standard, Status, StreamFeature,
@@ -8,7 +8,7 @@ use rookery_extension::{
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_xml::Element;
 
-/// Announces that clients may say whether somebody looks at them (§4.1).
+/// Announces that clients may report being active or inactive (§4.1).
 #[derive(Debug)]
 pub struct ClientStateIndication;
 
@@ -24,7 +24,7 @@ impl Feature for ClientStateIndication {
                 title: "Client State Indication",
                 version: "1.0.0",
                 status: Status::Complete,
-                note: "Presence and chat states wait, and only the last of each sender is sent.",
+                note: "Presence and chat states are held back, and only the latest from each sender is delivered.",
             }],
             ..Spec::EMPTY
         }

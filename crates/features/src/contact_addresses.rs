@@ -4,7 +4,7 @@ use rookery_extension::{ContactKind, Feature, Host, Registry, Spec, Standard, St
 use rookery_stanza::ns;
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 
-/// How to reach the people behind a host, told by its service discovery.
+/// Publishes the operator's contact addresses in the host's service discovery.
 #[derive(Debug)]
 pub struct ContactAddresses;
 
@@ -30,7 +30,7 @@ impl Feature for ContactAddresses {
     fn install(self: Box<Self>, _registry: &mut Registry) {}
 }
 
-/// The form of §3; none where no contact is known.
+/// Builds the form of §3. `None` if no contact is configured.
 fn form(host: &Host) -> Option<Form> {
     let known = host
         .contacts

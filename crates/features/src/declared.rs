@@ -1,9 +1,9 @@
-//! What other crates have built in: standards without a handler of their own.
+//! Standards that other crates implement, and that have no handler in this crate.
 
 use rookery_extension::{Spec, Standard, Status};
 use rookery_stanza::ns;
 
-/// All of it, in the order of the crates, from the bottom.
+/// All such standards, ordered by crate from the lowest layer up.
 pub const SPECS: &[Spec] = &[
     ADDRESSES,
     PAYLOADS,
@@ -33,7 +33,7 @@ const RELAY: Spec = Spec {
         title: "SOCKS5 Bytestreams",
         version: "1.8.2",
         status: Status::Partial,
-        note: "The relay, over TCP.",
+        note: "The proxy (relay), over TCP.",
     }],
     ..Spec::EMPTY
 };
@@ -53,7 +53,7 @@ const WEB: Spec = Spec {
             title: "Bidirectional-streams Over Synchronous HTTP (BOSH)",
             version: "1.11.2",
             status: Status::Partial,
-            note: "Without acknowledgements and several streams in one session, which are optional.",
+            note: "Without the optional acknowledgements and multiple streams per session.",
         },
         complete(
             "XEP-0156",
@@ -86,7 +86,7 @@ const PAYLOADS: Spec = Spec {
             title: "Data Forms",
             version: "2.13.2",
             status: Status::Partial,
-            note: "Forms that the server itself writes and reads, with tables of results, which it does not read.",
+            note: "Forms that the server itself reads and writes. Result tables are written but not read.",
         },
         complete("XEP-0068", "Field Standardization for Data Forms", "1.3.0"),
         complete("XEP-0082", "XMPP Date and Time Profiles", "1.1.1"),
@@ -161,7 +161,7 @@ const AUTHENTICATION: Spec = Spec {
             "RFC 4616",
             "PLAIN SASL Mechanism",
             Status::Complete,
-            "Inside of TLS only.",
+            "Over TLS only.",
         ),
         rfc(
             "RFC 5802",
@@ -207,14 +207,14 @@ const SASL2: Spec = Spec {
             title: "Bind 2",
             version: "1.1.0",
             status: Status::Complete,
-            note: "With stream management, carbons, client state and the metadata of the archive. Messages that wait and are in no archive are sent to the client.",
+            note: "With stream management, carbons, client state and archive metadata. Offline messages that are not archived are sent to the client.",
         },
         Standard {
             document: "XEP-0388",
             title: "Extensible SASL Profile",
             version: "1.0.4",
             status: Status::Complete,
-            note: "Inside of TLS only.",
+            note: "Over TLS only.",
         },
     ],
     ..Spec::EMPTY
@@ -229,7 +229,7 @@ const TOKENS: Spec = Spec {
             title: "SASL Upgrade Tasks",
             version: "0.2.0",
             status: Status::Complete,
-            note: "For keys with fewer iterations than new ones have; who is up to date gets no task.",
+            note: "For keys with fewer iterations than new keys get. Up-to-date accounts get no task.",
         },
         Standard {
             document: "XEP-0484",
@@ -250,12 +250,12 @@ const PASSWORDS: Spec = Spec {
         title: "Best practices for password hashing and storage",
         version: "0.2.0",
         status: Status::Partial,
-        note: "Salts are not combined with a pepper, which is recommended.",
+        note: "Without the recommended pepper.",
     }],
     ..Spec::EMPTY
 };
 
-/// Nothing of this is for the server; it only has to leave it alone.
+/// End-to-end standards, for which the server only routes stanzas unchanged.
 const PASSING_THROUGH: Spec = Spec {
     name: "passing_through",
     source: "crates/accounts",
@@ -306,7 +306,7 @@ const ROOMS: Spec = Spec {
             title: "Hats",
             version: "0.3.1",
             status: Status::Complete,
-            note: "In rooms; their administrators manage them by commands.",
+            note: "In rooms. Room administrators manage hats with ad-hoc commands.",
         },
         complete("XEP-0410", "MUC Self-Ping", "1.1.0"),
         complete(

@@ -1,20 +1,20 @@
 //! XEP-0490: Message Displayed Synchronization.
 //!
-//! What one client has shown is nothing to read for the others: it does not count where devices are called (XEP-0357).
+//! Messages that one client has displayed no longer count as unread in push notifications (XEP-0357).
 
 use rookery_extension::Order;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, RowId, ns};
 use rookery_xml::Element;
 
-/// The node, by whose items clients tell each other.
+/// The PEP node through which clients share their read position.
 pub(crate) const NODE: &str = "urn:xmpp:mds:displayed:0";
 
-/// What the home of an account is told of an item: `chat` was shown up to a message.
+/// Builds the order that tells the account's home that `chat` was displayed up to a message.
 pub(crate) fn shown(account: &BareJid, chat: &str, displayed: &Element) -> Option<Order> {
     let chat = Jid::parse(chat).ok()?;
     let last = displayed.child(StanzaId::NAME, ns::STANZA_ID)?;
-    // That of a room says nothing of the account's own rows: whoever looks there has seen what the room has passed on.
+    // A room's stanza id matches none of the account's rows, so treat all messages from the room as displayed.
     let row = if last.attribute("by") == Some(account.as_str()) {
         last.attribute("id")?.parse().ok()?
     } else {

@@ -10,7 +10,7 @@ use rookery_xml::Element;
 /// The namespace of requests and answers.
 const NAMESPACE: &str = "urn:xmpp:time";
 
-/// Tells what time it is at a host.
+/// Answers time requests to a host.
 #[derive(Debug)]
 pub struct EntityTime {
     clock: Clock,
@@ -30,12 +30,12 @@ const TIME: PlainRequest = PlainRequest {
 // === impl EntityTime ===
 
 impl EntityTime {
-    /// Tells the time of this clock.
+    /// Creates the feature with this clock.
     pub fn new(clock: Clock) -> Self {
         Self { clock }
     }
 
-    /// §2, by XEP-0082 §3.2 in UTC; nobody sets a clock to milliseconds by this.
+    /// Builds the reply (§2) in UTC (XEP-0082 §3.2). Whole seconds are precise enough.
     fn time(&self) -> Element {
         let whole_seconds = self.clock.unix_millis() / 1000 * 1000;
         let utc = date::format(i64::try_from(whole_seconds).unwrap_or(i64::MAX));
@@ -57,7 +57,7 @@ impl Feature for EntityTime {
                 title: "Entity Time",
                 version: "2.0",
                 status: Status::Complete,
-                note: "The offset is that of UTC, wherever the server is.",
+                note: "The offset is always UTC, regardless of the server's time zone.",
             }],
             host_features: &[NAMESPACE],
             ..Spec::EMPTY

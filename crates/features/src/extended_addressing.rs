@@ -1,7 +1,7 @@
 //! XEP-0033: Extended Stanza Addressing.
 //!
-//! A client sends one stanza to the host, which sends it on to everybody whom it names. The copies are the
-//! client's: each goes the way of a stanza that the client sent itself.
+//! A client sends one stanza to the host, which sends a copy to each listed recipient. Each copy is routed as if
+//! the client had sent it.
 
 use std::collections::BTreeSet;
 
@@ -15,23 +15,23 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConfigError, Parts};
+use crate::{ConfigError, FeatureContext};
 
 /// The namespace of addresses, which is also the feature.
 const NAMESPACE: &str = "http://jabber.org/protocol/address";
 
-/// `[features.extended_addressing]`: stanzas to many, which clients send once (XEP-0033).
+/// `[features.extended_addressing]`: multicast of one stanza to many recipients (XEP-0033).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most addresses of one stanza: 21 to 99. A stanza with more gets `not-acceptable`.
+    /// Maximum number of addresses per stanza, from 21 to 99. A stanza with more gets `not-acceptable`.
     pub max_addresses: usize,
-    /// The most bytes of all copies of one stanza together. A stanza with more gets `not-acceptable`.
+    /// Maximum total size of all copies of one stanza, in bytes. A stanza that exceeds it gets `not-acceptable`.
     pub max_bytes: usize,
 }
 
-/// Sends stanzas on.
+/// Multicasts stanzas to the listed recipients.
 #[derive(Debug)]
 pub struct ExtendedAddressing {
     settings: Settings<crate::Config>,
@@ -40,24 +40,24 @@ pub struct ExtendedAddressing {
 }
 
 label! {
-    /// Why a stanza to many was returned.
+    /// Why a multicast stanza was rejected.
     enum Reason("reason") {
-        /// Its addresses are not as they should be.
+        /// Its addresses are invalid.
         Malformed = "malformed",
-        /// It has too many, or its copies are too large.
+        /// It has too many addresses, or its copies are too large.
         TooMany = "too_many",
-        /// It is nothing that may be sent to many.
+        /// This kind of stanza may not be multicast.
         Forbidden = "forbidden",
     }
 }
 
-/// What an address is for (§4.6).
+/// The type of an address (§4.6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     To,
     Cc,
     Bcc,
-    /// `replyto`, `replyroom` and `ofrom`: not somebody to send to.
+    /// `replyto`, `replyroom` and `ofrom`, which are not recipients.
     Other,
     NoReply,
 }
@@ -66,7 +66,7 @@ enum Role {
 #[derive(Debug)]
 struct Address {
     role: Role,
-    /// To whom the stanza is to be sent, unless somebody has done so already.
+    /// The recipient, unless the address is not one or is marked as delivered.
     receiver: Option<Jid>,
     element: Element,
 }
@@ -96,21 +96,21 @@ impl Config {
 // === impl ExtendedAddressing ===
 
 impl ExtendedAddressing {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &Parts) -> Self {
+    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
         Self {
             settings: settings.clone(),
             copies: parts.metrics.counter(
                 "multicast_copies_total",
-                "How many copies are made of stanzas that clients send to many?",
+                "Copies made of multicast stanzas (XEP-0033).",
             ),
             refused: parts.metrics.counters(
                 "multicast_refused_total",
-                "Why are stanzas to many returned?",
+                "Multicast stanzas (XEP-0033) rejected, by reason.",
             ),
         }
     }
 
-    /// The copies, in the order of the addresses.
+    /// Builds the copies, in address order.
     fn copies(&self, stanza: &Stanza) -> Result<Vec<Stanza>, (Reason, StanzaError)> {
         let addresses = self.addresses(stanza)?;
         let mut stripped = stanza.clone();
@@ -118,7 +118,7 @@ impl ExtendedAddressing {
         let open = with_addresses(&stripped, &addresses, None);
         let mut seen = BTreeSet::new();
         let mut copies = Vec::new();
-        // Whoever is named twice gets one copy, and is not shown to be a blind one's receiver as well.
+        // A recipient who is listed twice gets one copy, without a `bcc` entry if also listed openly.
         let blind_last = |blind: bool| {
             let of_kind = addresses.iter();
             of_kind.filter(move |address| (address.role == Role::Bcc) == blind)
@@ -144,7 +144,7 @@ impl ExtendedAddressing {
         Ok(copies)
     }
 
-    /// Reads the addresses. One that is wrong returns the stanza, before anybody has got it (§6, step 5).
+    /// Parses the addresses. An invalid one rejects the stanza before any copy is sent (§6, step 5).
     fn addresses(&self, stanza: &Stanza) -> Result<Vec<Address>, (Reason, StanzaError)> {
         let malformed = |condition: Condition| (Reason::Malformed, condition.into());
         let children = stanza.children();
@@ -167,8 +167,8 @@ impl ExtendedAddressing {
     }
 }
 
-/// The stanza with all addresses but the blind ones, each marked as delivered (§4.5, §4.6.3), and with the
-/// one blind address of its receiver.
+/// Builds a copy with the non-`bcc` addresses marked as delivered (§4.5, §4.6.3), plus the recipient's own `bcc`
+/// address.
 fn with_addresses(stripped: &Stanza, addresses: &[Address], blind: Option<&Element>) -> Stanza {
     let mut header = Element::new("addresses", NAMESPACE);
     for address in addresses.iter().filter(|address| address.role != Role::Bcc) {
@@ -201,9 +201,9 @@ impl Address {
         let jid = element.attribute("jid");
         let receiver = match (jid, element.attribute("uri"), role) {
             (None, None, Role::NoReply) => None,
-            // §4: both at once, or none, which a multicast service cannot send to.
+            // §4: a multicast service needs exactly one of `jid` and `uri`.
             (Some(_), Some(_), _) | (None, None, _) => return Err(Condition::BadRequest),
-            // §4.2: other networks cannot be reached, but somebody may be named there.
+            // §4.2: a `uri` cannot be delivered to, but is allowed in addresses that are not recipients.
             (None, Some(_), Role::To | Role::Cc | Role::Bcc) => {
                 return Err(Condition::JidMalformed);
             }
@@ -256,7 +256,7 @@ impl HostHandler for ExtendedAddressing {
         if !stanza.has("addresses", NAMESPACE) {
             return None;
         }
-        // §3: to the service itself. Requests for subscriptions are not for many.
+        // §3: the stanza must be addressed to the service itself. Subscription requests are not multicast.
         let is_allowed = match stanza.kind {
             Kind::Message(MessageType::Error) | Kind::Presence(PresenceType::Error) => return None,
             Kind::Message(_)

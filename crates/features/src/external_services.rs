@@ -1,5 +1,5 @@
-//! XEP-0215: External Service Discovery. Clients that call each other learn which STUN and TURN servers help them, with names and passwords
-//! that are good for a while.
+//! XEP-0215: External Service Discovery. Gives clients the STUN and TURN servers for calls, with temporary
+//! credentials.
 
 use data_encoding::{BASE64, HEXLOWER};
 use hmac::{Hmac, KeyInit, Mac};
@@ -20,25 +20,25 @@ use crate::ConfigError;
 /// The namespace of the requests, which is also the feature.
 const NAMESPACE: &str = "urn:xmpp:extdisco:2";
 
-/// `[features.external_services]`: servers that help clients to call each other (XEP-0215), such as coturn.
+/// `[features.external_services]`: STUN and TURN servers, such as coturn, for audio and video calls (XEP-0215).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Their addresses, as RFC 7064 and RFC 7065 write them: `stun:stun.example.org:3478`, `turn:turn.example.org?transport=udp`,
-    /// `turns:turn.example.org:5349?transport=tcp`.
+    /// Server URIs as in RFC 7064 and RFC 7065: `stun:stun.example.org:3478`,
+    /// `turn:turn.example.org?transport=udp`, `turns:turn.example.org:5349?transport=tcp`.
     pub addresses: Vec<String>,
-    /// What this server and the TURN servers both know (`static-auth-secret` of coturn, with `use-auth-secret`). Names and passwords
-    /// are made with it.
+    /// Secret shared with the TURN servers (coturn's `static-auth-secret`, with `use-auth-secret`). Temporary
+    /// usernames and passwords are derived from it.
     #[schemars(extend("x-reload" = true))]
     pub secret: String,
-    /// For how many seconds they are good.
+    /// Lifetime of TURN credentials, in seconds.
     #[schemars(extend("x-reload" = true))]
     pub lifetime_seconds: u32,
 }
 
-/// A server that helps.
+/// A STUN or TURN server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Helper {
+struct IceServer {
     /// `stun`, `stuns`, `turn` or `turns`.
     kind: String,
     host: String,
@@ -49,26 +49,26 @@ struct Helper {
 /// Answers requests.
 #[derive(Debug)]
 pub(crate) struct ExternalServices {
-    helpers: Vec<Helper>,
+    servers: Vec<IceServer>,
     settings: Settings<crate::Config>,
 }
 
-/// What a client wants to know.
+/// Selects the servers that a client asks for.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct ServiceFilter {
     /// Only servers of this kind.
     kind: Option<String>,
-    /// Only this one.
+    /// Only servers with this host name.
     host: Option<String>,
     port: Option<u16>,
 }
 
 /// `<services/>`
-pub(crate) struct ServicesRequest(Wanted);
+pub(crate) struct ServicesRequest(ServiceFilter);
 /// `<credentials/>`
-pub(crate) struct CredentialsRequest(Wanted);
+pub(crate) struct CredentialsRequest(ServiceFilter);
 
-struct Credentials(ExternalServices);
+struct CredentialsHandler(ExternalServices);
 
 // === impl Config ===
 
@@ -84,7 +84,7 @@ impl Default for Config {
 
 impl Config {
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
-        let unreadable = |address: &&String| Helper::read(address).is_none();
+        let unreadable = |address: &&String| IceServer::read(address).is_none();
         if let Some(address) = self.addresses.iter().find(unreadable) {
             let text = format!(
                 "\"{address}\" is no such address; write it like turn:turn.example.org:3478?transport=udp"
@@ -103,7 +103,7 @@ impl Config {
 
 // === impl Helper ===
 
-impl Helper {
+impl IceServer {
     /// Reads an address (RFC 7064 §3.1, RFC 7065 §3.1).
     fn read(address: &str) -> Option<Self> {
         let (kind, rest) = address.split_once(':')?;
@@ -148,41 +148,41 @@ impl Helper {
 impl ExternalServices {
     pub(crate) fn new(settings: &Settings<crate::Config>) -> Self {
         let config = settings.keep();
-        let helpers = config.external_services.addresses.iter();
+        let servers = config.external_services.addresses.iter();
         Self {
-            helpers: helpers
-                .filter_map(|address| Helper::read(address))
+            servers: servers
+                .filter_map(|address| IceServer::read(address))
                 .collect(),
             settings: settings.clone(),
         }
     }
 
-    /// The servers that are wanted, each with a name and a password if it is one that needs them.
-    fn told(&self, wanted: &Wanted, context: &IqContext<'_>) -> Vec<Element> {
-        let is_wanted = |helper: &&Helper| {
-            wanted.kind.as_ref().is_none_or(|kind| *kind == helper.kind)
-                && wanted.host.as_ref().is_none_or(|host| *host == helper.host)
-                && wanted.port.is_none_or(|port| port == helper.port)
+    /// Describes the matching servers, with credentials for those that need them.
+    fn matching(&self, wanted: &ServiceFilter, context: &IqContext<'_>) -> Vec<Element> {
+        let is_wanted = |server: &&IceServer| {
+            wanted.kind.as_ref().is_none_or(|kind| *kind == server.kind)
+                && wanted.host.as_ref().is_none_or(|host| *host == server.host)
+                && wanted.port.is_none_or(|port| port == server.port)
         };
-        let helpers = self.helpers.iter().filter(is_wanted);
-        helpers
-            .map(|helper| self.describe(helper, context))
+        let servers = self.servers.iter().filter(is_wanted);
+        servers
+            .map(|server| self.describe(server, context))
             .collect()
     }
 
-    fn describe(&self, helper: &Helper, context: &IqContext<'_>) -> Element {
+    fn describe(&self, server: &IceServer, context: &IqContext<'_>) -> Element {
         let service = Element::new("service", NAMESPACE)
-            .with_attribute("type", helper.kind.clone())
-            .with_attribute("host", helper.host.clone())
-            .with_attribute("port", helper.port.to_string())
-            .with_attribute("transport", helper.transport);
+            .with_attribute("type", server.kind.clone())
+            .with_attribute("host", server.host.clone())
+            .with_attribute("port", server.port.to_string())
+            .with_attribute("transport", server.transport);
         let settings = self.settings.get();
         let config = &settings.external_services;
-        if !helper.is_relay() || config.secret.is_empty() {
+        if !server.is_relay() || config.secret.is_empty() {
             return service;
         }
-        // The time until which it is good, and who it is for: a TURN server needs to know nothing else ("A REST API for Access to TURN
-        // Services").
+        // The username holds the expiry time and the user, which is all that a TURN server needs ("A REST API for
+        // Access to TURN Services").
         let expires = context.account.now / 1000 + u64::from(config.lifetime_seconds);
         let Some(user) = pseudonym(&config.secret, context.account.jid) else {
             return service;
@@ -222,9 +222,9 @@ impl Feature for ExternalServices {
                 title: "External Service Discovery",
                 version: "1.0.0",
                 status: Status::Complete,
-                note: "Where the configuration names STUN or TURN servers.",
+                note: "If STUN or TURN servers are configured.",
             }],
-            host_features: if self.helpers.is_empty() {
+            host_features: if self.servers.is_empty() {
                 &[]
             } else {
                 &[NAMESPACE]
@@ -234,16 +234,16 @@ impl Feature for ExternalServices {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        let Self { helpers, settings } = *self;
-        registry.iq(Credentials(Self {
-            helpers: helpers.clone(),
+        let Self { servers, settings } = *self;
+        registry.iq(CredentialsHandler(Self {
+            servers: servers.clone(),
             settings: settings.clone(),
         }));
-        registry.iq(Self { helpers, settings });
+        registry.iq(Self { servers, settings });
     }
 }
 
-/// Only one's own users are told.
+/// Only local users get a reply.
 const SCOPE: Scope = Scope {
     host: true,
     account: None,
@@ -254,19 +254,19 @@ impl IqHandler for ExternalServices {
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, ServicesRequest(wanted): ServicesRequest, context: IqContext<'_>) -> Answer {
-        if self.helpers.is_empty() {
+        if self.servers.is_empty() {
             return Answer::Now(Err(Condition::ServiceUnavailable.into()));
         }
         let mut services = Element::new("services", NAMESPACE);
         if let Some(kind) = &wanted.kind {
             services.set_attribute("type", kind.clone());
         }
-        let told = self.told(&wanted, &context).into_iter();
-        Answer::Now(Ok(Some(told.fold(services, Element::with_child))))
+        let matching = self.matching(&wanted, &context).into_iter();
+        Answer::Now(Ok(Some(matching.fold(services, Element::with_child))))
     }
 }
 
-impl IqHandler for Credentials {
+impl IqHandler for CredentialsHandler {
     type Request = CredentialsRequest;
     const SCOPE: Scope = SCOPE;
 
@@ -275,13 +275,13 @@ impl IqHandler for Credentials {
         CredentialsRequest(wanted): CredentialsRequest,
         context: IqContext<'_>,
     ) -> Answer {
-        let told = self.0.told(&wanted, &context);
-        if told.is_empty() {
+        let matching = self.0.matching(&wanted, &context);
+        if matching.is_empty() {
             return Answer::Now(Err(Condition::ItemNotFound.into()));
         }
         let credentials = Element::new("credentials", NAMESPACE);
         Answer::Now(Ok(Some(
-            told.into_iter().fold(credentials, Element::with_child),
+            matching.into_iter().fold(credentials, Element::with_child),
         )))
     }
 }
@@ -292,9 +292,9 @@ impl IqRequest for ServicesRequest {
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Get)?;
-        Ok(Self(Wanted {
+        Ok(Self(ServiceFilter {
             kind: payload.attribute("type").map(str::to_owned),
-            ..Wanted::default()
+            ..ServiceFilter::default()
         }))
     }
 }
@@ -310,7 +310,7 @@ impl IqRequest for CredentialsRequest {
         let (Some(kind), Some(host)) = (named("type"), named("host")) else {
             return Err(Condition::BadRequest.into());
         };
-        Ok(Self(Wanted {
+        Ok(Self(ServiceFilter {
             kind: Some(kind),
             host: Some(host),
             port: named("port").and_then(|port| port.parse().ok()),
@@ -385,7 +385,7 @@ mod tests {
             "turn:a?transport=sctp",
             "stun:a:b",
         ] {
-            assert_eq!(Helper::read(address), None, "{address}");
+            assert_eq!(IceServer::read(address), None, "{address}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The installed catalog and somebody to ask it, for tests.
+//! Test fixture: a host with all features installed, and helpers that send requests to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use tokio::runtime::Handle;
 
-use crate::{Config, Parts, archive, catalog};
+use crate::{Config, FeatureContext, archive, catalog};
 
-/// What a request got: `None` when nothing answers it.
-pub(crate) type Got = Option<Result<Option<Element>, StanzaError>>;
+/// The reply to a request, or `None` if no handler matched.
+pub(crate) type IqReply = Option<Result<Option<Element>, StanzaError>>;
 
-/// A host with everything installed.
+/// A host with all features installed.
 pub(crate) struct Scene {
     pub(crate) host: Arc<Host>,
     pub(crate) features: Features,
@@ -37,18 +37,18 @@ pub(crate) struct Scene {
     home: Mutex<Home>,
 }
 
-/// What the home of juliet's account knows and was told to do.
+/// Fake home of juliet's account: its state and the orders that it received.
 #[derive(Default)]
 struct Home {
     kept: FeatureState,
     available: bool,
     now: u64,
     orders: Vec<Order>,
-    /// What was sent to the session that asks, beside answers.
+    /// Stanzas other than replies that were sent to the requesting session.
     results: Arc<Mutex<Vec<Stanza>>>,
 }
 
-/// The session that asks.
+/// The requesting session.
 struct Reader(Arc<Mutex<Vec<Stanza>>>);
 
 impl Asker for Reader {
@@ -78,7 +78,7 @@ impl Scene {
         let store = store();
         let parts = parts_on(store.clone());
         let log = Arc::new(MemoryLog::new());
-        let parts = Parts {
+        let parts = FeatureContext {
             log: log.clone(),
             ..parts
         };
@@ -97,18 +97,17 @@ impl Scene {
         }
     }
 
-    /// From now on it is this time, in unix milliseconds.
+    /// Sets the current time, in unix milliseconds.
     pub(crate) fn at(&self, now: u64) {
         self.home.lock().now = now;
     }
 
-    /// What the home of juliet's account was told to do since this was asked last. What it shall keep and
-    /// store is done already.
+    /// Takes the orders since the last call. `Keep` and `Store` orders are applied at once and not returned.
     pub(crate) fn orders(&self) -> Vec<Order> {
         std::mem::take(&mut self.home.lock().orders)
     }
 
-    /// The account leaves the memory of its home and comes back.
+    /// Reloads the account's state from the store.
     pub(crate) fn load_again(&self) {
         let kinds = self.features.data_kinds();
         let loaded = soon(self.store.load_account(&juliet(), kinds));
@@ -116,12 +115,12 @@ impl Scene {
         self.home.lock().kept = self.features.keep(&data).unwrap();
     }
 
-    /// What the filters make of a stanza that a client of juliet's sends.
+    /// Runs the outbound filters on a stanza from one of juliet's clients.
     pub(crate) fn outbound(&self, xml: &str) -> (Verdict, Stanza) {
         self.filtered(xml, Features::outbound)
     }
 
-    /// What the filters make of a stanza for juliet.
+    /// Runs the inbound filters on a stanza for juliet.
     pub(crate) fn inbound(&self, xml: &str) -> (Verdict, Stanza) {
         self.filtered(xml, Features::inbound)
     }
@@ -136,18 +135,18 @@ impl Scene {
         (verdict, stanza)
     }
 
-    /// What the features make of a stanza that a client of juliet's sends to the host.
+    /// Runs the host handlers on a stanza from one of juliet's clients.
     pub(crate) fn to_host(&self, xml: &str) -> Option<Result<Vec<Stanza>, StanzaError>> {
         let stanza = stanza(xml);
         self.look(|view| self.features.to_host(&stanza, &self.host, view))
     }
 
-    /// What the host sends in place of a message from elsewhere.
+    /// Runs the host handlers on a message from another server, and returns the stanzas that they send.
     pub(crate) fn received_at_host(&self, xml: &str) -> Option<Vec<Stanza>> {
         self.features.received_at_host(&stanza(xml), &self.host)
     }
 
-    /// A client of juliet's sends this to another server.
+    /// Simulates one of juliet's clients sending a stanza to another server.
     pub(crate) fn send_to_other_server(&self, xml: &str) {
         let orders = self.look(|view| self.features.sent_to_other_server(&stanza(xml), view));
         self.obey(orders);
@@ -159,7 +158,7 @@ impl Scene {
         self.look(|view| self.features.shares_presence(&with, view))
     }
 
-    /// A client of juliet's broadcasts this presence, after which the account is available or not.
+    /// Simulates a presence broadcast by juliet. `available` is the account's state afterwards.
     pub(crate) fn broadcast(&self, xml: &str, available: bool) {
         let presence = stanza(xml);
         let session = Jid::parse("juliet@montague.lit/balcony").unwrap();
@@ -173,14 +172,14 @@ impl Scene {
         self.obey(orders);
     }
 
-    /// Somebody asks juliet for a subscription. Nothing: she has to decide.
+    /// Simulates a subscription request to juliet. `None` if no feature approves it for her.
     pub(crate) fn requested(&self, request: &Stanza) -> Option<Vec<Order>> {
         let orders = self.look(|view| self.features.requested(request, view))?;
         self.obey(orders.clone());
         Some(orders)
     }
 
-    /// A message waits for juliet, with so many others.
+    /// Simulates an undelivered message for juliet. `count` is the number of undelivered messages.
     pub(crate) fn waits(&self, xml: &str, count: u64) {
         let message = stanza(xml);
         let waiting = WaitingMessage {
@@ -191,7 +190,7 @@ impl Scene {
         self.obey(orders);
     }
 
-    /// Somebody answers a request of juliet's account.
+    /// Simulates a reply to a request that juliet's account sent.
     pub(crate) fn answered_from_outside(
         &self,
         from: &Jid,
@@ -202,7 +201,7 @@ impl Scene {
         self.obey(orders);
     }
 
-    /// What was sent to the session that asked since this was asked last.
+    /// Takes the stanzas sent to the requesting session since the last call.
     pub(crate) fn results(&self) -> Vec<Stanza> {
         std::mem::take(&mut self.home.lock().results.lock())
     }
@@ -236,47 +235,47 @@ impl Scene {
     }
 
     /// An iq of type get to the host.
-    pub(crate) fn ask_host(&self, payload: &str) -> Got {
+    pub(crate) fn ask_host(&self, payload: &str) -> IqReply {
         self.request(IqMethod::Get, payload, &Addressee::Host)
     }
 
     /// An iq of type set to the host.
-    pub(crate) fn tell_host(&self, payload: &str) -> Got {
+    pub(crate) fn tell_host(&self, payload: &str) -> IqReply {
         self.request(IqMethod::Set, payload, &Addressee::Host)
     }
 
     /// An iq of type get to an account.
-    pub(crate) fn ask_account(&self, payload: &str, relation: Relation) -> Got {
+    pub(crate) fn ask_account(&self, payload: &str, relation: Relation) -> IqReply {
         self.request(IqMethod::Get, payload, &to_juliet(relation))
     }
 
     /// An iq of type get to one's own account.
-    pub(crate) fn ask_own_account(&self, payload: &str) -> Got {
+    pub(crate) fn ask_own_account(&self, payload: &str) -> IqReply {
         self.ask_account(payload, Relation::Own)
     }
 
     /// An iq of type set to one's own account.
-    pub(crate) fn tell_own_account(&self, payload: &str) -> Got {
+    pub(crate) fn tell_own_account(&self, payload: &str) -> IqReply {
         self.tell_account(payload, Relation::Own)
     }
 
-    /// Whether what juliet exchanges with an address is archived.
+    /// Whether juliet's conversation with an address is archived.
     pub(crate) fn archives(&self, contact: &str) -> bool {
         let contact = Jid::parse(contact).unwrap();
         self.look(|view| self.features.archives(&contact, &self.host, view))
     }
 
     /// An iq of type set to an account.
-    pub(crate) fn tell_account(&self, payload: &str, relation: Relation) -> Got {
+    pub(crate) fn tell_account(&self, payload: &str, relation: Relation) -> IqReply {
         self.request(IqMethod::Set, payload, &to_juliet(relation))
     }
 
-    /// What the host answers, when it has something to say.
+    /// Returns the payload of the host's reply.
     pub(crate) fn host_says(&self, payload: &str) -> Element {
         result(self.ask_host(payload))
     }
 
-    /// What the server answers for an account, when it has something to say.
+    /// Returns the payload of the server's reply on behalf of an account.
     pub(crate) fn account_says(&self, payload: &str, relation: Relation) -> Element {
         result(self.ask_account(payload, relation))
     }
@@ -289,7 +288,7 @@ impl Scene {
         announces(&self.account_says(INFO, Relation::Own), feature)
     }
 
-    fn request(&self, method: IqMethod, payload: &str, addressee: &Addressee) -> Got {
+    fn request(&self, method: IqMethod, payload: &str, addressee: &Addressee) -> IqReply {
         let from = match addressee {
             Addressee::Account(_, Relation::Own) => "juliet@montague.lit/balcony",
             _ => "romeo@montague.lit/orchard",
@@ -311,7 +310,7 @@ impl Scene {
         answer.map(|answer| self.finish(answer))
     }
 
-    /// Does with an answer what the home does. No session has any row.
+    /// Completes an answer as the home would. No session holds any row.
     fn finish(&self, answer: Answer) -> Result<Option<Element>, StanzaError> {
         match answer {
             Answer::Now(answer) => answer,
@@ -339,13 +338,13 @@ impl Scene {
     }
 }
 
-/// What features are made of in tests.
-pub(crate) fn parts() -> Parts {
+/// Feature dependencies for tests.
+pub(crate) fn parts() -> FeatureContext {
     parts_on(store())
 }
 
-pub(crate) fn parts_on(store: Arc<MemoryStore>) -> Parts {
-    Parts {
+pub(crate) fn parts_on(store: Arc<MemoryStore>) -> FeatureContext {
+    FeatureContext {
         clock: Clock::system(),
         accounts: accounts(store.clone()),
         files: None,
@@ -357,8 +356,7 @@ pub(crate) fn parts_on(store: Arc<MemoryStore>) -> Parts {
     }
 }
 
-/// What works with the accounts of the host. It hashes passwords as long as the caller's runtime lives; where
-/// there is none, never.
+/// Builds the account service. It hashes passwords only while the caller's runtime lives, and never without one.
 fn accounts(store: Arc<MemoryStore>) -> rookery_auth::Accounts {
     let runtime = Handle::try_current().unwrap_or_else(|_| {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -398,7 +396,7 @@ pub(crate) fn store() -> Arc<MemoryStore> {
     Arc::new(store)
 }
 
-/// What comes of something that has to wait for nothing but a store in memory.
+/// Resolves a future that waits only for the in-memory store.
 fn soon<T>(future: impl Future<Output = T>) -> T {
     future
         .now_or_never()
@@ -432,7 +430,7 @@ fn host(contacts: Contacts) -> Host {
     }
 }
 
-/// The host of the tests, about which nothing is known.
+/// The test host, with default settings.
 pub(crate) fn montague() -> Host {
     Host::new(BareJid::parse("montague.lit").unwrap())
 }
@@ -445,7 +443,7 @@ fn to_juliet(relation: Relation) -> Addressee {
     Addressee::Account(juliet(), relation)
 }
 
-fn result(got: Got) -> Element {
+fn result(got: IqReply) -> Element {
     got.expect("an answer")
         .expect("no error")
         .expect("a payload")

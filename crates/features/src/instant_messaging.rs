@@ -1,6 +1,6 @@
-//! RFC 6121: Instant Messaging and Presence, as far as it is announced.
+//! RFC 6121: Instant Messaging and Presence. This module only announces the stream features.
 //!
-//! Rosters, presence and delivery are the work of the homes of accounts, in `crates/accounts`.
+//! Account homes implement rosters, presence and delivery, in `crates/accounts`.
 
 use rookery_extension::{
     Feature, Features, Host, Registry, Spec, Stage, Standard, Status, StreamFeature,
@@ -8,7 +8,7 @@ use rookery_extension::{
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-/// Announces what is optional in RFC 6121.
+/// Announces the optional parts of RFC 6121.
 #[derive(Debug)]
 pub struct InstantMessaging;
 

@@ -1,6 +1,6 @@
 //! XEP-0012: Last Activity.
 //!
-//! When the last resource of an account becomes unavailable, the time and the status are written down.
+//! When an account's last resource becomes unavailable, the time and status are stored.
 //! Requests to a full JID are delivered like any other and answered by the client.
 
 use prost::Message;
@@ -18,43 +18,43 @@ use rookery_xml::Element;
 /// The namespace of the request, which is also the feature.
 const NAMESPACE: &str = "jabber:iq:last";
 
-/// The kind of the record; an account that was here once has one.
+/// Record kind. An account has one record once it has gone offline.
 const KIND: &str = "last_activity";
 
-/// The most bytes of a status that are remembered.
+/// Maximum stored length of a status, in bytes.
 const MAX_STATUS_BYTES: usize = 1024;
 
-/// Tells since when hosts run, and accounts are away.
+/// Reports the uptime of hosts and how long accounts have been offline.
 #[derive(Debug)]
 pub struct LastActivity {
-    answers: Answers,
+    answers: LastActivityHandler,
 }
 
 /// Answers requests.
 #[derive(Debug)]
-struct Answers {
+struct LastActivityHandler {
     clock: Clock,
     started: u64,
 }
 
-/// Notices when accounts leave.
+/// Records when accounts go offline.
 #[derive(Debug)]
-struct Departures;
+struct LogoutRecorder;
 
-/// Asks for it (§2).
+/// A last activity query (§2).
 #[derive(Debug)]
-struct LastRequest;
+struct LastActivityRequest;
 
-/// When the last resource of an account became unavailable, and what it said then. Kept while there is none.
+/// The time and status of an account's last unavailable presence. Kept in memory while the account is offline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Departure {
+struct LastLogout {
     /// In unix milliseconds.
     at: u64,
     status: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct DepartureMessage {
+struct LastLogoutMessage {
     #[prost(uint64, tag = "1")]
     at: u64,
     #[prost(string, tag = "2")]
@@ -64,16 +64,16 @@ struct DepartureMessage {
 // === impl LastActivity ===
 
 impl LastActivity {
-    /// Hosts run from now on.
+    /// Creates the feature. Uptime counts from now.
     pub fn new(clock: Clock) -> Self {
         let started = clock.unix_millis();
         Self {
-            answers: Answers { clock, started },
+            answers: LastActivityHandler { clock, started },
         }
     }
 }
 
-/// What is answered (§2): seconds, and the status if there is one.
+/// Builds the reply (§2): the seconds and the status, if any.
 fn query(milliseconds: u64, status: &str) -> Element {
     Element::new("query", NAMESPACE)
         .with_attribute("seconds", (milliseconds / 1000).to_string())
@@ -92,7 +92,7 @@ impl Feature for LastActivity {
                 title: "Last Activity",
                 version: "2.0",
                 status: Status::Partial,
-                note: "Requests of strangers to a full JID are handled like all others of theirs.",
+                note: "Requests from strangers to a full JID are handled like their other requests.",
             }],
             host_features: &[NAMESPACE],
             account_features: &[NAMESPACE],
@@ -101,22 +101,22 @@ impl Feature for LastActivity {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Departure>();
-        registry.session_events(Departures);
+        registry.account_data::<LastLogout>();
+        registry.session_events(LogoutRecorder);
         registry.iq(self.answers);
     }
 }
 
 // === impl Answers ===
 
-impl IqHandler for Answers {
-    type Request = LastRequest;
+impl IqHandler for LastActivityHandler {
+    type Request = LastActivityRequest;
     const SCOPE: Scope = Scope {
         host: true,
         account: Some(Relation::Stranger),
     };
 
-    fn handle(&self, LastRequest: LastRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, LastActivityRequest: LastActivityRequest, context: IqContext<'_>) -> Answer {
         let account = context.account;
         Answer::Now(match context.addressee {
             // §5.
@@ -126,10 +126,10 @@ impl IqHandler for Answers {
             }
             // §3, §8.
             Addressee::Account(_, Relation::Stranger) => Err(Condition::Forbidden.into()),
-            // §3: somebody is there; one's own requests come from somebody who is.
+            // §3: the account is online. Its own requests imply that.
             Addressee::Account(_, Relation::Own) => Ok(Some(query(0, ""))),
             Addressee::Account(..) if account.available => Ok(Some(query(0, ""))),
-            Addressee::Account(..) => match account.kept.get::<Departure>() {
+            Addressee::Account(..) => match account.kept.get::<LastLogout>() {
                 Some(departure) => {
                     let away = account.now.saturating_sub(departure.at);
                     Ok(Some(query(away, &departure.status)))
@@ -142,7 +142,7 @@ impl IqHandler for Answers {
 
 // === impl LastRequest ===
 
-impl IqRequest for LastRequest {
+impl IqRequest for LastActivityRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
@@ -154,11 +154,11 @@ impl IqRequest for LastRequest {
 
 // === impl Departures ===
 
-impl SessionEvents for Departures {
+impl SessionEvents for LogoutRecorder {
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         match event.stanza.kind {
             Kind::Presence(PresenceType::Unavailable) if !account.available => {
-                let departure = Departure {
+                let departure = LastLogout {
                     at: account.now,
                     status: status(event.stanza),
                 };
@@ -170,18 +170,18 @@ impl SessionEvents for Departures {
                 let kept = Keep::new(Some(departure));
                 vec![Order::Keep(kept), Order::Store(update)]
             }
-            // Who is there needs no memory of having been away.
+            // An online account does not need its departure in memory.
             Kind::Presence(PresenceType::Available)
-                if account.kept.get::<Departure>().is_some() =>
+                if account.kept.get::<LastLogout>().is_some() =>
             {
-                vec![Order::Keep(Keep::new(None::<Departure>))]
+                vec![Order::Keep(Keep::new(None::<LastLogout>))]
             }
             _ => Vec::new(),
         }
     }
 }
 
-/// The beginning of the status that comes with a presence (RFC 6121 §4.7.2.2).
+/// Returns the status of a presence (RFC 6121 §4.7.2.2), truncated.
 fn status(presence: &Stanza) -> String {
     let status = presence.child("status", ns::CLIENT).ok().flatten();
     let mut status = status.map_or_else(String::new, |status| status.text().into_owned());
@@ -193,7 +193,7 @@ fn status(presence: &Stanza) -> String {
 
 // === impl Departure ===
 
-impl Departure {
+impl LastLogout {
     fn write(&self) -> DataWrite {
         DataWrite::Put {
             kind: KIND,
@@ -204,12 +204,12 @@ impl Departure {
     }
 }
 
-impl Record for Departure {
+impl Record for LastLogout {
     const NAME: &'static str = "last activity";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let message = DepartureMessage {
+        let message = LastLogoutMessage {
             at: self.at,
             status: self.status.clone(),
         };
@@ -217,12 +217,12 @@ impl Record for Departure {
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let DepartureMessage { at, status } = DepartureMessage::decode(body)?;
+        let LastLogoutMessage { at, status } = LastLogoutMessage::decode(body)?;
         Ok(Self { at, status })
     }
 }
 
-impl AccountData for Departure {
+impl AccountData for LastLogout {
     const KIND: &'static str = KIND;
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
@@ -234,13 +234,13 @@ impl AccountData for Departure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Got, Scene};
+    use crate::fixture::{IqReply, Scene};
 
     const LAST: &str = "<query xmlns='jabber:iq:last'/>";
     const GONE: &str = "<presence type='unavailable'><status>Heading Home</status></presence>";
 
     /// Seconds and status.
-    fn told(got: Got) -> (u64, String) {
+    fn told(got: IqReply) -> (u64, String) {
         let query = got.unwrap().unwrap().unwrap();
         let seconds = query.attribute("seconds").unwrap().parse().unwrap();
         (seconds, query.text().into_owned())

@@ -1,7 +1,7 @@
 //! Protocol features, one file or folder for each standard.
 //!
-//! [`catalog`] is the one list of them, in the order in which they are installed. What other crates have
-//! built in is listed by [`declared`]. [`support`] makes documents from what all of them declare.
+//! [`catalog`] lists them in installation order. [`declared`] lists the standards that other crates implement.
+//! [`support`] generates documents from all declarations.
 
 pub mod archive;
 mod avatar_conversion;
@@ -71,73 +71,73 @@ use self::privacy_lists::PrivacyLists;
 use self::registration::Registration;
 use self::software_version::SoftwareVersion;
 
-/// `[features]`: what protocol features leave to the operator.
+/// `[features]`: settings of protocol features.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The most bytes that clients may make the server keep for one account beside roster and messages:
-    /// vCard, private elements, block list. A request for more gets `resource-constraint`.
+    /// Storage quota per account, in bytes, for data other than the roster and messages: vCard, private XML, block
+    /// list. A request that exceeds it gets `resource-constraint`.
     pub bytes_per_account: u64,
-    /// What clients can do.
+    /// Discovery of client capabilities.
     pub caps: caps::Config,
-    /// What the server tells about itself.
+    /// Replies to software version requests.
     pub software_version: software_version::Config,
-    /// Whom accounts keep out.
+    /// Block lists.
     pub blocking: blocking::Config,
-    /// What accounts let pass.
+    /// Privacy lists.
     pub privacy_lists: privacy_lists::Config,
-    /// What becomes of reports.
+    /// Spam and abuse reports.
     pub reports: reports::Config,
-    /// What accounts publish.
+    /// Personal eventing (PEP).
     pub personal_eventing: personal_eventing::Config,
-    /// What clients keep for themselves.
+    /// Private XML storage.
     pub private_storage: private_storage::Config,
-    /// How devices are called.
+    /// Push notifications.
     pub push: push::Config,
-    /// What people tell about themselves.
+    /// User profiles (vCards).
     pub vcard: vcard::Config,
-    /// How users invite others.
+    /// Invitation links.
     pub invitations: invitations::Config,
-    /// What clients may do to accounts.
+    /// In-band registration, password change and account removal.
     pub registration: registration::Config,
-    /// People of other servers whom accounts do not know.
+    /// Messages from unknown users on other servers.
     pub strangers: strangers::Config,
-    /// Stanzas to many.
+    /// Multicast of stanzas.
     pub extended_addressing: extended_addressing::Config,
-    /// How users find each other.
+    /// User directory search.
     pub user_search: user_search::Config,
-    /// Who helps clients to call each other.
+    /// STUN and TURN servers for calls.
     pub external_services: external_services::Config,
 }
 
-/// A setting that cannot be used.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("features.{key} {text}")]
 pub struct ConfigError {
     /// The key, below `features`.
     pub key: &'static str,
-    /// What is wrong with its value.
+    /// The problem with its value.
     pub text: String,
 }
 
-/// What features are made of, besides their configuration.
+/// Dependencies of the features, other than their configuration.
 #[derive(Clone, Debug)]
-pub struct Parts {
-    /// The time.
+pub struct FeatureContext {
+    /// The clock.
     pub clock: Clock,
-    /// Where accounts and their records are.
+    /// The store of accounts and their records.
     pub store: Arc<dyn Store>,
-    /// What was said, and what accounts are owed.
+    /// The message log, with archived and undelivered messages.
     pub log: Arc<dyn MessageLog>,
-    /// `[archive]`, which stands beside `[features]`.
+    /// The `[archive]` settings, which are outside `[features]`.
     pub archive: Settings<archive::Config>,
-    /// What makes, changes and removes accounts.
+    /// Creates, changes and removes accounts.
     pub accounts: Accounts,
-    /// Files that users send, where they can.
+    /// The file store, if uploads are enabled.
     pub files: Option<Files>,
-    /// The domains that are served here.
+    /// The local domains.
     pub hosts: Hosts,
-    /// Where they register metrics.
+    /// The metrics registry.
     pub metrics: Registry,
 }
 
@@ -167,10 +167,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what a type cannot.
+    /// Checks the constraints that the field types cannot express.
     ///
     /// # Errors
-    /// The first setting that cannot be used.
+    /// Returns the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.caps.validate()?;
         self.blocking.validate()?;
@@ -205,8 +205,8 @@ impl ConfigError {
     }
 }
 
-/// All features of the server, in the order in which they are installed. They go by what `settings` say at the time.
-pub fn catalog(settings: &Settings<Config>, parts: &Parts) -> Vec<Box<dyn Feature>> {
+/// Returns all features in installation order. They read `settings` on use, and so follow reloads.
+pub fn catalog(settings: &Settings<Config>, parts: &FeatureContext) -> Vec<Box<dyn Feature>> {
     let config = settings.keep();
     let records = AccountRecords::new(parts.store.clone(), config.bytes_per_account);
     let eventing = personal_eventing::PersonalEventing::new(settings, &records);

@@ -3,10 +3,10 @@
 use rookery_extension::{Feature, Host, Registry, Spec, Standard, Status};
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 
-/// The kind of the form (§2.1).
+/// The `FORM_TYPE` of the form (§2.1).
 const FORM_TYPE: &str = "urn:xmpp:sos:0";
 
-/// Where clients look when they cannot connect, told by the host's service discovery.
+/// Publishes the URLs of outage status documents in the host's service discovery.
 #[derive(Debug)]
 pub struct OutageStatus;
 
@@ -22,7 +22,7 @@ impl Feature for OutageStatus {
                 title: "Service Outage Status",
                 version: "0.4.0",
                 status: Status::Complete,
-                note: "The documents themselves belong on another machine.",
+                note: "Host the status documents on another machine.",
             }],
             host_forms: &[form],
             ..Spec::EMPTY
@@ -32,7 +32,7 @@ impl Feature for OutageStatus {
     fn install(self: Box<Self>, _registry: &mut Registry) {}
 }
 
-/// The form of §2.1; none where the operator names no document.
+/// Builds the form of §2.1. `None` if no document is configured.
 fn form(host: &Host) -> Option<Form> {
     let known = !host.outages.is_empty();
     let addresses = Field::new("external-status-addresses")

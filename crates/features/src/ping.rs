@@ -11,8 +11,8 @@ use rookery_stanza::ns;
 #[derive(Debug)]
 pub struct Ping;
 
-/// Asks for a sign of life (§3). One's own account stands for the server (§4.2), which answers for other accounts as well, but to
-/// nobody who may not know of them (§4.4).
+/// A ping (§3). A ping to the sender's own account is one to the server (§4.2). The server also answers for other
+/// accounts, but only to their presence subscribers (§4.4).
 const PING: PlainRequest = PlainRequest {
     method: IqMethod::Get,
     name: "ping",

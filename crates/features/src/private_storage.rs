@@ -1,6 +1,7 @@
 //! XEP-0049: Private XML Storage.
 //!
-//! Bookmarks (XEP-0048), notes and settings of clients are such elements; nothing is known of any.
+//! Clients store bookmarks (XEP-0048), notes and settings here. All elements but bookmarks are opaque to the
+//! server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,28 +18,28 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{Besides, PersonalEventing};
+use crate::personal_eventing::{SideEffects, PersonalEventing};
 use crate::{ConfigError, bookmarks};
 use rookery_storage::records::{AccountRecords, StoredElement, refusal};
 
 const NAMESPACE: &str = "jabber:iq:private";
 
-/// The kind of the records; the name of each is that of the element, behind its namespace in braces.
+/// Record kind. Each record is named `{namespace}name` after its element.
 const KIND: &str = "private";
 
-/// `[features.private_storage]`: what clients keep on the server for themselves (XEP-0049): bookmarks,
-/// notes, settings.
+/// `[features.private_storage]`: private XML that clients store on the server (XEP-0049), such as bookmarks, notes
+/// and settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most bytes of one element; a larger one gets `not-acceptable`.
+    /// Maximum size of one element, in bytes. A larger one gets `not-acceptable`.
     pub max_element_bytes: usize,
-    /// The most elements of an account; a request for more gets `resource-constraint`.
+    /// Maximum number of elements per account. A request for more gets `resource-constraint`.
     pub max_elements: usize,
 }
 
-/// Keeps elements of clients.
+/// Stores private XML elements for clients.
 #[derive(Debug)]
 pub struct PrivateStorage {
     settings: Settings<crate::Config>,
@@ -46,11 +47,11 @@ pub struct PrivateStorage {
     eventing: PersonalEventing,
 }
 
-/// What a client wants (§2.2).
+/// A private storage request (§2.2).
 pub enum PrivateRequest {
-    /// The elements of these names.
+    /// Gets the elements with these names.
     Get(Vec<Element>),
-    /// These elements in place of those of the same names.
+    /// Stores these elements, replacing those with the same names.
     Set(Vec<Element>),
 }
 
@@ -89,7 +90,7 @@ impl PrivateStorage {
 
     fn set(&self, view: AccountView<'_>, elements: Vec<Element>) -> Answer {
         let account = view.jid.clone();
-        // Bookmarks change at their node, too.
+        // Bookmarks are also updated in their PEP node.
         let storage = elements.iter().find(|it| bookmarks::is_storage(it));
         let rooms = storage.map(bookmarks::of_storage);
         let node = if let Some(rooms) = &rooms {
@@ -133,7 +134,7 @@ impl PrivateStorage {
             let node = bookmarks::replace(node, rooms, &records, &account).await?;
             Ok(vec![node])
         };
-        let besides = Besides {
+        let besides = SideEffects {
             writes,
             orders: Vec::new(),
             is_complete: true,
@@ -141,7 +142,7 @@ impl PrivateStorage {
         self.eventing.make_soon(view, counted, besides)
     }
 
-    /// Reads once, however many elements are asked for.
+    /// Gets the requested elements with a single store read.
     fn get(&self, view: AccountView<'_>, asked: Vec<Element>) -> Answer {
         let (records, account) = (self.records.clone(), view.jid.clone());
         let has_node = PersonalEventing::has(view, bookmarks::NODE);
@@ -196,13 +197,12 @@ pub(crate) fn without_rooms(mut storage: Element) -> DataWrite {
     write(storage)
 }
 
-/// What an element is kept as.
+/// The record name of an element.
 fn record_name(element: &Element) -> String {
     format!("{{{}}}{}", element.namespace(), element.name())
 }
 
-/// Keeps an element, or nothing where it is empty: that is what a client gets which asks for one that is not
-/// there.
+/// Builds the write for an element. An empty element is removed, because a missing one is returned as empty anyway.
 fn write(element: Element) -> DataWrite {
     let (kind, name) = (KIND, record_name(&element));
     let empty = element.attributes().next().is_none()
@@ -231,7 +231,7 @@ impl Feature for PrivateStorage {
                 title: "Private XML Storage",
                 version: "1.2",
                 status: Status::Complete,
-                note: "One element of each name and namespace, whichever the namespace.",
+                note: "One element per name and namespace. Any namespace is allowed.",
             }],
             host_features: &[NAMESPACE],
             ..Spec::EMPTY
@@ -247,7 +247,7 @@ impl Feature for PrivateStorage {
 
 impl IqHandler for PrivateStorage {
     type Request = PrivateRequest;
-    // §4: nobody but the account itself.
+    // §4: only the account itself has access.
     const SCOPE: Scope = Scope {
         host: false,
         account: Some(Relation::Own),
@@ -267,8 +267,8 @@ impl IqRequest for PrivateRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
-    /// §2.3: at least one element in a namespace of its own; a request for data names one namespace only.
-    /// Two elements of one name would be two values of one record.
+    /// Requires at least one element in its own namespace, and only one namespace in a get (§2.3). A set may not
+    /// repeat a name, since both values would go to one record.
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         let mut elements: Vec<Element> = payload.children().cloned().collect();
         let foreign = |element: &Element| !matches!(element.namespace(), "" | NAMESPACE);
@@ -282,7 +282,7 @@ impl IqRequest for PrivateRequest {
                 if one.clone().any(|(a, b)| a.namespace() != b.namespace()) {
                     return Err(Condition::BadRequest.into());
                 }
-                // Each once, or the answer could be much larger than what is kept.
+                // Deduplicate, or the reply could be much larger than the stored data.
                 let mut names = BTreeSet::new();
                 elements.retain(|element| names.insert(element.name().to_owned()));
                 Ok(Self::Get(elements))
@@ -303,13 +303,13 @@ impl IqRequest for PrivateRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Got, Scene};
+    use crate::fixture::{IqReply, Scene};
 
     fn query(children: &str) -> String {
         format!("<query xmlns='jabber:iq:private'>{children}</query>")
     }
 
-    fn set(scene: &Scene, children: &str) -> Got {
+    fn set(scene: &Scene, children: &str) -> IqReply {
         scene.tell_account(&query(children), Relation::Own)
     }
 
@@ -317,7 +317,7 @@ mod tests {
         scene.account_says(&query(children), Relation::Own)
     }
 
-    fn condition(got: Got) -> Option<Condition> {
+    fn condition(got: IqReply) -> Option<Condition> {
         Some(got?.err()?.condition)
     }
 

@@ -1,6 +1,6 @@
-//! XEP-0356: Privileged Entity: requests that a component makes as if it were an account (§5).
+//! XEP-0356: Privileged Entity: IQ requests that a component makes on behalf of an account (§5).
 //!
-//! Rosters and messages are in `rookery_accounts`, since features have no part in them.
+//! Roster and message privileges are in `rookery_accounts`, because they involve no features.
 
 use futures_util::FutureExt;
 use rookery_extension::{
@@ -11,11 +11,11 @@ use rookery_stanza::payload::forwarded::Forwarded;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Stanza, StanzaError, ns};
 use rookery_xml::Element;
 
-/// Answers components that speak for accounts.
+/// Handles requests from components that act for accounts.
 #[derive(Debug)]
 pub struct PrivilegedEntity;
 
-/// What a component asks in the name of an account.
+/// A component's request on behalf of an account.
 pub struct PrivilegedRequest {
     method: IqMethod,
     id: String,
@@ -34,7 +34,7 @@ impl Feature for PrivilegedEntity {
                 title: "Privileged Entity",
                 version: "0.4.1",
                 status: Status::Partial,
-                note: "Without access to presence. Requests in the name of an account are those to the account itself.",
+                note: "Without presence access. Requests on behalf of an account must be addressed to that account.",
             }],
             ..Spec::EMPTY
         }
@@ -76,7 +76,7 @@ impl IqHandler for PrivilegedEntity {
     }
 }
 
-/// What the component gets when the account is answered so.
+/// Converts the answer for the account into the answer for the component.
 fn forwarded(answer: Answer, account: BareJid, id: String) -> Answer {
     match answer {
         Answer::Now(answer) => Answer::Now(Ok(Some(wrapped(&account, &id, answer)))),
@@ -91,7 +91,7 @@ fn forwarded(answer: Answer, account: BareJid, id: String) -> Answer {
             });
             Answer::Ordered(wrapped.boxed())
         }
-        // What comes with messages of its own is for clients.
+        // Replies that come with separate result messages are for clients only.
         Answer::Results(_) => Answer::Now(Err(Condition::Forbidden.into())),
         Answer::Offline(answer) => {
             Answer::Offline(Box::new(|offline| forwarded(answer(offline), account, id)))
@@ -99,7 +99,7 @@ fn forwarded(answer: Answer, account: BareJid, id: String) -> Answer {
     }
 }
 
-/// The answer to the account, forwarded.
+/// Wraps the reply to the account in `<privilege/>` and `<forwarded/>`.
 fn wrapped(account: &BareJid, id: &str, answer: Result<Option<Element>, StanzaError>) -> Element {
     let own = account.to_jid();
     let request = Stanza::iq(IqType::Get, id)

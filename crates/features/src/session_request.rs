@@ -1,7 +1,7 @@
 //! RFC 3921 §3: Session Establishment, a request that does nothing.
 //!
-//! RFC 6121 has no such step: a session is there when a resource is bound. COMPAT: clients that know only
-//! RFC 3921 wait for the feature and send the request; newer ones see that it is optional.
+//! RFC 6121 has no such step: binding a resource starts the session. COMPAT: clients that know only RFC 3921 wait
+//! for the feature and send the request; newer ones see that it is optional.
 
 use rookery_extension::{
     Answer, Feature, Features, Host, IqMethod, PlainRequest, Registry, Relation, Scope, Spec,
@@ -14,7 +14,7 @@ use rookery_xml::Element;
 #[derive(Debug)]
 pub struct SessionRequest;
 
-/// Asks for a session. Without an address the request is to one's own account.
+/// The session request. Without `to`, it is addressed to the sender's own account.
 const SESSION: PlainRequest = PlainRequest {
     method: IqMethod::Set,
     name: "session",

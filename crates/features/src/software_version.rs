@@ -8,15 +8,15 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[features.software_version]`: what the server tells about itself to whoever asks (XEP-0092).
+/// `[features.software_version]`: replies to software version requests (XEP-0092).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Whether to tell the operating system, which helps attackers more than anybody else.
+    /// Whether replies include the operating system, which is mostly useful to attackers.
     pub operating_system: bool,
 }
 
-/// Tells the name and the version of the software at a host.
+/// Reports the server's software name and version.
 #[derive(Debug)]
 pub struct SoftwareVersion {
     operating_system: Option<&'static str>,
@@ -36,7 +36,7 @@ const VERSION: PlainRequest = PlainRequest {
 // === impl SoftwareVersion ===
 
 impl SoftwareVersion {
-    /// Tells what the configuration allows.
+    /// Creates the feature from its settings.
     pub fn new(config: &Config) -> Self {
         Self {
             operating_system: config.operating_system.then_some(std::env::consts::OS),
@@ -67,7 +67,7 @@ impl Feature for SoftwareVersion {
                 title: "Software Version",
                 version: "1.1",
                 status: Status::Complete,
-                note: "The operating system is told only where the configuration says so.",
+                note: "The operating system is included only if configured.",
             }],
             host_features: &[ns::VERSION],
             ..Spec::EMPTY

@@ -1,4 +1,4 @@
-//! Messages from strangers: people of other servers whom an account does not know.
+//! Policy for messages from strangers: users of other servers that an account does not know.
 
 use std::collections::BTreeMap;
 
@@ -13,33 +13,33 @@ use rookery_telemetry::Counter;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Parts;
+use crate::FeatureContext;
 
-/// How many of those are remembered whom an account has written to.
-const CORRESPONDENTS: usize = 500;
+/// Maximum number of correspondents remembered per account.
+const MAX_CORRESPONDENTS: usize = 500;
 
-/// `[features.strangers]`: people of other servers who are not in the contact list of an account, share no presence with it, are in
-/// no room with it, and whom it has not written to.
+/// `[features.strangers]`: messages from strangers. A stranger is a user of another server who is not in the
+/// account's roster, shares no presence or room with it, and has not been written to by it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// What becomes of their messages. They can ask for a subscription in any case.
+    /// Whether to accept or refuse messages from strangers. Subscription requests are always allowed.
     pub messages: Messages,
 }
 
-/// What becomes of messages from strangers.
+/// Policy for messages from strangers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Messages {
-    /// They arrive.
+    /// Deliver the messages.
     #[default]
     Accept,
-    /// They go back with `policy-violation`.
+    /// Bounce the messages with `policy-violation`.
     Refuse,
 }
 
-/// Keeps out what strangers write, where the operator wants that.
+/// Refuses messages from strangers, if so configured.
 #[derive(Clone, Debug)]
 pub(crate) struct Strangers {
     settings: Settings<crate::Config>,
@@ -47,8 +47,8 @@ pub(crate) struct Strangers {
     refused: Counter,
 }
 
-/// The bare addresses that an account has written to while they were strangers, and when, in unix milliseconds. Each is the name of a
-/// record, which holds the time in eight bytes, the highest first.
+/// Bare JIDs of strangers that an account has written to, with the time in unix milliseconds. Each is the name of a
+/// record that holds the time as a big-endian `u64`.
 #[derive(Clone, Debug, Default)]
 struct Correspondents(BTreeMap<String, u64>);
 
@@ -67,11 +67,11 @@ impl AccountData for Correspondents {
 }
 
 impl Correspondents {
-    /// One more, in the place of the earliest if there are too many: what that changes in the store.
+    /// Adds a correspondent, evicting the oldest if the list is full. Returns the store writes.
     fn add(&mut self, name: String, now: u64) -> Vec<DataWrite> {
         let (kind, mut writes) = (Self::KIND, Vec::new());
         let earliest = self.0.iter().min_by_key(|(_, time)| **time);
-        if let Some((name, _)) = earliest.filter(|_| self.0.len() >= CORRESPONDENTS) {
+        if let Some((name, _)) = earliest.filter(|_| self.0.len() >= MAX_CORRESPONDENTS) {
             let name = name.clone();
             self.0.remove(&name);
             writes.push(DataWrite::Remove { kind, name });
@@ -90,13 +90,13 @@ impl Correspondents {
 // === impl Strangers ===
 
 impl Strangers {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &Parts) -> Self {
+    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
         Self {
             settings: settings.clone(),
             hosts: parts.hosts.clone(),
             refused: parts.metrics.counter(
                 "strangers_messages_refused_total",
-                "How many messages of strangers on other servers are refused?",
+                "Messages from strangers on other servers that were refused.",
             ),
         }
     }
@@ -131,8 +131,8 @@ impl Feature for Strangers {
 }
 
 impl SessionEvents for Strangers {
-    /// Who gets a message may answer, and so may a service that is asked to do something, such as to send what is published. Clients
-    /// send receipts and requests of type `get` by themselves, also to strangers.
+    /// Lets the recipient of a message or an IQ set (such as a pubsub subscription) reply. Receipts and IQ gets do
+    /// not count, because clients send them automatically, even to strangers.
     fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
         let is_meant = match stanza.kind {
             Kind::Message(MessageType::Chat | MessageType::Normal) => {
@@ -217,7 +217,7 @@ mod tests {
         Scene::with_config(&config)
     }
 
-    fn is_heard(scene: &Scene, from: &str) -> bool {
+    fn allows_push(scene: &Scene, from: &str) -> bool {
         let message = format!("<message from='{from}' to='juliet@montague.lit'/>");
         scene.inbound(&message).0 == Verdict::Pass
     }
@@ -237,9 +237,9 @@ mod tests {
         );
         for _ in 0..2 {
             assert!(
-                is_heard(&scene, "tybalt@capulet.lit/b") && is_heard(&scene, "news.capulet.lit")
+                allows_push(&scene, "tybalt@capulet.lit/b") && allows_push(&scene, "news.capulet.lit")
             );
-            assert!(!is_heard(&scene, "sampson@capulet.lit"));
+            assert!(!allows_push(&scene, "sampson@capulet.lit"));
             scene.load_again();
         }
     }
@@ -247,14 +247,14 @@ mod tests {
     #[test]
     fn of_too_many_who_were_written_to_the_earliest_is_a_stranger_again() {
         let scene = refusing();
-        for number in (0..=CORRESPONDENTS).rev() {
-            scene.at((CORRESPONDENTS - number) as u64);
+        for number in (0..=MAX_CORRESPONDENTS).rev() {
+            scene.at((MAX_CORRESPONDENTS - number) as u64);
             scene.send_to_other_server(&format!(
                 "<message to='{number}@capulet.lit'><body>x</body></message>"
             ));
         }
         scene.load_again();
-        let is_known = |number: &usize| is_heard(&scene, &format!("{number}@capulet.lit"));
-        assert!((0..=CORRESPONDENTS).filter(is_known).eq(0..CORRESPONDENTS));
+        let is_known = |number: &usize| allows_push(&scene, &format!("{number}@capulet.lit"));
+        assert!((0..=MAX_CORRESPONDENTS).filter(is_known).eq(0..MAX_CORRESPONDENTS));
     }
 }

@@ -1,11 +1,11 @@
-//! The documents that say which standards are supported, made from what the features declare.
+//! Generates the documents on supported standards from the features' declarations.
 
 use std::collections::BTreeMap;
 
 use rookery_extension::{Spec, Standard, Status};
 use rookery_xml::escape_text;
 
-/// Where `docs/protocol/support.md` finds the root of the repository.
+/// The repository root, relative to `docs/protocol/support.md`.
 const ROOT: &str = "../..";
 
 /// The table of supported standards, `docs/protocol/support.md`: Markdown, ordered by document.
@@ -102,7 +102,7 @@ fn supported_xep(doap: &mut String, standard: &Standard) {
     line(doap, 4, "</implements>");
 }
 
-/// The standards in the order of their documents, each with where it is; a document counts once.
+/// Sorts the standards by document, each with its source path. The first declaration of a document wins.
 fn by_document(specs: &[Spec]) -> BTreeMap<&'static str, (&'static Standard, &'static str)> {
     let mut sorted = BTreeMap::new();
     for spec in specs {
@@ -115,7 +115,7 @@ fn by_document(specs: &[Spec]) -> BTreeMap<&'static str, (&'static Standard, &'s
     sorted
 }
 
-/// The words of XEP-0453 §5.2.
+/// The status value of XEP-0453 §5.2.
 fn word(status: Status) -> &'static str {
     match status {
         Status::Complete => "complete",
@@ -123,7 +123,7 @@ fn word(status: Status) -> &'static str {
     }
 }
 
-/// Where the document can be read.
+/// The URL of a document.
 fn address(document: &str) -> String {
     match document.split_once([' ', '-']) {
         Some(("XEP", number)) => format!("https://xmpp.org/extensions/xep-{number}.html"),

@@ -1,4 +1,4 @@
-//! The catalog as a whole: that its parts fit together, and that nothing is announced that is not there.
+//! Tests of the whole catalog: its features do not conflict, and everything announced is implemented.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -40,7 +40,7 @@ fn standards(specs: &[Spec]) -> impl Iterator<Item = &'static Standard> {
     specs.iter().flat_map(|spec| spec.standards)
 }
 
-/// Answers what [`ping::Ping`] answers.
+/// Handles the same requests as [`ping::Ping`].
 struct Twin;
 
 impl Feature for Twin {
@@ -87,10 +87,10 @@ fn every_feature_announced_for_accounts_is_there() {
         .flat_map(|spec| spec.account_features)
     {
         let answered = |request: &str| matches!(scene.ask_own_account(request), Some(Ok(_)));
-        // Nobody asks for what is only set.
+        // Some requests exist only as a set.
         let set = "<disable xmlns='urn:xmpp:push:0' jid='push.example.net'/>";
         let is_set = *feature == "urn:xmpp:push:0" && scene.tell_own_account(set).is_some();
-        // What is behind the name of the standard is shown by the scenes of its sections.
+        // Conformance scenes cover the sub-features of a standard.
         let is_part = PARTS.iter().any(|whole| feature.starts_with(whole));
         assert!(
             is_answered(feature, answered) || is_set || is_part,
@@ -177,7 +177,7 @@ fn every_feature_file_begins_with_its_standard() {
             file
         };
         let text = std::fs::read_to_string(file).unwrap();
-        // What no standard describes says what it is.
+        // A feature without a standard describes itself.
         let Some(Standard { document, .. }) = spec.standards.first() else {
             continue;
         };

@@ -1,7 +1,7 @@
 //! XEP-0055: Jabber Search.
 //!
-//! On hosts that allow it, users find each other by what stands in their vCards (`vcard.rs`). Texts are
-//! compared folded, from their beginning.
+//! On hosts that allow it, users search for each other by vCard fields (`vcard.rs`). Matching is by prefix, after
+//! case folding and normalisation.
 
 use std::sync::Arc;
 
@@ -21,13 +21,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use unicode_normalization::UnicodeNormalization as _;
 
-use crate::{ConfigError, Parts, vcard, vcard4};
+use crate::{ConfigError, FeatureContext, vcard, vcard4};
 use rookery_storage::records::{StoredElement, refusal};
 
 /// The namespace of the requests, which is also the feature.
 const NAMESPACE: &str = "jabber:iq:search";
 
-/// The fields of §5.2, with their names for people and their places in a vCard.
+/// The fields of §5.2, with their labels and vCard paths.
 const FIELDS: [SearchField; 4] = [
     SearchField::new("first", "Given name", &["N", "GIVEN"]),
     SearchField::new("last", "Family name", &["N", "FAMILY"]),
@@ -35,23 +35,22 @@ const FIELDS: [SearchField; 4] = [
     SearchField::new("email", "Email address", &["EMAIL", "USERID"]),
 ];
 
-/// How many texts of one field of a vCard can be searched for.
-const TEXTS: usize = 5;
+/// Maximum number of indexed values per vCard field.
+const MAX_VALUES_PER_FIELD: usize = 5;
 
-/// How many characters of a text can be searched for.
-const CHARACTERS: usize = 100;
+/// Maximum number of indexed characters per value.
+const MAX_TERM_CHARS: usize = 100;
 
-/// `[features.user_search]`: how users find each other (XEP-0055). Whether they may is said for each host,
-/// by `user_search` in its `[[host]]`.
+/// `[features.user_search]`: user directory search (XEP-0055). Enabled per host, by `user_search` in `[[host]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most users that one search finds.
+    /// Maximum number of results per search.
     pub max_results: usize,
 }
 
-/// Finds users.
+/// Searches the user directory.
 #[derive(Debug)]
 pub struct UserSearch {
     settings: Settings<crate::Config>,
@@ -59,15 +58,15 @@ pub struct UserSearch {
     searches: Counter,
 }
 
-/// What somebody wants (§2).
+/// A search request (§2).
 pub enum SearchRequest {
-    /// To know by what users can be found.
+    /// Gets the searchable fields.
     Fields,
-    /// To find those that match all that was filled in.
+    /// Finds the users that match all terms.
     Search {
-        /// What was filled in.
+        /// The submitted search terms.
         terms: Vec<Term>,
-        /// Whether that was a data form, and is answered by one (§3).
+        /// Whether the request used a data form, so that the reply must too (§3).
         form: bool,
     },
 }
@@ -96,20 +95,20 @@ impl Config {
 // === impl UserSearch ===
 
 impl UserSearch {
-    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &Parts) -> Self {
+    pub(crate) fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
         Self {
             settings: settings.clone(),
             store: parts.store.clone(),
             searches: parts.metrics.counter(
                 "user_searches_total",
-                "How often do users search for others?",
+                "User directory searches (XEP-0055).",
             ),
         }
     }
 
     fn search(&self, host: &Host, terms: Vec<Term>, form: bool) -> Answer {
         if terms.is_empty() {
-            // Everybody is no answer.
+            // An empty search would list all users.
             let error = StanzaError::new(Condition::NotAcceptable);
             return Answer::Now(Err(error.with_text("fill in at least one field")));
         }
@@ -136,23 +135,23 @@ impl UserSearch {
     }
 }
 
-/// What a vCard can be found by.
+/// Returns the search terms under which a vCard is indexed.
 pub(crate) fn terms(vcard: &Element) -> Vec<Term> {
     let of_field = |field: SearchField| {
-        let texts = field.texts(vcard).take(TEXTS);
+        let texts = field.texts(vcard).take(MAX_VALUES_PER_FIELD);
         let folded = texts.filter_map(move |text| field.term(&text));
         folded.collect::<Vec<_>>()
     };
     FIELDS.into_iter().flat_map(of_field).collect()
 }
 
-/// A text as it is compared: without regard to case and to forms of the same characters.
+/// Normalises a text for comparison: lower case and NFKC.
 fn fold(text: &str) -> String {
     let lower = text.trim().nfkc().flat_map(char::to_lowercase);
-    lower.nfkc().take(CHARACTERS).collect()
+    lower.nfkc().take(MAX_TERM_CHARS).collect()
 }
 
-/// A user who was found, and what there is to show.
+/// Decodes a search hit into the account and its vCard.
 fn user((account, datum): &(BareJid, Datum)) -> Option<(&BareJid, Element)> {
     let vcard = StoredElement::from_record(&datum.value).ok()?;
     Some((account, vcard.0))
@@ -203,7 +202,7 @@ fn form_results(users: &[(&BareJid, Element)]) -> Element {
     Element::new("query", NAMESPACE).with_child(form)
 }
 
-/// By what users can be found, in both ways (§2, §3).
+/// Builds the list of searchable fields, as legacy elements and as a data form (§2, §3).
 fn fields() -> Element {
     const INSTRUCTIONS: &str = "Fill in what you know; the beginning of a name is enough.";
     let instructions = Element::new("instructions", NAMESPACE).with_text(INSTRUCTIONS);
@@ -228,7 +227,7 @@ impl SearchField {
         Self { name, label, path }
     }
 
-    /// Its texts in a vCard, in order.
+    /// The field's values in a vCard, in order.
     fn texts(self, vcard: &Element) -> impl Iterator<Item = String> + use<'_> {
         let mut places = vec![vcard];
         for name in self.path {
@@ -240,7 +239,7 @@ impl SearchField {
         places.into_iter().map(|place| place.text().into_owned())
     }
 
-    /// The text to show, if there is one.
+    /// The field's first value, or an empty string.
     fn text(self, vcard: &Element) -> String {
         self.texts(vcard).next().unwrap_or_default()
     }
@@ -263,7 +262,7 @@ impl Feature for UserSearch {
                 title: "Jabber Search",
                 version: "1.3",
                 status: Status::Complete,
-                note: "Off until a host allows it; finds the host's own users.",
+                note: "Off by default; enabled per host. Finds only that host's users.",
             }],
             switched_host_features: |host| if host.user_search { &[NAMESPACE] } else { &[] },
             ..Spec::EMPTY
@@ -435,9 +434,9 @@ mod tests {
     #[test]
     fn texts_are_folded_and_bounded() {
         assert_eq!(fold("  ＪＵＬＩＥＴ \u{130}x"), "juliet i\u{307}x");
-        assert_eq!(fold(&"x".repeat(1000)).len(), CHARACTERS);
+        assert_eq!(fold(&"x".repeat(1000)).len(), MAX_TERM_CHARS);
         let many = "<NICKNAME>a</NICKNAME>".repeat(50);
         let vcard = format!("<vCard xmlns='vcard-temp'>{many}</vCard>");
-        assert_eq!(terms(&Element::parse_str(&vcard).unwrap()).len(), TEXTS);
+        assert_eq!(terms(&Element::parse_str(&vcard).unwrap()).len(), MAX_VALUES_PER_FIELD);
     }
 }

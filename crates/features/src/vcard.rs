@@ -1,7 +1,7 @@
 //! XEP-0054: vcard-temp.
 //!
-//! What is in a vCard is its owner's affair, except for the photo, whose hash goes into the presence of the
-//! account's clients (`vcard_avatar.rs`).
+//! The server does not validate vCard contents. It adds the hash of the photo to the presence of the account's
+//! clients (`vcard_avatar.rs`).
 
 use futures_util::FutureExt;
 use rookery_extension::{
@@ -16,7 +16,7 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{Besides, PersonalEventing};
+use crate::personal_eventing::{SideEffects, PersonalEventing};
 use crate::vcard_avatar::{self, PhotoHash};
 use crate::{ConfigError, avatar_conversion, user_search, vcard4};
 use rookery_storage::records::{AccountRecords, StoredElement, refusal};
@@ -24,20 +24,20 @@ use rookery_storage::records::{AccountRecords, StoredElement, refusal};
 /// The namespace of vCards, which is also the feature.
 pub(crate) const NAMESPACE: &str = "vcard-temp";
 
-/// The kind of the record; an account has one.
+/// Record kind. An account has at most one such record.
 pub(crate) const KIND: &str = "vcard";
 
-/// `[features.vcard]`: what people tell about themselves (XEP-0054), a photo among it.
+/// `[features.vcard]`: user profiles (XEP-0054), including the photo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most bytes of a vCard with its photo, which is a third larger than its file; a larger one gets
-    /// `not-acceptable`.
+    /// Maximum size of a vCard with its photo, in bytes. An encoded photo is a third larger than its file. A larger
+    /// vCard gets `not-acceptable`.
     pub max_bytes: usize,
 }
 
-/// Keeps vCards and shows them.
+/// Stores and serves vCards.
 #[derive(Debug)]
 pub struct VCard {
     settings: Settings<crate::Config>,
@@ -45,11 +45,11 @@ pub struct VCard {
     eventing: PersonalEventing,
 }
 
-/// What somebody wants (§3).
+/// A vCard request (§3).
 pub enum VCardRequest {
-    /// To see it.
+    /// Gets the vCard.
     Get,
-    /// To put this one in its place.
+    /// Replaces the vCard.
     Set(Element),
 }
 
@@ -84,8 +84,10 @@ impl VCard {
         }
     }
 
-    /// §3.1, §3.3. An account that has none cannot be told from one that does not exist. One that was emptied is
-    /// empty for everybody. The photo has the access rules of the avatar nodes (XEP-0398), and the rest those of the vCard4 node.
+    /// Gets an account's vCard (§3.1, §3.3).
+    ///
+    /// An account without a vCard looks like one that does not exist. An emptied vCard is empty for everybody. The
+    /// photo has the access rules of the avatar nodes (XEP-0398), and the rest those of the vCard4 node.
     fn get(&self, context: &IqContext<'_>, relation: Relation) -> Answer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
@@ -109,7 +111,7 @@ impl VCard {
             }
             let mut vcard = vcard.unwrap_or_else(empty);
             if has_avatar_node {
-                // An image from before accounts had nodes has been replaced or removed.
+                // The avatar node supersedes an image stored in the vCard before PEP was supported.
                 vcard.retain_children(|child| {
                     child.child("BINVAL", NAMESPACE).is_none() || child.name() != "PHOTO"
                 });
@@ -123,8 +125,7 @@ impl VCard {
         Answer::Later(read.boxed())
     }
 
-    /// §3.2. The hash of the photo changes together with the vCard, and so does what the account publishes: its avatar (XEP-0398) and
-    /// its vCard of the newer form (XEP-0292).
+    /// Replaces the vCard (§3.2), and with it the photo hash, the PEP avatar (XEP-0398) and the vCard4 (XEP-0292).
     fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> Answer {
         let (photo, before) = (PhotoHash::of(&vcard), context.account.kept.get());
         // The avatar nodes take larger images than a vCard may have, and clients send back the photo that they got.
@@ -136,12 +137,12 @@ impl VCard {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Answer::Now(Err(error.with_text("the vCard is too large")));
         }
-        // A photo from before accounts had nodes is not there yet.
+        // A photo stored before PEP was supported is not in the nodes yet.
         let has_node = PersonalEventing::has(context.account, avatar_conversion::METADATA);
         let before = before.filter(|_| has_node);
         let changes = self.eventing.look(context.account, |service| {
             let mut changes = avatar_conversion::changes(service, &vcard, photo.as_ref(), before)?;
-            // Without the node, who asks for it gets this vCard in the newer form.
+            // Without the node, vCard4 requests get a conversion of this vCard.
             if service.nodes.get(vcard4::NODE).is_some() {
                 let newer = ("current".into(), vcard4::from_temp(&vcard));
                 let change = service.on_behalf(vcard4::NODE, &[])?;
@@ -154,10 +155,10 @@ impl VCard {
             Err(error) => return Answer::Now(Err(error)),
         };
         if photo.is_some() {
-            // It is at the nodes.
+            // The photo is stored in the avatar nodes instead.
             vcard.retain_children(|child| !child.is("PHOTO", NAMESPACE));
         }
-        let besides = Besides {
+        let besides = SideEffects {
             writes: vec![write(vcard), vcard_avatar::write(photo.as_ref())],
             orders: vec![Order::Keep(Keep::new(photo))],
             is_complete: true,
@@ -179,7 +180,7 @@ pub(crate) async fn read(
     Ok(read.map(|StoredElement(vcard)| vcard))
 }
 
-/// Replaces the vCard by the conversion of a vCard4, or removes it. A photo from before accounts had nodes stays.
+/// Replaces the vCard by the conversion of a vCard4, or removes it. Keeps a photo that predates PEP support.
 pub(crate) async fn renewed(
     newer: Option<&Element>,
     records: &AccountRecords,
@@ -198,7 +199,7 @@ fn empty() -> Element {
     Element::new("vCard", NAMESPACE)
 }
 
-/// Keeps a vCard.
+/// Builds the write that stores a vCard.
 fn write(vcard: Element) -> DataWrite {
     DataWrite::Put {
         kind: KIND,
@@ -208,7 +209,7 @@ fn write(vcard: Element) -> DataWrite {
     }
 }
 
-/// The vCard of a host (§3.3, note): its name, and the people behind it.
+/// Builds a host's vCard (§3.3, note) from its name and its admin email addresses.
 fn of_host(host: &Host) -> Element {
     let said = |name: &'static str, text: &str| Element::new(name, NAMESPACE).with_text(text);
     let vcard = Element::new("vCard", NAMESPACE)
@@ -245,14 +246,14 @@ impl Feature for VCard {
                     title: "vCard4 Over XMPP",
                     version: "0.12.0",
                     status: Status::Complete,
-                    note: "A vCard of either form is there in the other one, as far as that has its properties.",
+                    note: "Converted to and from vcard-temp, for the properties that both have.",
                 },
                 Standard {
                     document: "XEP-0398",
                     title: "User Avatar to vCard-Based Avatars Conversion",
                     version: "1.0.0",
                     status: Status::Complete,
-                    note: "Who asks for the vCard gets the avatar with it if he may read its nodes.",
+                    note: "A vCard reply includes the avatar if the requester may read the avatar nodes.",
                 },
             ],
             host_features: &[NAMESPACE],
@@ -270,7 +271,7 @@ impl Feature for VCard {
 
 impl IqHandler for VCard {
     type Request = VCardRequest;
-    // §5: a vCard is there for the whole world to read.
+    // §5: vCards are public.
     const SCOPE: Scope = Scope {
         host: true,
         account: Some(Relation::Stranger),
@@ -306,7 +307,7 @@ impl IqRequest for VCardRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Got, Scene, host_with_contacts};
+    use crate::fixture::{IqReply, Scene, host_with_contacts};
 
     const GET: &str = "<vCard xmlns='vcard-temp'/>";
     const JULIET: &str =
@@ -316,7 +317,7 @@ mod tests {
         Element::parse_str(vcard).unwrap()
     }
 
-    fn condition(got: Got) -> Option<Condition> {
+    fn condition(got: IqReply) -> Option<Condition> {
         Some(got?.err()?.condition)
     }
 

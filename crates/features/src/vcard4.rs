@@ -1,6 +1,6 @@
-//! XEP-0292: vCard4 Over XMPP, and how it is the same as vcard-temp (§ "Mapping from vcard-temp to vCard4").
+//! XEP-0292: vCard4 Over XMPP, and conversion to and from vcard-temp (§ "Mapping from vcard-temp to vCard4").
 //!
-//! Photos are not here: `avatar_conversion.rs` has them.
+//! `avatar_conversion.rs` converts photos.
 
 use rookery_pubsub::{AccessModel, NODES, Nodes, PUBSUB};
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -14,8 +14,8 @@ use crate::vcard::{self, NAMESPACE as TEMP};
 pub(crate) const NODE: &str = "urn:xmpp:vcard4";
 const VCARD4: &str = "urn:ietf:params:xml:ns:vcard-4.0";
 
-/// A property that has one value: its element in vcard-temp (a child of another one, if there are two names), its element in vCard4,
-/// the element of the value there, and what that begins with.
+/// Mapping of a single-valued property: its vcard-temp path, its vCard4 element, the vCard4 value element, and the
+/// value's prefix.
 struct Property(
     &'static [&'static str],
     &'static str,
@@ -41,10 +41,10 @@ const PROPERTIES: &[Property] = &[
     Property(&["URL"], "url", "uri", ""),
 ];
 
-/// The element of something in vcard-temp, and that in vCard4.
+/// An element's name in vcard-temp and in vCard4.
 type Names = (&'static str, &'static str);
 
-/// Properties with several values: their elements, and those of the values.
+/// Structured properties: their element names and those of their parts.
 const STRUCTURED: &[(Names, &[Names])] = &[
     (
         ("N", "n"),
@@ -70,7 +70,7 @@ const STRUCTURED: &[(Names, &[Names])] = &[
     ),
 ];
 
-/// What an address or a number is for; the same in both.
+/// Type flags of an address or a phone number, which are the same in both formats.
 const TYPES: [&str; 8] = [
     "HOME",
     "WORK",
@@ -89,7 +89,7 @@ pub(crate) async fn is_public(store: &dyn Store, account: &BareJid) -> Result<bo
     Ok(configuration.is_none_or(|it| it.access() == AccessModel::Open && it.is_permanent()))
 }
 
-/// The item of an account that has a vCard of the older form alone.
+/// Builds the vCard4 items reply for an account that has only a vcard-temp.
 pub(crate) async fn items(
     records: &AccountRecords,
     account: &BareJid,
@@ -102,7 +102,7 @@ pub(crate) async fn items(
     Ok(Some(Element::new("pubsub", PUBSUB).with_child(items)))
 }
 
-/// The same vCard in the newer form.
+/// Converts a vcard-temp to vCard4.
 pub(crate) fn from_temp(vcard: &Element) -> Element {
     let mut newer = Element::new("vcard", VCARD4);
     for property in vcard.children() {
@@ -132,7 +132,7 @@ pub(crate) fn from_temp(vcard: &Element) -> Element {
     newer
 }
 
-/// Says what something is for, as vCard4 does.
+/// Converts vcard-temp type flags to a vCard4 `<type/>` parameter.
 fn types(from: &Element, to: &mut Element) {
     let types = TYPES.iter().filter(|name| from.child(name, TEMP).is_some());
     let text = |name: &&str| Element::new("text", VCARD4).with_text(name.to_ascii_lowercase());
@@ -145,7 +145,7 @@ fn types(from: &Element, to: &mut Element) {
     }
 }
 
-/// The same vCard in the older form.
+/// Converts a vCard4 to vcard-temp.
 pub(crate) fn to_temp(vcard: &Element) -> Element {
     let mut older = Element::new("vCard", TEMP);
     for property in vcard.children() {

@@ -1,7 +1,7 @@
 //! XEP-0153: vCard-Based Avatars.
 //!
-//! The server knows the photo, so the presence of all clients of an account carries its hash, also that of
-//! clients which have not looked at the vCard or do not know of avatars.
+//! The server adds the photo hash to the presence of all of an account's clients, including those that have not
+//! fetched the vCard or do not support avatars.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -18,10 +18,10 @@ use sha1::{Digest as _, Sha1};
 
 use crate::vcard;
 
-/// The namespace of what presence says about the photo.
+/// Namespace of the avatar update element in presence.
 const UPDATE: &str = "vcard-temp:x:update";
 
-/// The kind of the record; an account with a photo has one.
+/// Record kind. An account with a photo has one such record.
 const KIND: &str = "vcard_avatar";
 
 /// Puts the hash of an account's photo into the presence of its clients.
@@ -38,27 +38,27 @@ struct PhotoHashMessage {
     sha1: String,
 }
 
-/// What a client's presence says about the photo (§4.1).
+/// The avatar state that a client's presence advertises (§4.1).
 #[derive(Debug, PartialEq, Eq)]
-enum Said {
-    /// Nothing, or that the client is not ready to tell.
+enum AdvertisedAvatar {
+    /// There is no update element, or the client is not ready to advertise an image.
     Nothing,
-    /// That no image is to be shown.
+    /// The client advertises that it has no image.
     NoImage,
-    /// That the image has this hash.
+    /// The client advertises this image hash.
     Hash(String),
 }
 
 // === impl PhotoHash ===
 
 impl PhotoHash {
-    /// That of the photo in a vCard, if it has one that can be read. White space in it does not count (§4.6).
+    /// Hashes the photo in a vCard, if it has a valid one. Whitespace in it is ignored (§4.6).
     pub(crate) fn of(vcard: &Element) -> Option<Self> {
         let image = Self::image(vcard.child("PHOTO", vcard::NAMESPACE)?)?;
         Some(Self(HEXLOWER.encode(&Sha1::digest(image)).into()))
     }
 
-    /// The image in a photo.
+    /// Decodes the image in a `<PHOTO/>`.
     pub(crate) fn image(photo: &Element) -> Option<Vec<u8>> {
         let mut encoded = photo.child("BINVAL", vcard::NAMESPACE)?.text().into_owned();
         encoded.retain(|c| !c.is_ascii_whitespace());
@@ -71,7 +71,7 @@ impl PhotoHash {
         Self(id.to_ascii_lowercase().into())
     }
 
-    /// The digits.
+    /// The hash in hexadecimal.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
@@ -100,7 +100,7 @@ impl AccountData for PhotoHash {
     }
 }
 
-/// Remembers the hash of a photo, or that there is none.
+/// Builds the write that stores the photo hash, or removes it for `None`.
 pub(crate) fn write(photo: Option<&PhotoHash>) -> DataWrite {
     let (kind, name) = (KIND, String::new());
     match photo {
@@ -126,7 +126,7 @@ impl Feature for VCardAvatar {
                 title: "vCard-Based Avatars",
                 version: "1.1.1",
                 status: Status::Complete,
-                note: "The server adds the hash to presence of the account's clients, from their next one on.",
+                note: "The server adds the hash to the presence of the account's clients, starting with their next presence.",
             }],
             ..Spec::EMPTY
         }
@@ -141,17 +141,16 @@ impl Feature for VCardAvatar {
 // === impl VCardAvatar ===
 
 impl StanzaFilter for VCardAvatar {
-    /// Available presence, broadcast or directed, gets the hash, unless the client says that no image is to
-    /// be shown. A client that says another hash has not seen the vCard of now: whoever looked there would
-    /// not find what it says. (XEP-0398 §4 has the same rules.)
+    /// Adds the hash to available presence, broadcast or directed, unless the client advertises no image. A
+    /// different hash is stale and is replaced. XEP-0398 §4 has the same rules.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         if stanza.kind == Kind::Presence(PresenceType::Available)
             && let Some(PhotoHash(hash)) = account.kept.get()
         {
-            match said(stanza) {
-                Said::NoImage => {}
-                Said::Hash(same) if same.eq_ignore_ascii_case(hash) => {}
-                Said::Nothing | Said::Hash(_) => {
+            match advertised_avatar(stanza) {
+                AdvertisedAvatar::NoImage => {}
+                AdvertisedAvatar::Hash(same) if same.eq_ignore_ascii_case(hash) => {}
+                AdvertisedAvatar::Nothing | AdvertisedAvatar::Hash(_) => {
                     stanza.retain(|child| !child.is("x", UPDATE));
                     let photo = Element::new("photo", UPDATE).with_text(hash);
                     stanza.append(Element::new("x", UPDATE).with_child(photo));
@@ -162,15 +161,15 @@ impl StanzaFilter for VCardAvatar {
     }
 }
 
-fn said(presence: &Stanza) -> Said {
+fn advertised_avatar(presence: &Stanza) -> AdvertisedAvatar {
     let update = presence.child("x", UPDATE).ok().flatten();
     let photo = update
         .as_ref()
         .and_then(|update| update.child("photo", UPDATE));
     match photo.map(|photo| photo.text().trim().to_owned()) {
-        None => Said::Nothing,
-        Some(text) if text.is_empty() => Said::NoImage,
-        Some(text) => Said::Hash(text),
+        None => AdvertisedAvatar::Nothing,
+        Some(text) if text.is_empty() => AdvertisedAvatar::NoImage,
+        Some(text) => AdvertisedAvatar::Hash(text),
     }
 }
 
@@ -195,17 +194,17 @@ mod tests {
         scene
     }
 
-    /// What presence with this inside says of the photo when it has left the server.
-    fn sent(scene: &Scene, to: &str, inside: &str) -> Vec<Said> {
+    /// The photo hash in presence with this payload, after the outbound filters.
+    fn sent(scene: &Scene, to: &str, inside: &str) -> Vec<AdvertisedAvatar> {
         let xml = format!("<presence{to} from='juliet@montague.lit/balcony'>{inside}</presence>");
         let (verdict, presence) = scene.outbound(&xml);
         assert_eq!(verdict, Verdict::Pass);
         let updates = presence.names().iter().filter(|name| name.is("x", UPDATE));
-        updates.map(|_| said(&presence)).collect()
+        updates.map(|_| advertised_avatar(&presence)).collect()
     }
 
-    fn hash() -> Vec<Said> {
-        vec![Said::Hash(HASH.to_owned())]
+    fn hash() -> Vec<AdvertisedAvatar> {
+        vec![AdvertisedAvatar::Hash(HASH.to_owned())]
     }
 
     #[test]
@@ -224,7 +223,7 @@ mod tests {
     #[test]
     fn client_that_shows_no_image_is_left_alone_by_s4_1() {
         let update = "<x xmlns='vcard-temp:x:update'><photo/></x>";
-        assert_eq!(sent(&with_photo(), "", update), [Said::NoImage]);
+        assert_eq!(sent(&with_photo(), "", update), [AdvertisedAvatar::NoImage]);
     }
 
     #[test]
@@ -237,7 +236,7 @@ mod tests {
     fn same_hash_in_either_case_is_left_alone_by_s3_1() {
         let upper = HASH.to_uppercase();
         let update = format!("<x xmlns='vcard-temp:x:update'><photo>{upper}</photo></x>");
-        assert_eq!(sent(&with_photo(), "", &update), [Said::Hash(upper)]);
+        assert_eq!(sent(&with_photo(), "", &update), [AdvertisedAvatar::Hash(upper)]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `[archive]`: how long messages are kept, and how many come at once.
+//! The `[archive]` settings: message retention and page sizes.
 
 use std::time::Duration;
 
@@ -8,53 +8,53 @@ use serde::{Deserialize, Serialize};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// `[archive]`: the archives of accounts (XEP-0313), where clients find what was said while they were away, and what
-/// other clients said.
+/// `[archive]`: per-account message archives (XEP-0313). Clients use them to fetch the messages that they missed
+/// and those sent from the user's other clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// Whether messages are archived. Where they are not, only what a client has yet to receive is kept. A host may
-    /// say otherwise with `archive`, and an account for its own messages (XEP-0441).
+    /// Whether messages are archived. If not, only undelivered messages are stored. A host can override this with
+    /// `archive`, and an account can for its own messages (XEP-0441).
     #[schemars(extend("x-reload" = false))]
     pub enabled: bool,
-    /// How many days messages are kept; 0 keeps them for ever. A year lets a client that was long away catch up, and
-    /// lets no account's past grow without end.
+    /// Days to keep messages; 0 keeps them forever. A year lets a client catch up after a long absence and still
+    /// bounds the size of each archive.
     pub max_age_days: u32,
-    /// The most messages of one archive; the oldest leave first. 0 sets no limit.
+    /// Maximum number of messages per archive; the oldest are removed first. 0 means no limit.
     pub max_messages: usize,
-    /// How many days a message waits for a client to come, after which it is lost; 0 lets it wait for ever. How many
-    /// may wait is said in `[router]`.
+    /// Days to keep an undelivered (offline) message before it is dropped; 0 keeps it forever. The limit on the
+    /// number of offline messages is in `[router]`.
     pub max_owed_days: u32,
-    /// Messages of a page when the client does not say how many it wants.
+    /// Messages per page when the client does not specify a page size.
     pub page: usize,
-    /// The most messages of a page, whatever the client wants.
+    /// Maximum number of messages per page, even if the client asks for more.
     pub max_page: usize,
-    /// The most messages that a query may name by their ids; one that names more gets `not-acceptable`.
+    /// Maximum number of message ids in one query. A query with more gets `not-acceptable`.
     pub max_ids: usize,
-    /// The most addresses of an account's archiving preferences (XEP-0441); a request for more gets
+    /// Maximum number of addresses in an account's archiving preferences (XEP-0441). A request for more gets
     /// `resource-constraint`.
     pub max_preferences: usize,
 }
 
-/// A setting that cannot be used.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("archive.{key} {text}")]
 pub struct ConfigError {
     /// The key, below `archive`.
     pub key: &'static str,
-    /// What is wrong with its value.
+    /// The problem with its value.
     pub text: &'static str,
 }
 
-/// How long what may be kept.
+/// Retention limits of a message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct RetentionTimes {
-    /// How old a message of the archive may become, in milliseconds.
+pub(super) struct RetentionLimits {
+    /// Maximum age of an archived message, in milliseconds.
     pub(super) age: u64,
-    /// How many messages the archive may have.
+    /// Maximum number of archived messages.
     pub(super) rows: usize,
-    /// How long a message may be owed, in milliseconds.
+    /// Maximum age of an undelivered message, in milliseconds.
     pub(super) owed: u64,
 }
 
@@ -77,10 +77,10 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what a type cannot.
+    /// Checks the constraints that the field types cannot express.
     ///
     /// # Errors
-    /// The first setting that cannot be used.
+    /// Returns the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let refuse = |key, text| Err(ConfigError { key, text });
         match self {
@@ -100,8 +100,8 @@ impl Config {
         }
     }
 
-    pub(super) fn kept(&self) -> RetentionTimes {
-        RetentionTimes {
+    pub(super) fn kept(&self) -> RetentionLimits {
+        RetentionLimits {
             age: days(self.max_age_days),
             rows: match self.max_messages {
                 0 => usize::MAX,
@@ -112,7 +112,7 @@ impl Config {
     }
 }
 
-/// So many days in milliseconds; none means for ever.
+/// Converts days to milliseconds; 0 means forever.
 fn days(days: u32) -> u64 {
     match days {
         0 => u64::MAX,

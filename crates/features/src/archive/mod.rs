@@ -1,10 +1,11 @@
 //! XEP-0313: Message Archive Management.
 //!
-//! The home of an account appends to its log; here it is asked. What a query means is decided in [`rookery_archive`].
+//! The account's home appends to the message log; this module queries it. [`rookery_archive`] interprets the
+//! queries.
 //!
-//! * `query`: the queries of clients (§4) and the ends of an archive (§5);
-//! * `preferences`: with whom messages are archived (XEP-0441);
-//! * `retention`: what leaves the archives (§3.2).
+//! * `query`: client queries (§4) and archive metadata (§5);
+//! * `preferences`: which conversations are archived (XEP-0441);
+//! * `retention`: removal of old messages (§3.2).
 
 mod config;
 mod preferences;
@@ -20,23 +21,23 @@ use rookery_stanza::{Condition, StanzaError, ns};
 
 pub use config::{Config, ConfigError};
 
-use crate::Parts;
-use preferences::{ArchivePreferences, PreferencesHandler, Wishes};
+use crate::FeatureContext;
+use preferences::{ArchivePreferences, PreferencesHandler, PreferencesFilter};
 use query::{MetadataHandler, QueryHandler};
 use rookery_storage::records::AccountRecords;
 
-/// Announced where the fields and pages of §4.1.3 and §4.3.4 are understood, and the metadata of §5.
+/// Disco feature for the fields and paging of §4.1.3 and §4.3.4, and the metadata of §5.
 const EXTENDED: &str = "urn:xmpp:mam:2#extended";
 
-/// Announced where `include-groupchat` is understood (§7).
+/// Disco feature for the `include-groupchat` field (§7).
 const GROUPCHAT_FIELD: &str = "urn:xmpp:mam:2#groupchat-field";
 
-/// Announced where messages that take others back are archived (XEP-0424 §"Discovering support").
+/// Disco feature: retractions are archived (XEP-0424 §"Discovering support").
 const RETRACTIONS: &str = "urn:xmpp:message-retract:1";
-/// Announced where tombstones take the place of messages that were taken back (XEP-0424 §4).
+/// Disco feature: tombstones replace retracted messages (XEP-0424 §4).
 const TOMBSTONES: &str = "urn:xmpp:message-retract:1#tombstone";
 
-/// What clients ask of their archives.
+/// Handles client requests to account archives.
 #[derive(Debug)]
 pub struct Archive {
     query: QueryHandler,
@@ -44,8 +45,8 @@ pub struct Archive {
     preferences: PreferencesHandler,
 }
 
-/// Everybody is answered, since §8.1 has a word for those who may not read: it is the same whether there is such an
-/// account or not.
+/// Accepts requests from any sender, because §8.1 specifies the error for unauthorised ones. That error is the same
+/// whether or not the account exists.
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Stranger),
@@ -54,8 +55,8 @@ const SCOPE: Scope = Scope {
 // === impl Archive ===
 
 impl Archive {
-    pub(crate) fn new(records: &AccountRecords, parts: &Parts) -> Self {
-        // What the task of retention counts is there before it runs.
+    pub(crate) fn new(records: &AccountRecords, parts: &FeatureContext) -> Self {
+        // Register the metrics of the retention task before it runs.
         drop(retention::Metrics::register(&parts.metrics));
         Self {
             query: QueryHandler::new(parts),
@@ -65,13 +66,13 @@ impl Archive {
     }
 }
 
-/// §8.1: nobody else may ask.
-const FOR_OTHERS: Option<Condition> = Some(Condition::Forbidden);
+/// The error for requests from anyone but the owner (§8.1).
+const ERROR_FOR_OTHERS: Option<Condition> = Some(Condition::Forbidden);
 
-/// Refuses everybody where nothing is archived.
+/// Rejects all requests on hosts without an archive.
 ///
 /// # Errors
-/// `service-unavailable`, as if nothing understood the request.
+/// `service-unavailable`, as for a request without a handler.
 fn admit(context: &IqContext<'_>) -> Result<(), StanzaError> {
     if !context.host.archive {
         return Err(Condition::ServiceUnavailable.into());
@@ -79,8 +80,8 @@ fn admit(context: &IqContext<'_>) -> Result<(), StanzaError> {
     Ok(())
 }
 
-/// What the accounts of a host announce (§7; XEP-0359 §3; XEP-0424 §4). Their messages have ids also where nothing is
-/// archived: until a client has them.
+/// Disco features of a host's accounts (§7; XEP-0359 §3; XEP-0424 §4). Without an archive, messages still have
+/// stanza ids until they are delivered.
 fn account_features(host: &Host) -> &'static [&'static str] {
     if host.archive {
         &[
@@ -110,38 +111,38 @@ impl Feature for Archive {
                     title: "Message Archive Management",
                     version: "1.1.3",
                     status: Status::Complete,
-                    note: "Of accounts. Messages of rooms are in the archives of the rooms.",
+                    note: "For accounts. Room messages are in the room archives.",
                 },
                 Standard {
                     document: "XEP-0441",
                     title: "Message Archive Management Preferences",
                     version: "0.2.0",
                     status: Status::Complete,
-                    note: "Who is in both lists is not archived.",
+                    note: "An address in both lists is not archived.",
                 },
                 Standard {
                     document: "XEP-0059",
                     title: "Result Set Management",
                     version: "1.0",
                     status: Status::Partial,
-                    note: "In queries of archives; pages are not found by their index.",
+                    note: "For archive queries. Paging by index is not supported.",
                 },
                 Standard {
                     document: "XEP-0359",
                     title: "Unique and Stable Stanza IDs",
                     version: "0.7.0",
                     status: Status::Complete,
-                    note: "Of messages that are archived, or that a client has yet to receive.",
+                    note: "For archived and undelivered messages.",
                 },
                 Standard {
                     document: "XEP-0424",
                     title: "Message Retraction",
                     version: "0.4.2",
                     status: Status::Complete,
-                    note: "Tombstones in the archives of accounts and of rooms.",
+                    note: "Tombstones in account and room archives.",
                 },
             ],
-            // XEP-0424 §"Discovering support": of the server, wherever that is asked.
+            // XEP-0424 §"Discovering support": a server feature, so both host and account announce it.
             switched_host_features: |host| if host.archive { &[RETRACTIONS] } else { &[] },
             switched_account_features: account_features,
             ..Spec::EMPTY
@@ -150,7 +151,7 @@ impl Feature for Archive {
 
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.account_data::<ArchivePreferences>();
-        registry.archiving(Wishes);
+        registry.archiving(PreferencesFilter);
         registry.iq(self.query);
         registry.iq(self.metadata);
         registry.iq(self.preferences);

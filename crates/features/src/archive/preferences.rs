@@ -1,4 +1,4 @@
-//! XEP-0441: with whom the messages of an account are archived.
+//! XEP-0441: per-account preferences for which conversations are archived.
 
 use futures_util::FutureExt;
 use prost::Message;
@@ -14,13 +14,13 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
 use rookery_xml::Element;
 
-use super::{Config, FOR_OTHERS, SCOPE, admit};
+use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
 use rookery_storage::records::AccountRecords;
 
-/// The kind of the record, of which an account has one at most.
+/// Record kind. An account has at most one such record.
 const KIND: &str = "archive";
 
-/// Tells and changes preferences (§2.1).
+/// Gets and sets preferences (§2.1).
 #[derive(Debug)]
 pub(super) struct PreferencesHandler {
     settings: Settings<Config>,
@@ -33,10 +33,10 @@ pub(super) enum PreferencesRequest {
     Set(Preferences),
 }
 
-/// Keeps messages out of the archive by the preferences of the account, and on hosts that have none.
-pub(super) struct Wishes;
+/// Excludes messages from the archive according to the account's preferences, and on hosts without an archive.
+pub(super) struct PreferencesFilter;
 
-/// The preferences of an account that wants something else than everything archived.
+/// The preferences of an account that does not use the default of archiving everything.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ArchivePreferences(Preferences);
 
@@ -58,7 +58,7 @@ enum PolicyMessage {
     Roster = 2,
 }
 
-/// What an account that has said nothing wants.
+/// The default preferences: archive everything.
 fn everything() -> Preferences {
     Preferences::new(Policy::Always)
 }
@@ -86,7 +86,7 @@ impl PreferencesHandler {
             records
                 .write(account, fence, vec![write(kept.as_ref())])
                 .await?;
-            // What comes next is judged by it already.
+            // The new preferences already apply to the next stanza.
             Ok(Outcome {
                 answer: Ok(Some(answer)),
                 before: vec![Order::Keep(Keep::new(kept))],
@@ -98,7 +98,7 @@ impl PreferencesHandler {
     }
 }
 
-/// The change that keeps these preferences, or none.
+/// Builds the write that stores the preferences, or removes them for `None`.
 fn write(kept: Option<&ArchivePreferences>) -> DataWrite {
     let name = String::new();
     match kept {
@@ -117,7 +117,7 @@ fn write(kept: Option<&ArchivePreferences>) -> DataWrite {
 impl IqHandler for PreferencesHandler {
     type Request = PreferencesRequest;
     const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = FOR_OTHERS;
+    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
 
     fn handle(&self, request: PreferencesRequest, context: IqContext<'_>) -> Answer {
         if let Err(error) = admit(&context) {
@@ -151,7 +151,7 @@ impl IqRequest for PreferencesRequest {
 
 // === impl Wishes ===
 
-impl Archiving for Wishes {
+impl Archiving for PreferencesFilter {
     fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool {
         let kept = || account.kept.get::<ArchivePreferences>();
         host.archive
@@ -200,12 +200,12 @@ impl Record for ArchivePreferences {
             Ok(PolicyMessage::Always) => Policy::Always,
             Ok(PolicyMessage::Never) => Policy::Never,
             Ok(PolicyMessage::Roster) => Policy::Roster,
-            Err(_) => return Err(RecordError::Field("the default is unknown")),
+            Err(_) => return Err(RecordError::Field("unknown default policy")),
         };
         let jids = |texts: Vec<String>| {
             let jids = texts.iter().map(|text| Jid::parse(text));
             jids.collect::<Result<Vec<_>, _>>()
-                .map_err(|_| RecordError::Field("an entry is no address"))
+                .map_err(|_| RecordError::Field("an entry is not a valid JID"))
         };
         Ok(Self(Preferences {
             default,

@@ -1,12 +1,12 @@
-//! Queries of an archive (§4), and where it begins and ends (§5).
+//! Archive queries (§4) and archive metadata (§5).
 
 use std::fmt;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
-use rookery_archive::query::Results as Found;
-use rookery_archive::query::{Answer as LogAnswer, Context, Next, Question, metadata};
+use rookery_archive::query::Results as QueryResults;
+use rookery_archive::query::{LogReadResult, QueryParties, QueryStep, LogRead, metadata};
 use rookery_extension::{Answer, IqContext, IqHandler, IqMethod, IqRequest, Results, Scope};
 use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::payload::archive::{Metadata, Query, form};
@@ -16,8 +16,8 @@ use rookery_storage::message_log::{LogReads as _, MessageLog};
 use rookery_telemetry::{Counter, CounterFamily, Histogram, label};
 use rookery_xml::Element;
 
-use super::{Config, FOR_OTHERS, SCOPE, admit};
-use crate::Parts;
+use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
+use crate::FeatureContext;
 use rookery_storage::records::refusal;
 
 /// Answers queries.
@@ -35,9 +35,9 @@ pub(super) struct MetadataHandler {
 
 /// `<query/>`.
 pub(super) enum QueryRequest {
-    /// Which fields are there (§4.1.5)?
+    /// Requests the supported query fields (§4.1.5).
     Form,
-    /// Which messages match (§4)?
+    /// Requests matching messages (§4).
     Query(Box<Query>),
 }
 
@@ -46,19 +46,19 @@ pub(super) struct MetadataRequest;
 
 #[derive(Clone, Debug)]
 struct Metrics {
-    queries: CounterFamily<Ended>,
+    queries: CounterFamily<QueryOutcome>,
     messages: Counter,
     duration: Histogram,
 }
 
 label! {
     /// How a query ended.
-    enum Ended("result") {
-        /// Everything that was asked for was sent.
+    enum QueryOutcome("result") {
+        /// All results were sent.
         Sent = "sent",
-        /// It asks for what is not there, or for what is not done here, or the store fails.
+        /// The query names an unknown item or an unsupported feature, or the store failed.
         Refused = "refused",
-        /// The client reads too slowly, or is gone.
+        /// The client read too slowly or disconnected.
         GivenUp = "given_up",
     }
 }
@@ -66,7 +66,7 @@ label! {
 // === impl QueryHandler ===
 
 impl QueryHandler {
-    pub(super) fn new(parts: &Parts) -> Self {
+    pub(super) fn new(parts: &FeatureContext) -> Self {
         let metrics = &parts.metrics;
         Self {
             log: Arc::clone(&parts.log),
@@ -75,24 +75,24 @@ impl QueryHandler {
             metrics: Metrics {
                 queries: metrics.counters(
                     "archive_queries_total",
-                    "How many queries of archives were there, and how did they end?",
+                    "Archive queries, by result.",
                 ),
                 messages: metrics.counter(
                     "archive_results_total",
-                    "How many messages were sent as results of such queries?",
+                    "Messages sent as results of archive queries.",
                 ),
                 duration: metrics.histogram(
                     "archive_query_duration_seconds",
-                    "How long does a query take until its page is read?",
+                    "Time that an archive query takes to read its page.",
                 ),
             },
         }
     }
 
-    /// Sends the page, then says which it was (§4.3).
+    /// Sends the page of results, then the `<fin/>` that describes it (§4.3).
     fn answer(&self, query: Query, context: &IqContext<'_>) -> Answer {
         let account = context.account.jid.clone();
-        let parties = Context {
+        let parties = QueryParties {
             archive: &account,
             asker: context.from,
         };
@@ -100,7 +100,7 @@ impl QueryHandler {
         let (query, question) = match ArchiveQuery::new(query, parties, &limits) {
             Ok(taken) => taken,
             Err(error) => {
-                self.metrics.queries.of(Ended::Refused).increment();
+                self.metrics.queries.of(QueryOutcome::Refused).increment();
                 return Answer::Now(Err(error));
             }
         };
@@ -114,14 +114,14 @@ impl QueryHandler {
             let found = ask(&*log, &account, query, question).await;
             metrics.duration.observe(clock.now() - began);
             let mut found =
-                found.inspect_err(|_| metrics.queries.of(Ended::Refused).increment())?;
+                found.inspect_err(|_| metrics.queries.of(QueryOutcome::Refused).increment())?;
             let messages = found.len();
             let sent = asker.send(&mut found).await;
             metrics.messages.add((messages - found.len()) as u64);
             let ended = if sent.is_ok() {
-                Ended::Sent
+                QueryOutcome::Sent
             } else {
-                Ended::GivenUp
+                QueryOutcome::GivenUp
             };
             metrics.queries.of(ended).increment();
             sent.map(|()| Some(found.finish().to_element()))
@@ -129,33 +129,33 @@ impl QueryHandler {
     }
 }
 
-/// Asks the log whatever the query needs to know.
+/// Performs the log reads that the query needs.
 async fn ask(
     log: &dyn MessageLog,
     account: &BareJid,
     mut query: ArchiveQuery,
-    mut question: Question,
-) -> Result<Found, StanzaError> {
+    mut question: LogRead,
+) -> Result<QueryResults, StanzaError> {
     loop {
         let answer = put(log, account, question).await;
         match query.answered(answer.map_err(|error| refusal(&error))?)? {
-            Next::Ask(next, another) => (query, question) = (next, another),
-            Next::Send(found) => return Ok(found),
+            QueryStep::Ask(next, another) => (query, question) = (next, another),
+            QueryStep::Send(found) => return Ok(found),
         }
     }
 }
 
-/// Puts one question to the log.
+/// Performs one log read.
 async fn put(
     log: &dyn MessageLog,
     account: &BareJid,
-    question: Question,
-) -> Result<LogAnswer, StoreError> {
+    question: LogRead,
+) -> Result<LogReadResult, StoreError> {
     Ok(match question {
-        Question::Rows(ids) => LogAnswer::Rows(log.rows(account, ids).await?),
-        Question::Page(page) => LogAnswer::Page(log.page(account, page).await?),
-        Question::Count(filter, limit) => {
-            LogAnswer::Count(log.count(account, filter, limit).await?)
+        LogRead::Rows(ids) => LogReadResult::Rows(log.rows(account, ids).await?),
+        LogRead::Page(page) => LogReadResult::Page(log.page(account, page).await?),
+        LogRead::Count(filter, limit) => {
+            LogReadResult::Count(log.count(account, filter, limit).await?)
         }
     })
 }
@@ -163,7 +163,7 @@ async fn put(
 // === impl MetadataHandler ===
 
 impl MetadataHandler {
-    pub(super) fn new(parts: &Parts) -> Self {
+    pub(super) fn new(parts: &FeatureContext) -> Self {
         Self {
             log: Arc::clone(&parts.log),
         }
@@ -175,7 +175,7 @@ impl MetadataHandler {
 impl IqHandler for QueryHandler {
     type Request = QueryRequest;
     const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = FOR_OTHERS;
+    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
 
     fn handle(&self, request: QueryRequest, context: IqContext<'_>) -> Answer {
         if let Err(error) = admit(&context) {
@@ -191,7 +191,7 @@ impl IqHandler for QueryHandler {
 impl IqHandler for MetadataHandler {
     type Request = MetadataRequest;
     const SCOPE: Scope = SCOPE;
-    const OTHERS: Option<Condition> = FOR_OTHERS;
+    const OTHERS: Option<Condition> = ERROR_FOR_OTHERS;
 
     fn handle(&self, MetadataRequest: MetadataRequest, context: IqContext<'_>) -> Answer {
         if let Err(error) = admit(&context) {

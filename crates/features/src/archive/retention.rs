@@ -1,4 +1,4 @@
-//! What leaves the logs by its age and number (XEP-0313 §3.2): a task that goes from log to log, at a gentle pace.
+//! Rate-limited background task that trims message logs by age and size (XEP-0313 §3.2).
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,98 +13,99 @@ use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
 use tokio::time::sleep;
 
 use super::Config;
-use super::config::RetentionTimes;
+use super::config::RetentionLimits;
 
-/// Logs that are asked for at once.
-const PAGE: usize = 100;
+/// Number of logs listed per store request.
+const LOGS_PER_PAGE: usize = 100;
 
-/// Rows that leave a log at once: what is done in a few milliseconds.
-const STEP: usize = 500;
+/// Rows removed per step, which takes a few milliseconds.
+const ROWS_PER_STEP: usize = 500;
 
-/// The time between two steps: at most 25 000 rows a second leave, or 50 logs a second are looked at.
-const PAUSE: Duration = Duration::from_millis(20);
+/// Pause between steps. Limits the task to 25 000 removed rows, or 50 checked logs, per second.
+const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// So much of a log's past, in milliseconds, leaves in one round at least, if it is due, and [`PACE`] times as much as rounds take if
-/// that is more. More is due when the server was away for long, when
-/// messages are to be kept for less time than before, and when the clock is wrong: then somebody can still notice.
-const STRIDE: u64 = 3 * 24 * 60 * 60 * 1000;
+/// Minimum for the time span of expired messages that one round may remove from a log, in milliseconds.
+///
+/// The span is [`CATCH_UP_FACTOR`] times the duration of a round if that is longer. More is due after long
+/// downtime, after retention was shortened, or when the clock is wrong. The cap gives the operator time to notice.
+const MIN_STRIDE_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
-/// So many times as quickly as time passes, logs lose what is due.
-const PACE: u32 = 72;
+/// How many times faster than real time a backlog of expired messages is removed.
+const CATCH_UP_FACTOR: u32 = 72;
 
-/// The time between two rounds.
-const REST: Duration = Duration::from_secs(60 * 60);
+/// Pause between rounds.
+const ROUND_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// The time after a failure of the store.
-const RECOVERY: Duration = Duration::from_secs(60);
+/// Delay before a retry after a store failure.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// What the task works with.
-pub struct Parts {
-    /// The logs.
+/// Dependencies of the retention task.
+pub struct RetentionContext {
+    /// The message logs.
     pub log: Arc<dyn MessageLog>,
-    /// The prepared names of the hosts, and how the archives of each are kept.
+    /// The normalised name and archive settings of each host.
     pub hosts: Settings<Vec<(String, Config)>>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Where metrics are registered.
+    /// The metrics registry.
     pub metrics: Registry,
 }
 
-/// Goes from log to log.
+/// Trims all message logs in rounds.
 pub(super) struct Trimmer {
     log: Arc<dyn MessageLog>,
     hosts: Settings<Vec<(String, Config)>>,
     clock: Clock,
     metrics: Metrics,
     ledger: rookery_delivery::Metrics,
-    /// How much of a log's past leaves in this round at most, in milliseconds.
+    /// Maximum time span of messages that this round removes from a log, in milliseconds.
     stride: u64,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Metrics {
-    rows: CounterFamily<Left>,
-    rounds: CounterFamily<Ended>,
+    rows: CounterFamily<RemovedRow>,
+    rounds: CounterFamily<RoundResult>,
     held_back: Counter,
     duration: Gauge,
     finished: Gauge,
 }
 
 label! {
-    /// Why a row was kept that is kept no longer.
-    enum Left("kept") {
-        /// It was in the archive.
+    /// Why a removed row had been stored.
+    enum RemovedRow("kept") {
+        /// The message was archived.
         Archived = "archived",
-        /// A client had yet to receive it: the message is lost.
+        /// The message was undelivered and is now lost.
         Owed = "owed",
     }
 }
 
 label! {
     /// How a round ended.
-    enum Ended("result") {
-        /// It came to the last log.
+    enum RoundResult("result") {
+        /// All logs were checked.
         Done = "done",
         /// The store failed.
         Failed = "failed",
     }
 }
 
-/// What one round did.
+/// Totals of one round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Round {
+pub(super) struct RoundStats {
     pub(super) logs: usize,
     pub(super) removed: usize,
     pub(super) lost: usize,
-    /// Logs in which more was due than may leave at once.
+    /// Logs with more expired messages than one round may remove.
     pub(super) held_back: usize,
 }
 
-/// Has old rows leave for as long as the scope lasts.
+/// Starts the retention task, which runs until the scope ends.
 ///
 /// # Errors
-/// The scope takes no more tasks.
-pub fn start(parts: Parts, scope: &TaskScope) -> Result<(), ScopeClosed> {
+/// Fails if the scope is closed.
+pub fn start(parts: RetentionContext, scope: &TaskScope) -> Result<(), ScopeClosed> {
     let trimmer = Trimmer::new(parts);
     scope.spawn("archive-retention", async move { trimmer.run().await })
 }
@@ -112,8 +113,8 @@ pub fn start(parts: Parts, scope: &TaskScope) -> Result<(), ScopeClosed> {
 // === impl Trimmer ===
 
 impl Trimmer {
-    pub(super) fn new(parts: Parts) -> Self {
-        let Parts {
+    pub(super) fn new(parts: RetentionContext) -> Self {
+        let RetentionContext {
             log,
             hosts,
             clock,
@@ -125,31 +126,31 @@ impl Trimmer {
             clock,
             ledger: rookery_delivery::Metrics::of(&metrics),
             metrics: Metrics::register(&metrics),
-            stride: STRIDE,
+            stride: MIN_STRIDE_MS,
         }
     }
 
-    /// One round after the other.
+    /// Runs rounds forever.
     pub(super) async fn run(mut self) -> ! {
         loop {
             let began = self.clock.now();
             let rest = match self.round().await {
-                Ok(_) => REST,
+                Ok(_) => ROUND_INTERVAL,
                 Err(error) => {
-                    tracing::warn!(%error, "old messages could not be removed; trying again in a minute");
-                    RECOVERY
+                    tracing::warn!(%error, "cannot remove expired messages; retrying in a minute");
+                    RETRY_DELAY
                 }
             };
             sleep(rest).await;
-            let took = PACE * (self.clock.now() - began);
-            self.stride = STRIDE.max(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
+            let took = CATCH_UP_FACTOR * (self.clock.now() - began);
+            self.stride = MIN_STRIDE_MS.max(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
         }
     }
 
-    /// Looks at each log of each host once.
-    pub(super) async fn round(&self) -> Result<Round, StoreError> {
+    /// Trims each log of each host once.
+    pub(super) async fn round(&self) -> Result<RoundStats, StoreError> {
         let began = self.clock.now();
-        let mut round = Round::default();
+        let mut round = RoundStats::default();
         let mut outcome = Ok(());
         for (host, config) in self.hosts.keep().iter() {
             outcome = self.host(host, config.kept(), &mut round).await;
@@ -158,9 +159,9 @@ impl Trimmer {
             }
         }
         let ended = if outcome.is_ok() {
-            Ended::Done
+            RoundResult::Done
         } else {
-            Ended::Failed
+            RoundResult::Failed
         };
         self.metrics.rounds.of(ended).increment();
         outcome?;
@@ -171,7 +172,7 @@ impl Trimmer {
             .set(whole_seconds(Duration::from_millis(
                 self.clock.unix_millis(),
             )));
-        let Round {
+        let RoundStats {
             logs,
             removed,
             lost,
@@ -180,7 +181,7 @@ impl Trimmer {
         if held_back > 0 {
             tracing::warn!(
                 logs = held_back,
-                "many days of messages are due to be removed at once, and leave little by little: is the clock right?"
+                "many days of messages expired at once and are being removed gradually; check the system clock"
             );
         }
         if removed + lost > 0 {
@@ -189,7 +190,7 @@ impl Trimmer {
                 removed,
                 lost,
                 seconds = took.as_secs(),
-                "old messages were removed"
+                "removed expired messages"
             );
         }
         Ok(round)
@@ -198,12 +199,12 @@ impl Trimmer {
     async fn host(
         &self,
         host: &str,
-        kept: RetentionTimes,
-        round: &mut Round,
+        kept: RetentionLimits,
+        round: &mut RoundStats,
     ) -> Result<(), StoreError> {
         let mut after: Option<String> = None;
         loop {
-            let logs = self.log.logs(host, after.as_deref(), PAGE).await?;
+            let logs = self.log.logs(host, after.as_deref(), LOGS_PER_PAGE).await?;
             let Some(last) = logs.last() else {
                 return Ok(());
             };
@@ -215,12 +216,12 @@ impl Trimmer {
         }
     }
 
-    /// Step after step, until nothing is left to do.
+    /// Trims one account's log in steps.
     async fn account(
         &self,
         account: &BareJid,
-        kept: RetentionTimes,
-        round: &mut Round,
+        kept: RetentionLimits,
+        round: &mut RoundStats,
     ) -> Result<(), StoreError> {
         let (now, reach) = (self.clock.unix_millis(), self.reach(account, kept).await?);
         if now > reach {
@@ -238,28 +239,28 @@ impl Trimmer {
                 removed,
                 lost,
                 more,
-            } = self.log.trim(account, retention, STEP).await?;
-            self.metrics.rows.of(Left::Archived).add(removed as u64);
-            self.metrics.rows.of(Left::Owed).add(lost as u64);
-            // They had been settled when they were stored.
+            } = self.log.trim(account, retention, ROWS_PER_STEP).await?;
+            self.metrics.rows.of(RemovedRow::Archived).add(removed as u64);
+            self.metrics.rows.of(RemovedRow::Owed).add(lost as u64);
+            // The ledger settled these when they were stored, so accept them again before counting the loss.
             self.ledger.accept(lost as u64);
             self.ledger.lose(Lost::Expired, lost as u64);
             round.removed += removed;
             round.lost += lost;
             if lost > 0 {
                 let days = kept.owed / (24 * 60 * 60 * 1000);
-                tracing::warn!(%account, lost, days, "messages were lost that no client came for");
+                tracing::warn!(%account, lost, days, "undelivered offline messages expired and were dropped");
             }
-            sleep(PAUSE).await;
+            sleep(STEP_PAUSE).await;
             if !more {
                 return Ok(());
             }
         }
     }
 
-    /// As of when this round may look at a log at the latest, whatever the clock says: when what follows its oldest messages
-    /// within a stride is too old.
-    async fn reach(&self, account: &BareJid, kept: RetentionTimes) -> Result<u64, StoreError> {
+    /// Returns the latest time that this round may use as "now" for a log: the time at which its oldest message
+    /// expires, plus one stride.
+    async fn reach(&self, account: &BareJid, kept: RetentionLimits) -> Result<u64, StoreError> {
         let reach =
             |first: RowId, age: u64| first.time().saturating_add(age).saturating_add(self.stride);
         let span = self.log.span(account).await?;
@@ -282,23 +283,23 @@ impl Metrics {
         registry.shared(|registry| Self {
             rows: registry.counters(
                 "archive_trimmed_rows_total",
-                "How many messages left the logs by their age or number?",
+                "Messages removed from message logs by the age or size limit.",
             ),
             rounds: registry.counters(
                 "archive_trim_rounds_total",
-                "How often were all logs looked at for messages to remove?",
+                "Retention rounds over all message logs, by result.",
             ),
             held_back: registry.counter(
                 "archive_trims_held_back_total",
-                "How often was more of a log due to be removed than may leave at once? The clock may be wrong.",
+                "Times that a log had more expired messages than one round may remove. The system clock may be wrong.",
             ),
             duration: registry.gauge(
                 "archive_trim_duration_seconds",
-                "How long did the last round through all logs take?",
+                "Duration of the last retention round.",
             ),
             finished: registry.gauge(
                 "archive_trim_finished_timestamp_seconds",
-                "When did the last round through all logs end?",
+                "Unix time at which the last retention round finished.",
             ),
         })
     }
@@ -308,9 +309,9 @@ fn whole_seconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_secs()).unwrap_or(i64::MAX)
 }
 
-impl fmt::Debug for Parts {
+impl fmt::Debug for RetentionContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Parts")
+        f.debug_struct("RetentionContext")
             .field("hosts", &self.hosts)
             .finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! An archive as a client of juliet's sees it. What queries mean is tested in `rookery_archive`.
+//! Tests of the archive from a client's view. Query semantics are tested in `rookery_archive`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use rookery_telemetry::Registry;
 use rookery_xml::Element;
 
 use super::Config;
-use super::retention::{Parts, Round, Trimmer};
-use crate::fixture::{Got, Scene, juliet, montague};
+use super::retention::{RetentionContext, RoundStats, Trimmer};
+use crate::fixture::{IqReply, Scene, juliet, montague};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 const START: u64 = 1_700_000_000_000;
@@ -64,11 +64,11 @@ fn query(content: &str) -> String {
     format!("<query xmlns='urn:xmpp:mam:2' queryid='f27'>{content}</query>")
 }
 
-fn condition(got: Got) -> Condition {
+fn condition(got: IqReply) -> Condition {
     got.expect("an answer").unwrap_err().condition
 }
 
-fn element(got: Got) -> Element {
+fn element(got: IqReply) -> Element {
     got.expect("an answer")
         .expect("no error")
         .expect("a payload")
@@ -285,7 +285,7 @@ fn preferences_that_make_no_sense_or_are_too_many_are_refused_xep0441_s2_1() {
 }
 
 fn trimmer(config: &Config, log: &Arc<MemoryLog>, metrics: &Registry) -> Trimmer {
-    let parts = Parts {
+    let parts = RetentionContext {
         log: log.clone(),
         hosts: Settings::new(vec![("montague.lit".to_owned(), config.clone())]),
         clock: Clock::system(),
@@ -315,10 +315,10 @@ async fn what_is_too_old_or_too_much_leaves_and_what_is_owed_stays_s3_2() {
     let removed = 701 + 101;
     assert_eq!(
         round,
-        Round {
+        RoundStats {
             logs: 1,
             removed,
-            ..Round::default()
+            ..RoundStats::default()
         }
     );
     let left = log
@@ -368,7 +368,7 @@ async fn each_host_keeps_messages_for_as_long_as_it_says_s3_2() {
             max_age_days: days,
             ..Config::default()
         };
-        let parts = Parts {
+        let parts = RetentionContext {
             log: log.clone(),
             hosts: Settings::new(vec![(host.to_owned(), config)]),
             clock: Clock::system(),
@@ -413,9 +413,9 @@ async fn nothing_leaves_where_everything_is_kept_for_ever() {
     let round = trimmer(&config, &log, &metrics).round().await.unwrap();
     assert_eq!(
         round,
-        Round {
+        RoundStats {
             logs: 1,
-            ..Round::default()
+            ..RoundStats::default()
         }
     );
 }

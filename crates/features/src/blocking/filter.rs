@@ -1,4 +1,4 @@
-//! What becomes of stanzas to and from those who are blocked (§3.3).
+//! Stanza filter for blocked addresses (§3.3).
 
 use rookery_extension::{AccountView, SessionView, StanzaFilter, Verdict};
 use rookery_stanza::{Condition, Jid, Kind, MessageType, Stanza, StanzaError};
@@ -13,14 +13,14 @@ const ERRORS: &str = "urn:xmpp:blocking:errors";
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// Keeps out, and in, what the list of an account covers.
+/// Stops inbound and outbound stanzas that match an account's block list.
 #[derive(Debug)]
 pub(super) struct Filter {
     stopped: CounterFamily<Direction>,
 }
 
 label! {
-    /// Which way a stanza went.
+    /// Direction of a blocked stanza.
     enum Direction("direction") {
         /// To the account.
         In = "in",
@@ -36,7 +36,7 @@ impl Filter {
         Self {
             stopped: metrics.counters(
                 "blocked_stanzas_total",
-                "How many stanzas do block lists stop?",
+                "Stanzas stopped by block lists, by direction.",
             ),
         }
     }
@@ -47,7 +47,7 @@ fn is_blocked(account: AccountView<'_>, jid: &Jid) -> bool {
     list.is_some_and(|list| list.blocks(jid)) && !is_own(account.jid, jid)
 }
 
-/// Whether a room forwards an invitation from somebody who is blocked (XEP-0045 §7.8.2).
+/// Whether the stanza is a room invitation mediated for a blocked user (XEP-0045 §7.8.2).
 fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
     let inviter = || {
         let payload = stanza.child("x", MUC_USER).ok()??;
@@ -59,7 +59,7 @@ fn has_blocked_inviter(stanza: &Stanza, account: AccountView<'_>) -> bool {
 }
 
 impl StanzaFilter for Filter {
-    /// §3.3: it is not routed but returned. What may not be returned, since it is an answer, goes nowhere.
+    /// Bounces stanzas to blocked addresses (§3.3). Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         let Some(to) = &stanza.to else {
             return Verdict::Pass; // a broadcast, which shares_presence is asked about
@@ -75,7 +75,7 @@ impl StanzaFilter for Filter {
         }
     }
 
-    /// §3.3: the account looks as if it were offline.
+    /// Makes the account appear offline to blocked senders (§3.3).
     fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         let Some(from) = &stanza.from else {
             return Verdict::Pass;
@@ -114,12 +114,12 @@ impl StanzaFilter for Filter {
     }
 }
 
-/// Whether the list does not count for a session, since a privacy list is active there (§5; XEP-0016 §2.2).
+/// Whether an active privacy list overrides the block list for a session (§5; XEP-0016 §2.2).
 fn is_replaced(account: AccountView<'_>, session: Option<&Jid>) -> bool {
     session.is_some_and(|session| replaces_block_list(account, session))
 }
 
-/// What becomes of what somebody sends that the account keeps out: it looks as if it were offline.
+/// Returns the verdict for a stanza from a blocked sender, to whom the account appears offline.
 pub(crate) fn keep_out(stanza: &Stanza, account: AccountView<'_>) -> Verdict {
     let is_from_room = || {
         let from = stanza.from.as_ref();
@@ -130,9 +130,8 @@ pub(crate) fn keep_out(stanza: &Stanza, account: AccountView<'_>) -> Verdict {
         Kind::Message(_) if is_from_room() => Verdict::Ignore,
         Kind::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
         Kind::Iq(_) if stanza.is_request() => unavailable(),
-        // Presence and answers. Of messages: an error in answer to one occupant would put the account
-        // out of the whole room, and a headline for somebody who is offline vanishes too (RFC 6121
-        // §8.5.2.2).
+        // Drop presence, replies and the other messages. An error in reply to one occupant would remove the account
+        // from the room, and a headline to an offline user is dropped too (RFC 6121 §8.5.2.2).
         _ => Verdict::Ignore,
     }
 }
@@ -141,7 +140,7 @@ fn unavailable() -> Verdict {
     Verdict::Refuse(Condition::ServiceUnavailable.into())
 }
 
-/// The error for whoever writes to somebody that is blocked; the type is that of the example in §3.3.
+/// The error for a stanza sent to a blocked address. Its type follows the example in §3.3.
 fn blocked() -> StanzaError {
     StanzaError {
         error_type: rookery_stanza::ErrorType::Cancel,

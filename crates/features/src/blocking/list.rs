@@ -1,4 +1,4 @@
-//! The addresses that an account blocks, and which others they cover (§6).
+//! An account's block list and its JID matching rules (§6).
 
 use std::collections::BTreeSet;
 
@@ -7,29 +7,29 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
 
-/// The kind of the records: one for each address, which is its name.
+/// Record kind. There is one record per blocked address, named by the address.
 const KIND: &str = "blocking";
 
-/// Whom an account keeps out.
+/// The addresses that an account blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockList {
     jids: BTreeSet<Jid>,
 }
 
-/// The record of an address that is blocked. There is nothing more to say about it.
-struct Blocked;
+/// The record of a blocked address. It has no body.
+struct BlockedRecord;
 
-/// The record that puts an address on the list.
+/// Builds the write that adds an address to the list.
 pub(crate) fn put(jid: &Jid) -> DataWrite {
     DataWrite::Put {
         kind: KIND,
         name: jid.to_string(),
-        value: Blocked.to_record(),
+        value: BlockedRecord.to_record(),
         terms: Vec::new(),
     }
 }
 
-/// Takes an address from the list.
+/// Builds the write that removes an address from the list.
 pub(crate) fn remove(jid: &Jid) -> DataWrite {
     DataWrite::Remove {
         kind: KIND,
@@ -37,13 +37,13 @@ pub(crate) fn remove(jid: &Jid) -> DataWrite {
     }
 }
 
-/// Takes all addresses from the list.
+/// Builds the write that clears the list.
 pub(super) fn clear() -> DataWrite {
     DataWrite::Clear { kind: KIND }
 }
 
-/// Whether an address is one of the account's, or its own server. Nobody can keep out oneself (§5, note),
-/// nor whoever speaks for the account.
+/// Whether an address belongs to the account or is its server. Neither can be blocked: not the account itself (§5,
+/// note), nor the server that acts for it.
 pub(crate) fn is_own(account: &BareJid, jid: &Jid) -> bool {
     jid.bare_str() == account.as_str() || jid.bare_str() == account.domain()
 }
@@ -51,8 +51,8 @@ pub(crate) fn is_own(account: &BareJid, jid: &Jid) -> bool {
 // === impl BlockList ===
 
 impl BlockList {
-    /// Whether the address is covered: named itself, or by its bare address, or by its domain (§6). An
-    /// address with a resource on the list covers that resource only.
+    /// Whether the list contains the address, its bare JID or its domain (§6). An entry with a resource matches
+    /// only that resource.
     pub(crate) fn blocks(&self, jid: &Jid) -> bool {
         let named = |text: &str| self.jids.contains(text);
         named(jid.as_str()) || named(jid.bare_str()) || named(jid.domain())
@@ -62,7 +62,7 @@ impl BlockList {
         self.jids.iter()
     }
 
-    /// Whether it is on the list itself.
+    /// Whether exactly this address is on the list.
     pub(crate) fn contains(&self, jid: &Jid) -> bool {
         self.jids.contains(jid)
     }
@@ -75,12 +75,12 @@ impl BlockList {
         self.jids.is_empty()
     }
 
-    /// Whether it is new on the list.
+    /// Adds an address and returns whether it is new.
     pub(super) fn insert(&mut self, jid: Jid) -> bool {
         self.jids.insert(jid)
     }
 
-    /// Whether it was on the list.
+    /// Removes an address and returns whether it was on the list.
     pub(super) fn remove(&mut self, jid: &Jid) -> bool {
         self.jids.remove(jid)
     }
@@ -103,9 +103,9 @@ impl AccountData for BlockList {
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
         let read = |datum: &Datum| {
-            Blocked::from_record(&datum.value)?;
+            BlockedRecord::from_record(&datum.value)?;
             let corrupt =
-                |_| StoreError::Corrupt(format!("{}: its name is no address", Blocked::NAME));
+                |_| StoreError::Corrupt(format!("{}: the record name is not a valid JID", BlockedRecord::NAME));
             Jid::parse(&datum.name).map_err(corrupt)
         };
         let jids: BTreeSet<Jid> = records.iter().map(read).collect::<Result<_, _>>()?;
@@ -115,7 +115,7 @@ impl AccountData for BlockList {
 
 // === impl Blocked ===
 
-impl Record for Blocked {
+impl Record for BlockedRecord {
     const NAME: &'static str = "blocked address";
     const VERSION: u32 = 1;
 

@@ -1,7 +1,7 @@
 //! XEP-0191: Blocking Command.
 //!
-//! The list of an account is kept in memory at its home, where `filter.rs` asks it about every stanza. The
-//! requests of this file change it: the store first, then the list, then whoever shall know.
+//! The account's home keeps the list in memory, and `filter.rs` checks every stanza against it. The handlers here
+//! update the store first, then the list in memory, and then send notifications.
 
 pub(crate) mod filter;
 mod list;
@@ -27,23 +27,23 @@ pub(crate) use self::list::{BlockList, is_own, put, remove};
 use self::request::{Block, GetList, Unblock, block_push, list_element, unblock_push};
 use crate::privacy_lists::{self, changed_push, contact_changed};
 use crate::reports::Reports;
-use crate::{ConfigError, Parts};
+use crate::{ConfigError, FeatureContext};
 use rookery_storage::records::AccountRecords;
 
-/// The namespace of the requests, which is also the feature and what sessions follow.
+/// The request namespace, which is also the disco feature and the topic that sessions follow.
 const NAMESPACE: &str = "urn:xmpp:blocking";
 
-/// `[features.blocking]`: whom accounts keep out (XEP-0191).
+/// `[features.blocking]`: per-account block lists (XEP-0191).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most addresses that one account may block; a request for more gets `resource-constraint`. Lists
-    /// of accounts that are in use are held in memory.
+    /// Maximum number of addresses that one account may block. A request for more gets `resource-constraint`. The
+    /// lists of active accounts are held in memory.
     pub max_items: usize,
 }
 
-/// Keeps block lists, and keeps out whom they name.
+/// Stores and enforces block lists.
 #[derive(Debug)]
 pub struct Blocking {
     list: ListHandler,
@@ -52,7 +52,7 @@ pub struct Blocking {
     filter: Filter,
 }
 
-/// Tells the list (§3.2).
+/// Returns the list (§3.2).
 #[derive(Debug)]
 struct ListHandler;
 
@@ -64,7 +64,7 @@ struct BlockHandler {
     reports: Reports,
 }
 
-/// Takes from the list (§3.4, §3.5).
+/// Removes from the list (§3.4, §3.5).
 #[derive(Debug)]
 struct UnblockHandler {
     records: AccountRecords,
@@ -93,12 +93,12 @@ impl Config {
 // === impl Blocking ===
 
 impl Blocking {
-    /// Blocking whose reports (XEP-0377) go to `reports`.
+    /// Creates the feature. Spam and abuse reports (XEP-0377) go to `reports`.
     pub(crate) fn new(
         settings: &Settings<crate::Config>,
         records: &AccountRecords,
         reports: Reports,
-        parts: &Parts,
+        parts: &FeatureContext,
     ) -> Self {
         Self {
             list: ListHandler,
@@ -127,7 +127,7 @@ impl Feature for Blocking {
                 title: "Blocking Command",
                 version: "1.3",
                 status: Status::Complete,
-                note: "Neither the account itself nor its own server can be kept out.",
+                note: "An account cannot block itself or its own server.",
             }],
             host_features: &[NAMESPACE],
             ..Spec::EMPTY
@@ -149,7 +149,7 @@ impl IqHandler for ListHandler {
     type Request = GetList;
     const SCOPE: Scope = SCOPE;
 
-    /// §3.2. The session that asks is told of changes from now on (§3.3).
+    /// Returns the list (§3.2) and subscribes the requesting session to pushes (§3.3).
     fn handle(&self, GetList: GetList, context: IqContext<'_>) -> Answer {
         let list = list_element(context.account.kept.get::<BlockList>());
         let outcome = Outcome {
@@ -191,7 +191,7 @@ impl IqHandler for BlockHandler {
             then.extend(told);
             let reported = items.iter().filter_map(request::Item::reported);
             then.extend(reports.process(&account, reported));
-            // Whoever is kept out is told first, while presence still passes.
+            // Send unavailable presence first, before the new list would block it.
             Ok(Outcome {
                 answer: Ok(None),
                 before: vec![Order::Hide(hidden), Order::Keep(Keep::new(Some(after)))],
@@ -206,7 +206,7 @@ impl IqHandler for UnblockHandler {
     type Request = Unblock;
     const SCOPE: Scope = SCOPE;
 
-    /// §3.4, and §3.5 when the request names nobody. To take out who is not on the list is no error.
+    /// Unblocks the given addresses (§3.4), or all if there are none (§3.5). Unlisted addresses are ignored.
     fn handle(&self, Unblock(items): Unblock, context: IqContext<'_>) -> Answer {
         let account = context.account.jid.clone();
         let before = kept_list(context.account.kept);
@@ -242,8 +242,7 @@ impl IqHandler for UnblockHandler {
     }
 }
 
-/// What sessions that follow the block list are told when it changed in another way than by its requests
-/// (§5): whom it names now, and whom it does not any more.
+/// Builds the block and unblock pushes for a change made through privacy lists (§5).
 pub(crate) fn changed_pushes(blocked: &[Jid], unblocked: &[Jid]) -> Vec<Order> {
     let block = (!blocked.is_empty()).then(|| push(block_push(blocked)));
     let unblock = (!unblocked.is_empty()).then(|| push(unblock_push(unblocked)));
@@ -254,7 +253,7 @@ fn kept_list(kept: &FeatureState) -> BlockList {
     kept.get().cloned().unwrap_or_default()
 }
 
-/// What all sessions that asked for the list are told (§3.3).
+/// Builds a push to all sessions that requested the list (§3.3).
 fn push(payload: Element) -> Order {
     Order::Push {
         topic: NAMESPACE,
@@ -267,8 +266,8 @@ fn ordered(change: impl Future<Output = Result<Outcome, StanzaError>> + Send + '
     Answer::Ordered(outcome.boxed())
 }
 
-/// What the available resources of the account learn of its contacts: that one who is blocked now is unavailable (XEP-0016
-/// §2.10), and what the presence is of one who is not any more.
+/// Updates the account's available resources: newly blocked contacts become unavailable (XEP-0016 §2.10), and
+/// unblocked contacts are probed.
 fn contacts_changed(account: AccountView<'_>, before: &BlockList, after: &BlockList) -> Vec<Order> {
     let mut contacts = account.roster.subscriptions();
     contacts.retain(|contact| before.blocks(contact) != after.blocks(contact));
@@ -281,8 +280,8 @@ fn contacts_changed(account: AccountView<'_>, before: &BlockList, after: &BlockL
     orders
 }
 
-/// Whose view of the account changes with these items: not the account's own, nor that of anybody who is
-/// kept out by the rest of the list.
+/// Returns the items whose view of the account's presence changes. Excludes the account itself and addresses that
+/// the rest of the list blocks.
 fn audience(account: &BareJid, items: &[Jid], rest: &BlockList) -> Vec<Jid> {
     let others = items
         .iter()

@@ -1,4 +1,4 @@
-//! What clients ask for, and what they are told (§3.2 to §3.5).
+//! Blocking requests, replies and pushes (§3.2 to §3.5).
 
 use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::{Condition, Jid, StanzaError};
@@ -8,13 +8,13 @@ use super::NAMESPACE;
 use super::list::BlockList;
 use crate::reports;
 
-/// `<blocklist/>`: the list.
+/// `<blocklist/>`: requests the list.
 pub(super) struct GetList;
 
-/// `<block/>`: these shall be kept out.
+/// `<block/>`: the addresses to block.
 pub(super) struct Block(pub(super) Vec<Item>);
 
-/// `<unblock/>`: these shall be let in again; all, if there are none.
+/// `<unblock/>`: the addresses to unblock. Empty means all.
 pub(super) struct Unblock(pub(super) Vec<Jid>);
 
 /// An address to be blocked, perhaps with a report (XEP-0377 §6).
@@ -94,12 +94,12 @@ pub(super) fn list_element(list: Option<&BlockList>) -> Element {
     )
 }
 
-/// §3.3: what was blocked.
+/// Builds the push for blocked addresses (§3.3).
 pub(super) fn block_push(jids: &[Jid]) -> Element {
     with_items("block", jids.iter().map(item))
 }
 
-/// §3.4, §3.5: what was let in; none stands for all.
+/// Builds the push for unblocked addresses (§3.4). Empty means all (§3.5).
 pub(super) fn unblock_push(jids: &[Jid]) -> Element {
     with_items("unblock", jids.iter().map(item))
 }

@@ -68,7 +68,7 @@ fn pushed(orders: &[Order]) -> Element {
     payload.unwrap()
 }
 
-/// What becomes of a stanza from this address, and of one to it.
+/// The verdicts for a stanza from this address and for one to it.
 fn inbound(scene: &Scene, from: &str, stanza: &str) -> Verdict {
     let stanza = stanza.replacen(' ', &format!(" from='{from}' to='juliet@montague.lit' "), 1);
     scene.inbound(&stanza).0

@@ -1,4 +1,4 @@
-//! XEP-0115 §4: what a presence says about the client that sent it.
+//! XEP-0115 §4: the capabilities that a client announces in its presence.
 
 use std::fmt;
 
@@ -7,10 +7,10 @@ use rookery_xml::Element;
 
 use super::verification::Algorithm;
 
-/// The most bytes of each attribute. An announcement with a longer one is none.
+/// Maximum attribute length. An announcement with a longer attribute is ignored.
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
 
-/// A `<c/>` that says something.
+/// A valid `<c/>` element.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     /// The hash function; without one this is the legacy format (§13).
@@ -21,10 +21,10 @@ pub(super) struct Announcement {
     pub(super) ext: Box<str>,
 }
 
-/// A verification string that can be computed from an answer: it stands for the same features, whoever
-/// announces it.
+/// Cache key: a verification string that can be checked against a disco#info reply, and so stands for the same
+/// features for every client.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key {
+pub(super) struct CapsKey {
     pub(super) algorithm: Algorithm,
     pub(super) ver: Box<str>,
 }
@@ -32,8 +32,8 @@ pub(super) struct Key {
 // === impl Announcement ===
 
 impl Announcement {
-    /// What a presence announces. `None`: nothing that could be asked about; that does not take back what
-    /// was announced before (§8.4).
+    /// Parses the announcement in a presence. `None` if there is no usable one, which does not withdraw an earlier
+    /// announcement (§8.4).
     pub(super) fn of(presence: &Stanza) -> Option<Self> {
         let caps = presence.child("c", ns::CAPS).ok()??;
         let attribute = |name| caps.attribute(name).filter(|value| !value.is_empty());
@@ -56,16 +56,16 @@ impl Announcement {
             .all(|value| value.len() <= MAX_ATTRIBUTE_BYTES)
     }
 
-    /// What its answer can be verified by. There is nothing for hash functions that are not known (§5.4,
-    /// step 2), and in the legacy format.
-    pub(super) fn key(&self) -> Option<Key> {
+    /// Returns the key for verifying the reply. `None` for unknown hash functions (§5.4, step 2) and for the legacy
+    /// format.
+    pub(super) fn key(&self) -> Option<CapsKey> {
         let algorithm = Algorithm::named(self.hash.as_deref()?)?;
         let ver = self.ver.clone();
-        Some(Key { algorithm, ver })
+        Some(CapsKey { algorithm, ver })
     }
 
-    /// What the client is asked (§6.2). The `ver` of the legacy format means nothing to us: the client is
-    /// asked about itself as a whole (XEP-0030 §3.1).
+    /// Builds the disco#info query for the client (§6.2). A legacy `ver` cannot be verified, so that query has no
+    /// node (XEP-0030 §3.1).
     pub(super) fn question(&self) -> Element {
         let query = Element::new("query", ns::DISCO_INFO);
         match self.hash {
@@ -75,7 +75,7 @@ impl Announcement {
     }
 }
 
-/// The tag of the question about it.
+/// Formats the tag that matches a disco#info reply to this announcement.
 impl fmt::Display for Announcement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

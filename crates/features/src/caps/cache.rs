@@ -1,4 +1,4 @@
-//! XEP-0115 §8.2: what was verified once, for all clients that announce the same.
+//! XEP-0115 §8.2: cache of verified capabilities, shared by all clients that announce the same hash.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -6,18 +6,18 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
 
-use super::announcement::Key;
+use super::announcement::CapsKey;
 use super::capabilities::Capabilities;
 
-/// What is taken up for an entry beside its texts, roughly.
+/// Approximate memory overhead of an entry, excluding its strings.
 const ENTRY_BYTES: usize = 256;
 
-/// What was verified, for all accounts of a node. When it is full, what was not asked for the longest is
-/// forgotten: the next client that announces it will be asked.
+/// Node-wide LRU cache of verified capabilities. After an eviction, the next client that announces the hash is
+/// queried again.
 #[derive(Debug)]
 pub(super) struct Cache {
     max_bytes: usize,
-    recent: Mutex<Recent>,
+    recent: Mutex<LruEntries>,
     lookups: CounterFamily<Lookup>,
     entries: Gauge,
     bytes: Gauge,
@@ -25,21 +25,21 @@ pub(super) struct Cache {
 }
 
 label! {
-    /// What came of looking for what a client announces.
+    /// Result of a cache lookup.
     enum Lookup("result") {
-        /// It is there.
+        /// The hash is cached.
         Hit = "hit",
-        /// It is not; the client is asked.
+        /// The hash is not cached, so the client is queried.
         Miss = "miss",
     }
 }
 
-/// Entries, by when they were used.
+/// Cache entries in least-recently-used order.
 #[derive(Debug, Default)]
-struct Recent {
-    entries: HashMap<Key, Entry>,
+struct LruEntries {
+    entries: HashMap<CapsKey, Entry>,
     /// The keys by their last use.
-    order: BTreeMap<u64, Key>,
+    order: BTreeMap<u64, CapsKey>,
     uses: u64,
     bytes: usize,
 }
@@ -60,33 +60,33 @@ impl Cache {
             recent: Mutex::default(),
             lookups: metrics.counters(
                 "capabilities_lookups_total",
-                "How often is it known already what a client announces?",
+                "Lookups in the entity capabilities cache, by result.",
             ),
             entries: metrics.gauge(
                 "capabilities_cached",
-                "For how many announcements of clients is it known what they stand for?",
+                "Entries in the entity capabilities cache.",
             ),
             bytes: metrics.gauge(
                 "capabilities_cached_bytes",
-                "How much memory do they take, roughly?",
+                "Approximate memory used by the entity capabilities cache.",
             ),
             evictions: metrics.counter(
                 "capabilities_evicted_total",
-                "How many of them were forgotten, since there were too many?",
+                "Entries evicted from the entity capabilities cache because it was full.",
             ),
         }
     }
 
-    /// What is known of clients that announce this.
-    pub(super) fn get(&self, key: &Key) -> Option<Arc<Capabilities>> {
+    /// Looks up the capabilities for a hash.
+    pub(super) fn get(&self, key: &CapsKey) -> Option<Arc<Capabilities>> {
         let found = self.recent.lock().get(key);
         let result = found.as_ref().map_or(Lookup::Miss, |_| Lookup::Hit);
         self.lookups.of(result).increment();
         found
     }
 
-    /// Keeps what has been verified, and gives it, or what was there: the same.
-    pub(super) fn keep(&self, key: Key, verified: Capabilities) -> Arc<Capabilities> {
+    /// Caches verified capabilities and returns the shared entry, which may already exist.
+    pub(super) fn keep(&self, key: CapsKey, verified: Capabilities) -> Arc<Capabilities> {
         let mut recent = self.recent.lock();
         if let Some(known) = recent.get(&key) {
             return known;
@@ -104,8 +104,8 @@ impl Cache {
 
 // === impl Recent ===
 
-impl Recent {
-    fn get(&mut self, key: &Key) -> Option<Arc<Capabilities>> {
+impl LruEntries {
+    fn get(&mut self, key: &CapsKey) -> Option<Arc<Capabilities>> {
         let entry = self.entries.get_mut(key)?;
         self.uses += 1;
         if let Some(key) = self.order.remove(&entry.used) {
@@ -115,8 +115,8 @@ impl Recent {
         Some(entry.capabilities.clone())
     }
 
-    /// Adds one that is not there.
-    fn add(&mut self, key: Key, capabilities: Arc<Capabilities>) {
+    /// Inserts an entry that is not yet cached.
+    fn add(&mut self, key: CapsKey, capabilities: Arc<Capabilities>) {
         self.uses += 1;
         let used = self.uses;
         let bytes = ENTRY_BYTES + 2 * key.ver.len() + capabilities.size();
@@ -130,7 +130,7 @@ impl Recent {
         self.entries.insert(key, entry);
     }
 
-    /// Forgets until no more bytes are taken than these; how many.
+    /// Evicts entries until the cache fits in `max_bytes`, and returns how many.
     fn shrink(&mut self, max_bytes: usize) -> u64 {
         let mut forgotten = 0;
         while self.bytes > max_bytes
@@ -153,8 +153,8 @@ mod tests {
     use super::super::verification::Algorithm;
     use super::*;
 
-    fn key(name: u8) -> Key {
-        Key {
+    fn key(name: u8) -> CapsKey {
+        CapsKey {
             algorithm: Algorithm::Sha1,
             ver: name.to_string().into(),
         }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     proptest! {
-        /// The same as a list in the order of use, of which the beginning is cut off.
+        /// The cache behaves like a list in order of use that is truncated at the front.
         #[test]
         fn what_was_not_used_for_the_longest_is_forgotten(
             steps in prop::collection::vec((any::<bool>(), 0_u8..12), 0..200),
@@ -195,8 +195,8 @@ mod tests {
                     prop_assert_eq!(cache.get(&key(name)).is_some(), was_there);
                 }
                 let recent = cache.recent.lock();
-                let order: Vec<&Key> = recent.order.values().collect();
-                let expected: Vec<Key> = list.iter().copied().map(key).collect();
+                let order: Vec<&CapsKey> = recent.order.values().collect();
+                let expected: Vec<CapsKey> = list.iter().copied().map(key).collect();
                 prop_assert_eq!(order, expected.iter().collect::<Vec<_>>());
                 prop_assert_eq!(recent.entries.len(), list.len());
                 prop_assert!(recent.bytes <= max_bytes);

@@ -1,4 +1,4 @@
-//! What clients can do, by session: for features that want to know (XEP-0115 §8.2, XEP-0163 §4.2).
+//! Per-session client capabilities, for use by other features (XEP-0115 §8.2, XEP-0163 §4.2).
 
 use std::sync::Arc;
 
@@ -7,47 +7,47 @@ use rookery_stanza::Jid;
 
 use super::announcement::Announcement;
 
-/// What a client can do, in its own words.
+/// The disco features that a client reports.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Sorted, each once.
+    /// Sorted and deduplicated.
     features: Box<[Box<str>]>,
 }
 
-/// What is known of the available sessions of an account that announced something.
+/// Capabilities of an account's available sessions that made an announcement.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sessions {
-    list: Vec<Arc<Known>>,
+pub(super) struct CapsBySession {
+    list: Vec<Arc<SessionCaps>>,
 }
 
-/// What is known of one.
+/// The announcement and capabilities of one session.
 #[derive(Debug)]
-pub(super) struct Known {
+pub(super) struct SessionCaps {
     pub(super) session: Jid,
     pub(super) announcement: Announcement,
-    /// What that means. `None` as long as its client has not answered, or when its answer was no good.
+    /// `None` until the client replies, or if its reply was invalid.
     pub(super) capabilities: Option<Arc<Capabilities>>,
-    /// What its client could do by its announcement before, until it is known what this one means.
+    /// Capabilities of the previous announcement, kept until the current one is resolved.
     pub(super) earlier: Option<Arc<Capabilities>>,
 }
 
-/// What the client of an available session of the account can do. `None`: it does not say, it has not
-/// answered yet, or its answer was not what it announced.
+/// Returns the capabilities of an available session. `None` if the client announced none, has not replied yet, or
+/// sent a reply that does not match its announcement.
 pub fn of_session<'a>(account: AccountView<'a>, session: &Jid) -> Option<&'a Capabilities> {
-    let known = account.kept.get::<Sessions>()?.get(session)?;
+    let known = account.kept.get::<CapsBySession>()?.get(session)?;
     known.capabilities.as_deref()
 }
 
 // === impl Capabilities ===
 
 impl Capabilities {
-    /// Whether it has this feature.
+    /// Whether the client supports this feature.
     pub fn has(&self, feature: &str) -> bool {
         let found = self.features.binary_search_by(|have| (**have).cmp(feature));
         found.is_ok()
     }
 
-    /// Whether it wants to be notified about a node (XEP-0163 §4.2, XEP-0060 §9.2).
+    /// Whether the client wants notifications for a node (XEP-0163 §4.2, XEP-0060 §9.2).
     pub fn wants_notifications(&self, node: &str) -> bool {
         let wanted = || node.bytes().chain(*b"+notify");
         let found = self
@@ -56,12 +56,12 @@ impl Capabilities {
         found.is_ok()
     }
 
-    /// All features, in the order of their octets.
+    /// All features, in byte order.
     pub fn features(&self) -> impl Iterator<Item = &str> {
         self.features.iter().map(|feature| &**feature)
     }
 
-    /// The bytes that it takes in memory, roughly.
+    /// Approximate size in memory, in bytes.
     pub(super) fn size(&self) -> usize {
         let each = 2 * size_of::<Box<str>>();
         let texts = self.features.iter().map(|feature| each + feature.len());
@@ -81,8 +81,8 @@ impl<'a> FromIterator<&'a str> for Capabilities {
 
 // === impl Known ===
 
-impl Known {
-    /// What was known last of what its client can do.
+impl SessionCaps {
+    /// The most recent capabilities known for the session.
     pub(super) fn latest(&self) -> Option<&Arc<Capabilities>> {
         self.capabilities.as_ref().or(self.earlier.as_ref())
     }
@@ -90,23 +90,23 @@ impl Known {
 
 // === impl Sessions ===
 
-impl Sessions {
-    pub(super) fn get(&self, session: &Jid) -> Option<&Known> {
+impl CapsBySession {
+    pub(super) fn get(&self, session: &Jid) -> Option<&SessionCaps> {
         let mut list = self.list.iter();
         list.find(|known| known.session == *session)
             .map(|known| &**known)
     }
 
-    /// The same, with this about a session.
+    /// Returns a copy with the session's entry replaced.
     pub(super) fn with(
         &self,
         session: &Jid,
         announcement: Announcement,
         capabilities: Option<Arc<Capabilities>>,
     ) -> Self {
-        let earlier = self.get(session).and_then(Known::latest).cloned();
+        let earlier = self.get(session).and_then(SessionCaps::latest).cloned();
         let mut sessions = self.without(session);
-        sessions.list.push(Arc::new(Known {
+        sessions.list.push(Arc::new(SessionCaps {
             session: session.clone(),
             announcement,
             earlier: earlier.filter(|_| capabilities.is_none()),
@@ -115,7 +115,7 @@ impl Sessions {
         sessions
     }
 
-    /// The same, with nothing about a session.
+    /// Returns a copy without the session's entry.
     pub(super) fn without(&self, session: &Jid) -> Self {
         let others = self.list.iter().filter(|known| known.session != *session);
         Self {
@@ -123,18 +123,18 @@ impl Sessions {
         }
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Known> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SessionCaps> {
         self.list.iter().map(|known| &**known)
     }
 
-    /// `None` when nothing is known of any session.
+    /// Returns `None` if there are no entries.
     pub(super) fn unless_empty(self) -> Option<Self> {
         (!self.list.is_empty()).then_some(self)
     }
 }
 
-impl FromIterator<Known> for Sessions {
-    fn from_iter<T: IntoIterator<Item = Known>>(sessions: T) -> Self {
+impl FromIterator<SessionCaps> for CapsBySession {
+    fn from_iter<T: IntoIterator<Item = SessionCaps>>(sessions: T) -> Self {
         let list = sessions.into_iter().map(Arc::new).collect();
         Self { list }
     }

@@ -1,5 +1,5 @@
-//! The clients of contacts on other servers that are online. Only a client's initial presence, or a new announcement, brings it the
-//! last PEP items (XEP-0163 §4.3.3).
+//! Tracks the online clients of remote contacts, so that only initial presence or a new announcement triggers
+//! delivery of the last PEP items (XEP-0163 §4.3.3).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use rookery_storage::record::{Record, RecordError};
 
 use super::announcement::Announcement;
 
-/// The most clients that one account remembers. A client that is forgotten gets the last items once more.
+/// Maximum number of clients tracked per account. An evicted client gets the last items again.
 const MAX_CLIENTS: usize = 512;
 
 /// Clients with their announcements, oldest first.

@@ -1,8 +1,8 @@
 //! XEP-0115: Entity Capabilities.
 //!
-//! Clients announce in their presence what they can do, by a hash. Each kind of client is asked once what
-//! that is (`discovery.rs`), so that other features can look it up: [`of_session`]. The server announces its
-//! own capabilities in the stream features (`own.rs`). Presence passes on as it came.
+//! Clients announce a hash of their features in their presence. The server queries one client per hash
+//! (`discovery`), and other features look the result up with [`of_session`]. The server announces its own
+//! capabilities in the stream features (`own.rs`). Presence is forwarded unchanged.
 
 mod announcement;
 mod cache;
@@ -21,25 +21,24 @@ use rookery_storage::record::Record;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::capabilities::Sessions;
+use self::capabilities::CapsBySession;
 pub use self::capabilities::{Capabilities, of_session};
 use self::contacts::ContactClients;
 pub(crate) use self::contacts::knows_contact;
 use self::discovery::Discovery;
 use self::own::OwnCapabilities;
 pub(crate) use self::own::node;
-use crate::{ConfigError, Parts};
+use crate::{ConfigError, FeatureContext};
 
-/// The least bytes that there can be for what was verified: the largest answer fits.
+/// Minimum cache size: the largest accepted reply must fit.
 const MIN_CACHE_BYTES: usize = 64 * 1024;
 
-/// `[features.caps]`: what clients can do (XEP-0115).
+/// `[features.caps]`: discovery of client capabilities (XEP-0115).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The most bytes, roughly, that are used to remember what each kind of client can do; a kind takes some
-    /// 4000. When there are more, what was not needed for the longest is forgotten, and the next client of
-    /// its kind is asked again.
+    /// Approximate size limit of the capabilities cache, in bytes. Each kind of client takes about 4000. When the
+    /// cache is full, the least recently used entry is evicted and the next client of that kind is queried again.
     pub cache_bytes: usize,
 }
 
@@ -73,8 +72,8 @@ impl Config {
 // === impl Caps ===
 
 impl Caps {
-    /// Knows no client yet.
-    pub(crate) fn new(config: &Config, parts: &Parts) -> Self {
+    /// Creates the feature with an empty cache.
+    pub(crate) fn new(config: &Config, parts: &FeatureContext) -> Self {
         let discovery = Discovery::new(config.cache_bytes, &parts.metrics);
         Self { discovery }
     }
@@ -92,8 +91,7 @@ impl Feature for Caps {
                 title: "Entity Capabilities",
                 version: "1.6.0",
                 status: Status::Complete,
-                note: "The optional caps optimization (§8.4) is left out. An answer that others could give for \
-                    the same hash with other features is believed of one session only.",
+                note: "Without the optional caps optimization (§8.4). A reply whose hash could also stand for other features is trusted for that session only.",
             }],
             host_features: &[ns::CAPS],
             ..Spec::EMPTY
@@ -103,7 +101,7 @@ impl Feature for Caps {
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.stream_feature(OwnCapabilities);
         let cache = self.discovery.cache();
-        registry.session_data(move |record| Ok(Sessions::from_record(record)?.shared_with(&cache)));
+        registry.session_data(move |record| Ok(CapsBySession::from_record(record)?.shared_with(&cache)));
         registry.session_data(ContactClients::from_record);
         registry.session_events(self.discovery);
     }

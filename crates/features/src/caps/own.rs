@@ -1,4 +1,4 @@
-//! XEP-0115 §6.3: the capabilities of the server itself. Clients that know them already need not ask.
+//! XEP-0115 §6.3: the server's own capabilities, which save clients a disco#info query.
 
 use rookery_extension::{Features, Host, Stage, StreamFeature};
 use rookery_stanza::ns;
@@ -10,7 +10,7 @@ use crate::disco::info;
 /// Identifies the software (§4).
 pub(super) const SOFTWARE: &str = "urn:uuid:6d7f0f6e-3c07-4b51-9d0c-7a1f5e2b8c44";
 
-/// Announces them in the stream features.
+/// Announces the server's capabilities in the stream features.
 #[derive(Debug)]
 pub(super) struct OwnCapabilities;
 
@@ -29,12 +29,12 @@ impl StreamFeature for OwnCapabilities {
     }
 }
 
-/// The node under which exactly this answer to disco#info can be asked for (§6.2).
+/// Returns the caps node that identifies this disco#info reply (§6.2).
 pub(crate) fn node(info: &Element) -> String {
     format!("{SOFTWARE}#{}", verification_string(info))
 }
 
-/// With the hash function that everybody has (§9.1).
+/// Computes the verification string with SHA-1, which all clients support (§9.1).
 pub(super) fn verification_string(info: &Element) -> String {
     Info::read(info).verification_string(Algorithm::Sha1)
 }

@@ -1,4 +1,4 @@
-//! What is known of sessions, written down for another node.
+//! Serialises session capabilities for handover to another node.
 
 use std::sync::Arc;
 
@@ -9,16 +9,16 @@ use rookery_storage::record::{Record, RecordError};
 
 use super::announcement::Announcement;
 use super::cache::Cache;
-use super::capabilities::{Capabilities, Known, Sessions};
+use super::capabilities::{Capabilities, SessionCaps, CapsBySession};
 
 #[derive(Clone, PartialEq, Message)]
 struct SessionsMessage {
     #[prost(message, repeated, tag = "1")]
-    sessions: Vec<KnownMessage>,
+    sessions: Vec<SessionCapsMessage>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct KnownMessage {
+struct SessionCapsMessage {
     #[prost(string, tag = "1")]
     session: String,
     #[prost(string, optional, tag = "2")]
@@ -29,7 +29,7 @@ struct KnownMessage {
     ver: String,
     #[prost(string, tag = "5")]
     ext: String,
-    /// Whether it is known what that means.
+    /// Whether the announcement is resolved, so that `features` is valid.
     #[prost(bool, tag = "6")]
     is_known: bool,
     #[prost(string, repeated, tag = "7")]
@@ -38,30 +38,30 @@ struct KnownMessage {
 
 // === impl Sessions ===
 
-impl Record for Sessions {
+impl Record for CapsBySession {
     const NAME: &'static str = "capabilities of clients";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let sessions = self.iter().map(KnownMessage::from).collect();
+        let sessions = self.iter().map(SessionCapsMessage::from).collect();
         SessionsMessage { sessions }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let sessions = SessionsMessage::decode(body)?.sessions.into_iter();
-        sessions.map(Known::try_from).collect()
+        sessions.map(SessionCaps::try_from).collect()
     }
 }
 
-impl SessionData for Sessions {}
+impl SessionData for CapsBySession {}
 
-impl Sessions {
-    /// The same. What is in the cache as well is in memory once.
+impl CapsBySession {
+    /// Replaces each entry's capabilities by the cache's equal copy, to save memory.
     pub(super) fn shared_with(self, cache: &Cache) -> Self {
         let known = self.iter().map(|known| {
             let cached = known.announcement.key().and_then(|key| cache.get(&key));
             let is_same = |cached: &Arc<Capabilities>| known.capabilities.as_ref() == Some(cached);
-            Known {
+            SessionCaps {
                 session: known.session.clone(),
                 announcement: known.announcement.clone(),
                 capabilities: cached
@@ -76,8 +76,8 @@ impl Sessions {
 
 // === impl From ===
 
-impl From<&Known> for KnownMessage {
-    fn from(known: &Known) -> Self {
+impl From<&SessionCaps> for SessionCapsMessage {
+    fn from(known: &SessionCaps) -> Self {
         let Announcement {
             hash,
             node,
@@ -97,15 +97,15 @@ impl From<&Known> for KnownMessage {
     }
 }
 
-impl TryFrom<KnownMessage> for Known {
+impl TryFrom<SessionCapsMessage> for SessionCaps {
     type Error = RecordError;
 
-    fn try_from(message: KnownMessage) -> Result<Self, RecordError> {
+    fn try_from(message: SessionCapsMessage) -> Result<Self, RecordError> {
         let features = message.features.iter().map(String::as_str);
         let capabilities = message.is_known.then(|| Arc::new(features.collect()));
         Ok(Self {
             session: Jid::parse(&message.session)
-                .map_err(|_| RecordError::Field("a session has no address"))?,
+                .map_err(|_| RecordError::Field("invalid session JID"))?,
             announcement: Announcement {
                 hash: message.hash.map(Into::into),
                 node: message.node.into(),
@@ -128,7 +128,7 @@ mod tests {
         \x0a\x1c\x0a\x05a@b/c\x12\x05sha-1\x1a\x01n\x22\x01v\x30\x01\x3a\x01x\x3a\x01y\
         \x0a\x0d\x0a\x05a@b/d\x1a\x01n\x22\x01v";
 
-    fn sessions() -> Sessions {
+    fn sessions() -> CapsBySession {
         let announcement = |hash: Option<&str>| Announcement {
             hash: hash.map(Into::into),
             node: "n".into(),
@@ -136,7 +136,7 @@ mod tests {
             ext: "".into(),
         };
         let can = Arc::new(["y", "x"].into_iter().collect());
-        Sessions::default()
+        CapsBySession::default()
             .with(
                 &Jid::parse("a@b/c").unwrap(),
                 announcement(Some("sha-1")),
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         assert_eq!(sessions().to_record(), GOLDEN);
-        let read = Sessions::from_record(GOLDEN).unwrap();
+        let read = CapsBySession::from_record(GOLDEN).unwrap();
         assert_eq!(read.to_record(), GOLDEN);
         let known = read.get(&Jid::parse("a@b/c").unwrap()).unwrap();
         assert!(known.capabilities.as_ref().unwrap().has("x"));
@@ -157,8 +157,8 @@ mod tests {
     #[test]
     fn what_many_clients_can_do_is_in_memory_once() {
         let cache = Cache::new(1_000_000, &Registry::default());
-        let read = || Sessions::from_record(GOLDEN).unwrap();
-        let capabilities = |sessions: Sessions| {
+        let read = || CapsBySession::from_record(GOLDEN).unwrap();
+        let capabilities = |sessions: CapsBySession| {
             let known = sessions.get(&Jid::parse("a@b/c").unwrap()).unwrap();
             known.capabilities.clone().unwrap()
         };

@@ -1,4 +1,4 @@
-//! What the server announces of itself, verification strings, and answers that are not what they seem.
+//! Tests of the server's own capabilities, verification strings and forged replies.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use rookery_xml::Element;
 use sha1::{Digest as _, Sha1};
 
 use super::own::{SOFTWARE, verification_string};
-use super::verification::{Algorithm, Flaw, Info};
+use super::verification::{Algorithm, VerificationError, Info};
 use super::{Config, node};
 use crate::disco::info;
 use crate::fixture::{Scene, host_with_contacts};
@@ -40,8 +40,8 @@ fn features(vars: &[impl AsRef<str>]) -> String {
     vars.concat()
 }
 
-/// What becomes of this answer when the hash is right.
-fn verified(inside: &str) -> Result<(), Flaw> {
+/// Verifies this reply against its correct hash.
+fn verified(inside: &str) -> Result<(), VerificationError> {
     let query = query(inside);
     let info = Info::of_client(&query)?;
     info.verify(Algorithm::Sha1, &verification_string(&query))
@@ -148,22 +148,22 @@ fn escaped_less_than_is_not_unescaped_twice_by_s5_1() {
 fn what_is_there_twice_makes_an_answer_ill_formed_by_s5_4() {
     let twice = |part: &str| verified(&format!("{CLIENT}<feature var='a'/>{part}{part}"));
     let identity = "<identity category='client' type='pc' xml:lang='en' name='x'/>";
-    assert_eq!(twice(identity), Err(Flaw::IllFormed));
-    assert_eq!(twice("<feature var='b'/>"), Err(Flaw::IllFormed));
-    assert_eq!(twice(&form("x", "")), Err(Flaw::IllFormed));
+    assert_eq!(twice(identity), Err(VerificationError::IllFormed));
+    assert_eq!(twice("<feature var='b'/>"), Err(VerificationError::IllFormed));
+    assert_eq!(twice(&form("x", "")), Err(VerificationError::IllFormed));
     let other = identity.replace("'en'", "'de'");
     let both = format!("{identity}{other}<feature var='a'/>");
     assert_eq!(verified(&both), Ok(()));
     let other = form("x", "<field var='b'/>");
     let both = form("x", "<field var='a'/>") + &form("w", "") + &other;
-    assert_eq!(verified(&both), Err(Flaw::IllFormed));
+    assert_eq!(verified(&both), Err(VerificationError::IllFormed));
 }
 
 #[test]
 fn form_of_two_kinds_makes_an_answer_ill_formed_by_s5_4() {
     let form = |second: &str| form("x</value><value>", "").replace("<value></value>", second);
     let with = |second: &str| verified(&format!("{CLIENT}{}", form(second)));
-    assert_eq!(with("<value>y</value>"), Err(Flaw::IllFormed));
+    assert_eq!(with("<value>y</value>"), Err(VerificationError::IllFormed));
     assert_eq!(with("<value>x</value>"), Ok(()));
 }
 
@@ -178,11 +178,11 @@ fn other_hash_is_no_verification_by_s5_4() {
         ver.trim_end_matches('='),
     ] {
         let verified = Info::read(&query).verify(Algorithm::Sha1, other);
-        assert_eq!(verified, Err(Flaw::Mismatched), "{other}");
+        assert_eq!(verified, Err(VerificationError::Mismatched), "{other}");
     }
     assert_eq!(
         Info::read(&query).verify(Algorithm::Sha256, &ver),
-        Err(Flaw::Mismatched)
+        Err(VerificationError::Mismatched)
     );
 }
 
@@ -193,10 +193,10 @@ fn answers_that_are_too_large_are_not_looked_at() {
         features(&vars)
     };
     assert_eq!(verified(&many(512)), Ok(()));
-    assert_eq!(verified(&many(513)), Err(Flaw::TooLarge));
+    assert_eq!(verified(&many(513)), Err(VerificationError::TooLarge));
     let long = |count: usize| format!("<feature var='{}'/>", "x".repeat(count - 1));
     assert_eq!(verified(&long(16 * 1024)), Ok(()));
-    assert_eq!(verified(&long(16 * 1024 + 1)), Err(Flaw::TooLarge));
+    assert_eq!(verified(&long(16 * 1024 + 1)), Err(VerificationError::TooLarge));
 }
 
 /// Each of these has the hash of a client that has the features e, f and g.
@@ -262,7 +262,7 @@ fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -
 }
 
 proptest! {
-    /// §9.3: however the string is read, only one set of features is ever believed of others.
+    /// §9.3: however the hash input is split, at most one feature set is trusted for other clients.
     #[test]
     fn string_stands_for_one_set_of_features_at_most(
         identities in prop::collection::btree_set("(client|x)/(pc|web)/(en)?/(A|B)", 0..3),

@@ -1,4 +1,4 @@
-//! XEP-0115 §5: what an answer to disco#info says, and the string that stands for it.
+//! XEP-0115 §5: parses a disco#info reply and computes its verification string.
 
 use std::borrow::Cow;
 
@@ -10,55 +10,55 @@ use rookery_xml::{Element, XML_NAMESPACE};
 use sha1::{Digest as _, Sha1};
 use sha2::{Sha256, Sha384, Sha512};
 
-/// The field that says what kind of form this is (XEP-0068).
+/// The field that identifies a form's type (XEP-0068).
 const FORM_TYPE: &str = "FORM_TYPE";
 
 /// The category of the identities of clients.
 const CLIENT: &str = "client";
 
-/// The one kind of form that clients have (XEP-0232); it is no feature.
+/// The only form type that clients use (XEP-0232). It is never a feature.
 const SOFTWARE_INFO: &str = "urn:xmpp:dataforms:softwareinfo";
 
-/// The most identities, features and forms together of an answer that is looked at.
+/// Maximum total number of identities, features and forms in a reply.
 const MAX_CHILDREN: usize = 512;
 
-/// The most bytes of the string that is hashed for it.
+/// Maximum length of the hash input.
 const MAX_BYTES: usize = 16 * 1024;
 
 /// Hash functions by their names at IANA (§8.1, §9.1; XEP-0300 §9.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Algorithm {
-    /// Everybody has it (§9.1).
+    /// Mandatory to implement (§9.1).
     Sha1,
     Sha256,
     Sha384,
     Sha512,
 }
 
-/// Why an answer is not what was announced.
+/// Why a reply fails verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
-    /// More than is looked at.
+pub(super) enum VerificationError {
+    /// The reply exceeds the size limits.
     TooLarge,
-    /// Something is there twice that may be there once (§5.4, steps 3.3 to 3.5).
+    /// The reply has a duplicate identity, feature or form (§5.4, steps 3.3 to 3.5).
     IllFormed,
     /// The hashes differ (§5.4, step 3.9).
     Mismatched,
 }
 
-/// An answer to disco#info, its parts in the order of §5.1.
+/// A disco#info reply, sorted as in §5.1.
 #[derive(Debug)]
 pub(super) struct Info<'a> {
-    /// Category, type, language and name of each.
+    /// Category, type, language and name of each identity.
     identities: Vec<[&'a str; 4]>,
     features: Vec<&'a str>,
-    /// All that have a `FORM_TYPE`, hidden or not, by its first value.
+    /// The forms that have a `FORM_TYPE`, hidden or not, sorted by its first value.
     forms: Vec<(Cow<'static, str>, Form)>,
 }
 
-/// The string that is hashed, while it grows.
+/// Builder for the string that is hashed.
 #[derive(Debug, Default)]
-struct Factors {
+struct HashInput {
     text: String,
     count: usize,
 }
@@ -66,7 +66,7 @@ struct Factors {
 // === impl Algorithm ===
 
 impl Algorithm {
-    /// The one of this name, if it can be computed.
+    /// Looks up a supported algorithm by name.
     pub(super) fn named(name: &str) -> Option<Self> {
         Some(match name {
             "sha-1" => Self::Sha1,
@@ -91,17 +91,17 @@ impl Algorithm {
 // === impl Info ===
 
 impl<'a> Info<'a> {
-    /// What a client answered.
+    /// Parses a client's reply.
     ///
     /// # Errors
-    /// Too large.
-    pub(super) fn of_client(query: &'a Element) -> Result<Self, Flaw> {
+    /// Fails if the reply exceeds the size limits.
+    pub(super) fn of_client(query: &'a Element) -> Result<Self, VerificationError> {
         if query.children().count() > MAX_CHILDREN {
-            return Err(Flaw::TooLarge);
+            return Err(VerificationError::TooLarge);
         }
         let info = Self::read(query);
         if info.factors().text.len() > MAX_BYTES {
-            return Err(Flaw::TooLarge);
+            return Err(VerificationError::TooLarge);
         }
         Ok(info)
     }
@@ -129,21 +129,21 @@ impl<'a> Info<'a> {
         info
     }
 
-    /// The features, in order; one that is there twice comes twice.
+    /// The sorted features, including duplicates.
     pub(super) fn features(&self) -> &[&'a str] {
         &self.features
     }
 
-    /// Whether this is the answer that a verification string stands for (§5.4, step 3).
+    /// Checks the reply against a verification string (§5.4, step 3).
     ///
     /// # Errors
-    /// It is ill-formed, or another answer.
-    pub(super) fn verify(&self, algorithm: Algorithm, ver: &str) -> Result<(), Flaw> {
+    /// Fails if the reply is ill-formed or its hash differs.
+    pub(super) fn verify(&self, algorithm: Algorithm, ver: &str) -> Result<(), VerificationError> {
         if !self.is_well_formed() {
-            return Err(Flaw::IllFormed);
+            return Err(VerificationError::IllFormed);
         }
         if self.verification_string(algorithm) != ver {
-            return Err(Flaw::Mismatched);
+            return Err(VerificationError::Mismatched);
         }
         Ok(())
     }
@@ -160,25 +160,26 @@ impl<'a> Info<'a> {
             let mut kinds = form_types(form);
             kinds.all(|other| other == kind)
         };
-        !has_twins(&self.identities)
-            && !has_twins(&self.features)
-            && !has_twins(&kinds)
+        !has_duplicates(&self.identities)
+            && !has_duplicates(&self.features)
+            && !has_duplicates(&kinds)
             && self.forms.iter().all(is_of_one_kind)
     }
 
-    /// Whether no other answer with the same string has other features, so that this one may be believed of
-    /// others.
+    /// Whether every reply with the same hash input has the same features, so that this one is safe to cache for
+    /// other clients.
     ///
-    /// The string does not say where identities end and features begin, where these end and forms begin, nor
-    /// whether a `<` separates or belongs to a name. So whoever announces the string of somebody else may
-    /// answer with features that are hidden in a name or a form, and the hashes match (§9.3). Where features
-    /// begin and end follows from the string alone if
-    /// * nothing in the answer has a `<`;
-    /// * all identities are those of clients, as what begins a session is, and no feature looks like one;
-    /// * what follows the features in the string either comes before the last of them in their order, so that
-    ///   it cannot be one more, or is the kind of form that clients have, which is no feature.
+    /// The hash input does not mark where identities end and features begin, where features end and forms begin, or
+    /// whether a `<` is a separator or part of a name. An attacker can therefore announce another client's hash and
+    /// reply with features hidden in a name or a form, and the hashes match (§9.3). The input alone determines the
+    /// features if
+    /// * nothing in the reply contains a `<`;
+    /// * all identities have the category `client`, as expected of a session, and no feature looks like such an
+    ///   identity;
+    /// * the item after the features either sorts before the last feature, so that it cannot be another one, or is
+    ///   the software info form type, which is never a feature.
     pub(super) fn is_unambiguous(&self) -> bool {
-        let Factors { text, count } = self.factors();
+        let HashInput { text, count } = self.factors();
         let Some(last) = self.features.last() else {
             return false;
         };
@@ -195,15 +196,15 @@ impl<'a> Info<'a> {
     }
 
     /// Steps 1 to 8 of §5.1.
-    fn factors(&self) -> Factors {
-        let mut factors = Factors::default();
+    fn factors(&self) -> HashInput {
+        let mut factors = HashInput::default();
         for identity in &self.identities {
             factors.push(&identity.join("/"));
         }
         for feature in &self.features {
             factors.push(feature);
         }
-        // Others are left out (§5.4, step 3.6).
+        // Forms whose `FORM_TYPE` is not hidden are skipped (§5.4, step 3.6).
         for (kind, form) in self.forms.iter().filter(|(_, form)| is_hidden(form)) {
             factors.push(kind);
             factors.push_fields(&form.fields);
@@ -237,25 +238,25 @@ fn is_form_type(field: &Field) -> bool {
     field.var.as_deref() == Some(FORM_TYPE)
 }
 
-/// Whether its `FORM_TYPE` is hidden, without which a form does not count (§5.4, step 3.6).
+/// Whether the form's `FORM_TYPE` is hidden. Other forms are ignored (§5.4, step 3.6).
 fn is_hidden(form: &Form) -> bool {
     let mut fields = form.fields.iter().filter(|field| is_form_type(field));
     fields.all(|field| field.field_type == Some(FieldType::Hidden))
 }
 
-/// Whether this may be the text of a client's identity.
+/// Whether the text could be a serialised client identity.
 fn is_like_client(text: &str) -> bool {
     let rest = text.strip_prefix(CLIENT);
     rest.is_some_and(|rest| rest.starts_with('/'))
 }
 
-fn has_twins<T: PartialEq>(sorted: &[T]) -> bool {
+fn has_duplicates<T: PartialEq>(sorted: &[T]) -> bool {
     sorted.windows(2).any(|pair| pair.first() == pair.last())
 }
 
 // === impl Factors ===
 
-impl Factors {
+impl HashInput {
     fn push(&mut self, factor: &str) {
         self.text.push_str(factor);
         self.text.push('<');

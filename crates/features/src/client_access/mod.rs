@@ -1,7 +1,8 @@
 //! XEP-0494: Client Access Management.
 //!
-//! The owner of an account sees which clients have access to it, and takes it back. Clients that log in by XEP-0388
-//! under a name of their own are remembered (`[auth.clients]`); sessions of others are told of while they last.
+//! Lets a user list the clients that have access to the account, and revoke that access. Clients that identify
+//! themselves in SASL2 (XEP-0388) are remembered (`[auth.clients]`); others are listed only while they have a
+//! session.
 
 #[cfg(test)]
 mod tests;
@@ -18,52 +19,52 @@ use rookery_extension::{
 use rookery_stanza::{BareJid, ClientId, Condition, StanzaError, date};
 use rookery_xml::Element;
 
-use crate::Parts;
+use crate::FeatureContext;
 use rookery_storage::records::refusal;
 
 /// The namespace of the requests.
 const NAMESPACE: &str = "urn:xmpp:cam:0";
-/// On whose behalf it answers: nobody but the owner is told anything (§"Security Considerations").
+/// Only the owner gets a reply (§"Security Considerations").
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Own),
 };
 
-/// Lists clients, and takes their access back.
+/// Lists clients and revokes their access.
 #[derive(Debug)]
 pub struct ClientAccess {
     clients: Option<Clients>,
 }
 
-/// Asks which clients there are (§"Listing clients").
+/// Requests the list of clients (§"Listing clients").
 #[derive(Debug)]
 pub struct ListRequest;
 
-/// Takes the access of one back (§"Revoking access").
+/// Revokes one client's access (§"Revoking access").
 #[derive(Debug)]
 pub struct RevokeRequest {
     id: String,
 }
 
 #[derive(Debug)]
-struct List(Clients);
+struct ListHandler(Clients);
 
 #[derive(Debug)]
-struct Revoke(Clients);
+struct RevokeHandler(Clients);
 
 /// The sessions of an account at the time of a request.
 #[derive(Debug, Default)]
-struct Connected {
-    /// The clients that are known.
+struct ConnectedClients {
+    /// Clients that identified themselves.
     clients: BTreeSet<ClientId>,
-    /// The resources of the others.
+    /// Resources of the sessions without a client id.
     resources: Vec<String>,
 }
 
 // === impl ClientAccess ===
 
 impl ClientAccess {
-    pub(crate) fn new(parts: &Parts) -> Self {
+    pub(crate) fn new(parts: &FeatureContext) -> Self {
         Self {
             clients: parts.accounts.clients().cloned(),
         }
@@ -80,7 +81,7 @@ impl Feature for ClientAccess {
                 title: "Client Access Management",
                 version: "0.1.0",
                 status: Status::Complete,
-                note: "Times are good to an hour; clients that do not name themselves are listed while they are connected.",
+                note: "Times are accurate to an hour. Clients that do not identify themselves are listed only while connected.",
             }],
             ..Spec::EMPTY
         }
@@ -88,15 +89,15 @@ impl Feature for ClientAccess {
 
     fn install(self: Box<Self>, registry: &mut Registry) {
         if let Some(clients) = self.clients {
-            registry.iq(List(clients.clone()));
-            registry.iq(Revoke(clients));
+            registry.iq(ListHandler(clients.clone()));
+            registry.iq(RevokeHandler(clients));
         }
     }
 }
 
 // === impl Connected ===
 
-impl Connected {
+impl ConnectedClients {
     fn of(context: &IqContext<'_>) -> Self {
         let mut connected = Self::default();
         context.account.sessions.each(&mut |session| {
@@ -110,7 +111,7 @@ impl Connected {
         connected
     }
 
-    /// `<clients/>`: who was seen last comes first.
+    /// Builds `<clients/>`, most recently seen first.
     fn list(&self, mut known: Vec<KnownClient>) -> Element {
         known.sort_by_key(|client| std::cmp::Reverse(client.last_seen));
         let mut list = Element::new("clients", NAMESPACE);
@@ -166,7 +167,7 @@ fn element(id: &str, connected: bool) -> Element {
         .with_attribute("type", "session")
 }
 
-/// `<auth/>`, with the ways by which the client can log in.
+/// Builds `<auth/>` with the client's authentication methods.
 fn auth(methods: &[&'static str]) -> Element {
     let auth = Element::new("auth", NAMESPACE);
     methods.iter().fold(auth, |auth, method| {
@@ -174,13 +175,13 @@ fn auth(methods: &[&'static str]) -> Element {
     })
 }
 
-/// Every client has all rights here.
+/// Adds the permissions, which are unrestricted for every client.
 fn with_rights(client: Element, auth: Element) -> Element {
     let permission = Element::new("permission", NAMESPACE).with_attribute("status", "unrestricted");
     client.with_child(auth).with_child(permission)
 }
 
-/// Only a new password keeps out who knows the old one.
+/// The error for a client that knows the password: only a password change locks it out.
 fn password_reset_required() -> StanzaError {
     let reason = Element::new("password-reset-required", NAMESPACE);
     StanzaError::new(Condition::ServiceUnavailable).with_application(reason)
@@ -188,13 +189,13 @@ fn password_reset_required() -> StanzaError {
 
 // === impl List ===
 
-impl IqHandler for List {
+impl IqHandler for ListHandler {
     type Request = ListRequest;
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, ListRequest: ListRequest, context: IqContext<'_>) -> Answer {
         let (clients, account) = (self.0.clone(), context.account.jid.clone());
-        let connected = Connected::of(&context);
+        let connected = ConnectedClients::of(&context);
         let list = async move {
             let known = clients.list(&account).await;
             let known = known.map_err(|error| refusal(&error))?;
@@ -204,12 +205,12 @@ impl IqHandler for List {
     }
 }
 
-impl IqHandler for Revoke {
+impl IqHandler for RevokeHandler {
     type Request = RevokeRequest;
     const SCOPE: Scope = SCOPE;
 
     fn handle(&self, RevokeRequest { id }: RevokeRequest, context: IqContext<'_>) -> Answer {
-        let connected = Connected::of(&context);
+        let connected = ConnectedClients::of(&context);
         if let Some(resource) = id.strip_prefix('/')
             && connected.resources.iter().any(|one| one == resource)
         {
@@ -223,8 +224,7 @@ impl IqHandler for Revoke {
     }
 }
 
-/// Takes the access back, and ends the sessions of the client after the answer, since one may be the session that
-/// asks.
+/// Revokes access. Ends the client's sessions after the reply, because one of them may be the requester.
 async fn revoked(clients: &Clients, account: &BareJid, id: ClientId) -> Outcome {
     let answer = match clients.revoke(account, id).await {
         Ok(Revocation::Done) => Ok(None),

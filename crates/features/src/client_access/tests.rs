@@ -1,4 +1,4 @@
-//! What the owner of an account is told of its clients.
+//! Tests of the client list that an account's owner sees.
 
 use rookery_auth::KnownClient;
 use rookery_extension::Relation;

@@ -1,6 +1,6 @@
 //! XEP-0050: Ad-Hoc Commands, which the host offers to its accounts.
 //!
-//! Each command is a point that a feature attaches (`AdHocCommand`). Those that belong to no other standard stand here.
+//! Features register commands through `AdHocCommand`. This module has those that belong to no other standard.
 
 mod sessions;
 #[cfg(test)]
@@ -14,11 +14,11 @@ use rookery_stanza::payload::command::{Command, CommandStatus};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
-/// Finds the command that is meant.
+/// Dispatches ad-hoc commands by node.
 #[derive(Debug)]
 pub struct Commands;
 
-/// A `<command/>`, read or not: who uses commands wrongly is told so only where he may use them.
+/// A `<command/>` request.
 pub struct CommandRequest(Command);
 
 impl Feature for Commands {
@@ -45,7 +45,7 @@ impl Feature for Commands {
     }
 }
 
-/// Only the host's own accounts have something to command.
+/// Whether the requester is an account of this host. Only those may run commands.
 fn is_own(context: &IqContext<'_>) -> bool {
     let account = context.account.jid;
     account.domain() == context.host.name() && account.local().is_some()
@@ -60,7 +60,7 @@ impl IqHandler for Commands {
 
     fn handle(&self, CommandRequest(command): CommandRequest, context: IqContext<'_>) -> Answer {
         let known = context.features.command(&command.node);
-        // §3.4: what there is not, and what is not for him.
+        // §3.4: unknown commands and those that the user may not run get the same error.
         let Some(known) = known.filter(|it| is_own(&context) && it.is_for(&context)) else {
             return Answer::Now(Err(Condition::ItemNotFound.into()));
         };
@@ -71,7 +71,7 @@ impl IqHandler for Commands {
     }
 }
 
-/// What became of a command.
+/// Builds the reply to a command.
 pub(crate) fn done(
     command: &Command,
     status: CommandStatus,
@@ -112,7 +112,7 @@ impl HostNodes for Commands {
     fn items(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
         let items = Element::new("query", ns::DISCO_ITEMS).with_attribute("node", node.to_owned());
         if node != ns::COMMANDS {
-            // A command has no parts.
+            // A command has no items.
             return context.features.command(node).map(|_| items);
         }
         if !is_own(context) {

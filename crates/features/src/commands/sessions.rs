@@ -1,4 +1,4 @@
-//! People see where they are logged in, and end sessions.
+//! Ad-hoc command that lets users list and end their sessions.
 
 use rookery_delivery::Close;
 use rookery_extension::{AdHocCommand, Answer, IqContext, Order, Outcome};
@@ -10,7 +10,7 @@ use super::done;
 
 const FIELD: &str = "sessions";
 
-/// Ends sessions of one's own account.
+/// Ends sessions of the requester's account.
 pub(super) struct EndSessions;
 
 impl AdHocCommand for EndSessions {
@@ -52,7 +52,7 @@ impl AdHocCommand for EndSessions {
     }
 }
 
-/// All sessions but the one that asks.
+/// Builds a form that lists all sessions except the requester's.
 fn form(context: &IqContext<'_>) -> Form {
     let mut field = Field::new(FIELD)
         .with_type(FieldType::ListMulti)

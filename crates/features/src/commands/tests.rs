@@ -1,4 +1,4 @@
-//! XEP-0050: the commands of a host, and what there is not.
+//! XEP-0050: listed and unknown commands of a host.
 
 use rookery_xml::Element;
 

@@ -1,4 +1,4 @@
-//! XEP-0030 §3: what a host or an account is and can do, put together from what all features declare.
+//! XEP-0030 §3: builds the disco#info of a host or an account from the declarations of all features.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use rookery_extension::{Features, Host, Identity};
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-/// What a host answers to disco#info, with its forms (XEP-0128).
+/// Builds a host's disco#info reply, including its forms (XEP-0128).
 pub(crate) fn of_host(host: &Host, features: &Features) -> Element {
     let specs = features.specs();
     let allowed = specs
@@ -29,7 +29,7 @@ pub(crate) fn of_host(host: &Host, features: &Features) -> Element {
     info
 }
 
-/// What an account answers to disco#info.
+/// Builds an account's disco#info reply.
 pub(crate) fn of_account(host: &Host, features: &Features) -> Element {
     let specs = features.specs();
     let allowed = specs
@@ -44,7 +44,7 @@ pub(crate) fn of_account(host: &Host, features: &Features) -> Element {
     )
 }
 
-/// Each identity and each feature once: an answer with two of the same is ill-formed (XEP-0115 §5.4).
+/// Builds a reply without duplicate identities or features, which would make it ill-formed (XEP-0115 §5.4).
 pub(crate) fn of<'a>(
     identities: impl Iterator<Item = &'a Identity>,
     features: impl Iterator<Item = &'a &'static str>,

@@ -13,7 +13,7 @@ use rookery_xml::Element;
 
 use crate::caps;
 
-/// What hosts and accounts are, can do and consist of.
+/// Service discovery for hosts and accounts.
 #[derive(Debug)]
 pub struct Disco;
 
@@ -29,7 +29,7 @@ struct InfoRequest(Node);
 /// A request for disco#items.
 struct ItemsRequest(Node);
 
-/// The node that is asked about (§3.2, §4.2); `None`: the entity itself.
+/// The queried node (§3.2, §4.2), or `None` for the entity itself.
 struct Node(Option<String>);
 
 /// The server answers for accounts. §8: senders that may not see the account's presence must not learn whether it
@@ -113,7 +113,7 @@ impl IqHandler for InfoHandler {
         {
             return Answer::Now(Ok(Some(info)));
         }
-        // The one node that is known is the virtual one of XEP-0115 §6.2.
+        // The only remaining node is the virtual caps node of XEP-0115 §6.2.
         Answer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {
@@ -157,7 +157,7 @@ impl IqHandler for ItemsHandler {
     }
 }
 
-/// A host consists of its components; an account of the nodes that the sender may know of.
+/// Lists a host's components, or the nodes of an account that the sender may see.
 fn items(context: &IqContext<'_>) -> Element {
     if let Addressee::Account(..) = context.addressee {
         let nodes = context.features.nodes_of_accounts();
@@ -203,7 +203,7 @@ impl Node {
         Self(node.map(str::to_owned))
     }
 
-    /// The answer about a node that the account has for itself, if it is one.
+    /// Returns the reply for a node that this account has, such as a PEP node.
     fn own(
         &self,
         context: &IqContext<'_>,
@@ -217,7 +217,7 @@ impl Node {
         nodes.find_map(|nodes| answer(nodes, node))
     }
 
-    /// The answer where it has no items; §4.2: it names the node that was asked about.
+    /// Builds an empty items reply, which echoes the queried node (§4.2).
     fn without_items(self) -> Element {
         let items = Element::new("query", ns::DISCO_ITEMS);
         match self.0 {
@@ -226,8 +226,8 @@ impl Node {
         }
     }
 
-    /// The feature whose node of an account it is. Who has no part in the account gets an error: `service-unavailable`
-    /// where nothing is known of the node.
+    /// Finds the feature that provides this account node. Other users get `forbidden` for such a node, and
+    /// strangers get `service-unavailable` for any other.
     fn of_account<'a>(
         &self,
         context: &IqContext<'a>,
@@ -239,7 +239,7 @@ impl Node {
         let node = node.and_then(|node| context.features.account_node(node));
         match relation {
             Relation::Own => Ok(node),
-            // XEP-0013 §2.3, whether there is such an account or not.
+            // XEP-0013 §2.3, whether or not the account exists.
             _ if node.is_some() => Err(Condition::Forbidden),
             Relation::Stranger => Err(Condition::ServiceUnavailable),
             Relation::Subscriber => Ok(None),

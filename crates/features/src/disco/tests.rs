@@ -1,4 +1,4 @@
-//! XEP-0030: what is answered to whom.
+//! XEP-0030: disco replies for each kind of requester.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! XEP-0363: HTTP File Upload.
 //!
-//! The host itself and its [`UploadService`] both give out slots. Where files are kept, and who carries them, is for `rookery-files` and the HTTP listener.
+//! Both the host and its [`UploadService`] issue upload slots. `rookery-files` stores the files and the HTTP
+//! listener transfers them.
 
 mod service;
 
@@ -19,16 +20,16 @@ use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
 pub use self::service::{UploadContext, UploadService};
-use crate::Parts;
+use crate::FeatureContext;
 
 /// The namespace of the requests, which is also the feature.
 const NAMESPACE: &str = "urn:xmpp:http:upload:0";
 
-/// What a file is for ("Upload purpose"): the namespace, and the purposes that are known.
+/// The namespace of upload purposes ("Upload purpose").
 const PURPOSE: &str = "urn:xmpp:http:upload:purpose:0";
 
-/// The most bytes of a content type.
-const LONGEST_TYPE: usize = 127;
+/// Maximum length of a content type, in bytes.
+const MAX_CONTENT_TYPE_BYTES: usize = 127;
 
 const IDENTITY: Identity = Identity {
     category: "store",
@@ -42,20 +43,20 @@ const FEATURES: &[&str] = &[
     "urn:xmpp:http:upload:purpose:0#ephemeral",
 ];
 
-/// Gives out slots.
+/// Issues upload slots.
 pub(crate) struct FileUpload {
-    /// Nothing where no files are taken.
+    /// `None` if uploads are disabled.
     files: Option<Files>,
     store: Arc<dyn Store>,
 }
 
-/// A client wants a slot ("Requesting a slot").
+/// A request for an upload slot ("Requesting a slot").
 pub(crate) struct SlotRequest(Wish);
 
 // === impl FileUpload ===
 
 impl FileUpload {
-    pub(crate) fn new(parts: &Parts) -> Self {
+    pub(crate) fn new(parts: &FeatureContext) -> Self {
         Self {
             files: parts.files.clone(),
             store: parts.store.clone(),
@@ -73,7 +74,7 @@ impl Feature for FileUpload {
                 title: "HTTP File Upload",
                 version: "1.2.0",
                 status: Status::Complete,
-                note: "Where others can reach the HTTP listener. Of the purposes, messages and what shall be gone soon.",
+                note: "Requires a publicly reachable HTTP listener. Supports the `message` and `ephemeral` purposes.",
             }],
             switched_host_identities: |host| match host.uploads {
                 Some(_) => &[IDENTITY],
@@ -93,7 +94,7 @@ impl Feature for FileUpload {
     }
 }
 
-/// "Discovering Support": how large a file may be.
+/// Builds the form with the maximum file size ("Discovering Support").
 fn form(host: &Host) -> Option<Form> {
     let uploads = host.uploads.as_ref()?;
     let largest = Field::new("max-file-size").with_value(uploads.max_file_bytes.to_string());
@@ -147,7 +148,7 @@ fn element(slot: &SlotUrls) -> Element {
         .with_child(url("get", &slot.get))
 }
 
-/// "Error conditions".
+/// Maps a refused upload to a stanza error ("Error conditions").
 fn refused(refusal: Refusal) -> StanzaError {
     match refusal {
         Refusal::TooLarge(most) => {
@@ -189,7 +190,7 @@ impl IqRequest for SlotRequest {
         let content_type = payload.attribute("content-type").map(str::to_owned);
         if content_type
             .as_ref()
-            .is_some_and(|it| it.len() > LONGEST_TYPE)
+            .is_some_and(|it| it.len() > MAX_CONTENT_TYPE_BYTES)
         {
             return Err(bad("the content type is too long"));
         }
@@ -198,7 +199,7 @@ impl IqRequest for SlotRequest {
             Some(ephemeral) => {
                 let before = ephemeral.attribute("expire-before").and_then(date::parse);
                 let before = before.and_then(|it| u64::try_from(it / 1000).ok());
-                Some(before.ok_or_else(|| bad("expire-before is no time"))?)
+                Some(before.ok_or_else(|| bad("expire-before is not a valid timestamp"))?)
             }
         };
         Ok(Self(Wish {

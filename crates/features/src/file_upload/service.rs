@@ -1,4 +1,4 @@
-//! The upload service at `upload.` and the host's name, listed in the host's disco#items (XEP-0363, "Discovering Support").
+//! The upload service at `upload.<host>`, listed in the host's disco#items (XEP-0363, "Discovering Support").
 //!
 //! go-sendxmpp looks only among the items. Every node answers for these domains itself.
 
@@ -42,7 +42,7 @@ pub struct UploadContext {
 // === impl UploadService ===
 
 impl UploadService {
-    /// A service for these prepared domains. It refuses stanzas until it is opened.
+    /// Creates a service for these normalised domains. It refuses stanzas until it is opened.
     pub fn new(domains: Vec<String>) -> Self {
         Self {
             domains: domains.into(),

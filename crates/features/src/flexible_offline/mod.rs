@@ -1,7 +1,7 @@
 //! XEP-0013: Flexible Offline Message Retrieval.
 //!
-//! A client counts, lists, reads and removes what its account is owed, in place of getting all of it at its first
-//! presence. What is owed is in the log of the account; a message is named by the id of its row.
+//! A client counts, lists, reads and removes offline messages instead of receiving them all at initial presence.
+//! They are stored in the account's log, and identified by row id.
 
 mod queue;
 mod request;
@@ -23,11 +23,11 @@ use rookery_stanza::{Condition, RowId, StanzaError, ns};
 use rookery_storage::message_log::{Header, MessageLog};
 use rookery_xml::Element;
 
-use crate::Parts;
-use queue::Queue;
+use crate::FeatureContext;
+use queue::OfflineQueue;
 use request::OfflineRequest;
 
-/// Lets clients take what is owed to them by themselves.
+/// Lets clients retrieve their offline messages on demand.
 pub struct FlexibleOffline {
     log: Arc<dyn MessageLog>,
 }
@@ -38,21 +38,21 @@ struct OfflineHandler(FlexibleOffline);
 /// Answers service discovery (§2.2, §2.3).
 struct OfflineNode;
 
-/// What every request of a client does first. As long as a session of the account follows this topic, nothing that is
-/// owed is handed out by itself (§2.2, §2.6).
-const FIRST: Order = Order::Follow(ns::FLEXIBLE_OFFLINE);
+/// The first order of every request. While a session follows this topic, the account's offline messages are not
+/// delivered automatically (§2.2, §2.6).
+const SUSPEND_DELIVERY: Order = Order::Follow(ns::FLEXIBLE_OFFLINE);
 
 // === impl FlexibleOffline ===
 
 impl FlexibleOffline {
-    pub(crate) fn new(parts: &Parts) -> Self {
+    pub(crate) fn new(parts: &FeatureContext) -> Self {
         Self {
             log: Arc::clone(&parts.log),
         }
     }
 
-    fn queue(&self, context: &IqContext<'_>) -> Queue {
-        Queue {
+    fn queue(&self, context: &IqContext<'_>) -> OfflineQueue {
+        OfflineQueue {
             log: Arc::clone(&self.log),
             account: context.account.jid.clone(),
             has_archive: context.host.archive,
@@ -70,7 +70,7 @@ impl Feature for FlexibleOffline {
                 title: "Flexible Offline Message Retrieval",
                 version: "1.3",
                 status: Status::Complete,
-                note: "Delays are told as XEP-0203 has it.",
+                note: "Delays use the format of XEP-0203.",
             }],
             host_features: &[ns::FLEXIBLE_OFFLINE],
             ..Spec::EMPTY
@@ -90,12 +90,12 @@ impl AccountNode for OfflineNode {
         ns::FLEXIBLE_OFFLINE
     }
 
-    /// §2.2: how many there are.
+    /// Returns the number of offline messages (§2.2).
     fn info(&self, _: IqContext<'_>) -> Answer {
         Answer::Offline(Box::new(|offline| answer(info(offline.len()))))
     }
 
-    /// §2.3: from whom they are.
+    /// Lists the offline messages with their senders (§2.3).
     fn items(&self, context: IqContext<'_>) -> Answer {
         let jid = context.account.jid.to_string();
         Answer::Offline(Box::new(move |offline| {
@@ -114,11 +114,11 @@ impl AccountNode for OfflineNode {
     }
 }
 
-/// An answer with this payload, and what is done before it.
+/// Replies with this payload after suspending automatic delivery.
 fn answer(payload: Element) -> Answer {
     let outcome = Outcome {
         answer: Ok(Some(payload)),
-        before: vec![FIRST],
+        before: vec![SUSPEND_DELIVERY],
         after: Vec::new(),
     };
     Answer::Ordered(ready(outcome).boxed())
@@ -148,7 +148,7 @@ fn info(messages: usize) -> Element {
 
 impl IqHandler for OfflineHandler {
     type Request = OfflineRequest;
-    // §2.4 has a word for everybody else.
+    // §2.4 specifies the error for other senders.
     const SCOPE: Scope = Scope {
         host: false,
         account: Some(Relation::Stranger),
@@ -166,11 +166,11 @@ impl IqHandler for OfflineHandler {
     }
 }
 
-/// The messages that a request is about, or why there are none.
-type Selected = Result<Vec<Header>, StanzaError>;
+/// The messages that a request selects, or the error to reply with.
+type SelectedMessages = Result<Vec<Header>, StanzaError>;
 
-/// Those with these ids; `item-not-found` if one of them is not there (§2.4, §2.5).
-fn select(mut offline: Vec<Header>, ids: &BTreeSet<RowId>) -> Selected {
+/// Selects the messages with these ids. Returns `item-not-found` if one is missing (§2.4, §2.5).
+fn select(mut offline: Vec<Header>, ids: &BTreeSet<RowId>) -> SelectedMessages {
     offline.retain(|header| ids.contains(&header.id));
     if offline.len() < ids.len() {
         return Err(Condition::ItemNotFound.into());
@@ -182,26 +182,26 @@ fn ids(messages: &[Header]) -> Vec<RowId> {
     messages.iter().map(|header| header.id).collect()
 }
 
-/// §2.4, §2.6: the client gets these, and they stay where they are.
-fn send(queue: Queue, messages: Selected) -> Answer {
+/// Sends the messages without removing them (§2.4, §2.6).
+fn send(queue: OfflineQueue, messages: SelectedMessages) -> Answer {
     let ids = messages.map(|messages| ids(&messages));
     let mut results = Results::new(|mut asker| async move {
         queue.send(&ids?, &mut *asker).await?;
         Ok(None)
     });
-    results.orders.push(FIRST);
+    results.orders.push(SUSPEND_DELIVERY);
     Answer::Results(results)
 }
 
-/// §2.5, §2.7: these are owed no longer.
-fn remove(queue: Queue, messages: Selected) -> Answer {
+/// Removes the messages from the offline queue (§2.5, §2.7).
+fn remove(queue: OfflineQueue, messages: SelectedMessages) -> Answer {
     let removed = async move {
         let messages = messages?;
         queue.remove(ids(&messages)).await?;
         let bytes = messages.iter().map(|header| header.bytes as u64).sum();
         Ok(Outcome {
             answer: Ok(None),
-            before: vec![FIRST, Order::Removed(ids(&messages), bytes)],
+            before: vec![SUSPEND_DELIVERY, Order::Removed(ids(&messages), bytes)],
             after: Vec::new(),
         })
     };

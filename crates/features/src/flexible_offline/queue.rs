@@ -10,11 +10,11 @@ use rookery_storage::message_log::{LogReads as _, MessageLog, Row};
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
-/// Messages that are read at once.
+/// Messages per store read.
 const PAGE: usize = 100;
 
 /// The log of one account.
-pub(super) struct Queue {
+pub(super) struct OfflineQueue {
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) account: BareJid,
     /// Whether messages of the account are archived.
@@ -23,8 +23,8 @@ pub(super) struct Queue {
 
 // === impl Queue ===
 
-impl Queue {
-    /// Sends these messages to the client that asked. One that another client has removed meanwhile is left out.
+impl OfflineQueue {
+    /// Sends these messages to the requester. Skips any that another client has removed in the meantime.
     pub(super) async fn send(
         &self,
         mut ids: &[RowId],
@@ -41,23 +41,23 @@ impl Queue {
         Ok(())
     }
 
-    /// Has them owed no longer.
+    /// Marks these messages as delivered.
     pub(super) async fn remove(&self, ids: Vec<RowId>) -> Result<(), StanzaError> {
         let removed = self.log.confirm(&self.account, ids).await;
         removed.map_err(|error| refusal(&error))
     }
 
-    /// A message as the client gets it that asked for it: with its node (§2.4). One that cannot be read is left out.
+    /// Builds the message for the requester, with its node (§2.4). Returns `None` if it cannot be parsed.
     fn message(&self, row: Row) -> Option<Stanza> {
         let id = row.id.to_string();
         let mut message = match Stanza::parse_again(row.payload) {
             Ok(message) => message,
             Err(error) => {
-                tracing::error!(account = %self.account, row = %id, %error, "a message that is owed cannot be read");
+                tracing::error!(account = %self.account, row = %id, %error, "cannot parse a stored offline message; skipping it");
                 return None;
             }
         };
-        // What is in no archive has no id there (XEP-0313 §3.5).
+        // A message that is excluded from the archive has no archive id (XEP-0313 §3.5).
         if row.purpose.is_archived() || !self.has_archive {
             let stanza_id = StanzaId {
                 id: id.as_str().into(),

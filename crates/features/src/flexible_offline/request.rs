@@ -1,4 +1,4 @@
-//! What a client wants of its offline messages.
+//! Parses requests for offline messages.
 
 use std::collections::BTreeSet;
 
@@ -6,19 +6,19 @@ use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::{Condition, RowId, StanzaError, ns};
 use rookery_xml::Element;
 
-/// The most messages that one request may name: as many as there are by default.
-const MOST: usize = 1000;
+/// Maximum number of messages in one request. Equals the default size of the offline queue.
+const MAX_ITEMS: usize = 1000;
 
 /// `<offline/>`.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OfflineRequest {
-    /// These messages (§2.4).
+    /// Sends these messages (§2.4).
     View(BTreeSet<RowId>),
-    /// All messages (§2.6).
+    /// Sends all messages (§2.6).
     Fetch,
-    /// Without these messages (§2.5).
+    /// Removes these messages (§2.5).
     Remove(BTreeSet<RowId>),
-    /// Without any (§2.7).
+    /// Removes all messages (§2.7).
     Purge,
 }
 
@@ -44,7 +44,7 @@ impl IqRequest for OfflineRequest {
     }
 }
 
-/// The ids of a request. All of its items are for the same action, which goes with the method.
+/// Parses the ids in a request. Every item must have the action that matches the IQ type.
 fn items(payload: &Element, action: &str) -> Result<BTreeSet<RowId>, StanzaError> {
     let mut ids = BTreeSet::new();
     for item in payload
@@ -55,13 +55,13 @@ fn items(payload: &Element, action: &str) -> Result<BTreeSet<RowId>, StanzaError
         let Some(node) = item.attribute("node").filter(|_| fits) else {
             return Err(Condition::BadRequest.into());
         };
-        // What is no id names nothing.
+        // A malformed id matches no message.
         ids.insert(node.parse().map_err(|_| Condition::ItemNotFound)?);
     }
     match ids.len() {
         0 => Err(Condition::BadRequest.into()),
-        many if many > MOST => {
-            let text = format!("a request may name {MOST} messages");
+        many if many > MAX_ITEMS => {
+            let text = format!("a request may name {MAX_ITEMS} messages");
             Err(StanzaError::new(Condition::NotAcceptable).with_text(text))
         }
         _ => Ok(ids),

@@ -9,13 +9,13 @@ use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
 
 use super::request::OfflineRequest;
-use crate::fixture::{Got, Scene, juliet};
+use crate::fixture::{IqReply, Scene, juliet};
 use rookery_extension::{IqMethod, IqRequest};
 
 const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info' node='http://jabber.org/protocol/offline'/>";
 const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
 
-/// So many messages wait for juliet; one that does not wait lies between them.
+/// Stores this many offline messages for juliet, with one other message between them.
 fn scene(messages: u64) -> (Scene, Vec<RowId>) {
     let scene = Scene::new();
     let append = |count: u64, purpose| {
@@ -58,13 +58,13 @@ fn items(action: &str, ids: &[RowId]) -> String {
     offline(&ids.iter().map(item).collect::<Vec<_>>().concat())
 }
 
-fn element(got: Got) -> Element {
+fn element(got: IqReply) -> Element {
     got.expect("an answer")
         .expect("no error")
         .expect("a payload")
 }
 
-fn condition(got: Got) -> Condition {
+fn condition(got: IqReply) -> Condition {
     got.expect("an answer").unwrap_err().condition
 }
 
@@ -164,7 +164,7 @@ fn all_messages_are_fetched_and_stay_s2_6() {
     assert!(scene.orders().iter().any(withholds));
 }
 
-/// What the home was told about rows that were removed.
+/// The removed rows that were reported to the home.
 fn removed(scene: &Scene) -> Vec<RowId> {
     let removed = scene.orders().into_iter().filter_map(|order| match order {
         Order::Removed(rows, _) => Some(rows),

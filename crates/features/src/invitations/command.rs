@@ -1,4 +1,4 @@
-//! XEP-0401 §5.1: a user asks for a link.
+//! XEP-0401 §5.1: the ad-hoc command that creates an invitation link.
 
 use data_encoding::BASE32_NOPAD;
 use futures_util::FutureExt;
@@ -13,10 +13,10 @@ use super::records::{Invitation, Invitations};
 
 const MILLIS_OF_A_DAY: u64 = 24 * 60 * 60 * 1000;
 
-/// Makes an invitation.
-pub(super) struct Invite(pub(super) AccountInvitations);
+/// Creates an invitation.
+pub(super) struct InviteCommand(pub(super) AccountInvitations);
 
-impl AdHocCommand for Invite {
+impl AdHocCommand for InviteCommand {
     fn node(&self) -> &'static str {
         "urn:xmpp:invite#invite"
     }
@@ -39,7 +39,7 @@ impl AdHocCommand for Invite {
             ));
         }
         let Ok(token) = token() else {
-            tracing::error!("the system gives no randomness");
+            tracing::error!("invitation not created: no random bytes available");
             return Answer::Now(Err(Condition::InternalServerError.into()));
         };
         let invitation = Invitation {
@@ -67,14 +67,14 @@ impl AdHocCommand for Invite {
     }
 }
 
-/// 128 random bits, in characters that need no care in a link (XEP-0379 §5.1).
+/// Generates a token of 128 random bits in URL-safe characters (XEP-0379 §5.1).
 fn token() -> Result<String, getrandom::Error> {
     let mut random = [0; 16];
     getrandom::fill(&mut random)?;
     Ok(BASE32_NOPAD.encode(&random))
 }
 
-/// What the user passes on.
+/// Builds the result form with the link that the user shares.
 fn link(account: &BareJid, invitation: &Invitation, registers: bool) -> Form {
     // RFC 5122 §2.7.2
     let name = utf8_percent_encode(account.local().unwrap_or_default(), NON_ALPHANUMERIC);

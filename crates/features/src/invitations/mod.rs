@@ -1,8 +1,8 @@
 //! XEP-0401: Ad-hoc Account Invitation Generation.
 //!
-//! A user gets a link for somebody who shall become a contact. Whoever asks for a subscription with its token is approved at
-//! once, and asked in return (XEP-0379). Where the host allows it, he may make his account with it, too (XEP-0445,
-//! `registration/invited.rs`).
+//! A user creates a link for a future contact. A subscription request with the link's token is approved
+//! automatically and answered with a request in return (XEP-0379). If the host allows it, the invitee can also
+//! register an account with the token (XEP-0445, `registration/invited.rs`).
 
 mod command;
 mod records;
@@ -19,37 +19,37 @@ use rookery_storage::records::AccountRecords;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::command::Invite;
-pub(crate) use self::records::NewContact;
+use self::command::InviteCommand;
+pub(crate) use self::records::Invitee;
 use self::records::{Invitations, InvitedBy};
 use crate::ConfigError;
 
 /// The element that holds a token (XEP-0379 §3.4).
 pub(crate) const PREAUTH: &str = "preauth";
-/// Its namespace.
+/// The namespace of `<preauth/>`.
 pub(crate) const NAMESPACE: &str = "urn:xmpp:pars:0";
 
-/// `[features.invitations]`: how users invite others (XEP-0401). Whether somebody who is invited may make an account is said for
-/// each host, by `invitations` in its `[[host]]`.
+/// `[features.invitations]`: invitation links that users create (XEP-0401). Whether invitees may register an
+/// account is set per host, by `invitations` in `[[host]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// For how many days an invitation can be used.
+    /// Days until an invitation expires.
     pub days: u32,
-    /// The most invitations of one account that can be used at the same time.
+    /// Maximum number of open invitations per account.
     pub per_account: usize,
 }
 
-/// Makes invitations, and knows them again.
+/// Creates and redeems invitations.
 #[derive(Debug)]
 pub struct AccountInvitations {
     settings: Settings<crate::Config>,
     records: AccountRecords,
 }
 
-/// Approves who has a token, and introduces newcomers to whoever invited them.
-struct Introductions(AccountRecords);
+/// Approves subscription requests that have a token, and subscribes new accounts to their inviters.
+struct InvitationEvents(AccountRecords);
 
 // === impl Config ===
 
@@ -94,14 +94,14 @@ impl Feature for AccountInvitations {
                     title: "Ad-hoc Account Invitation Generation",
                     version: "0.6.0",
                     status: Status::Partial,
-                    note: "Users invite contacts. Accounts for others are made by operators, not by a command.",
+                    note: "Users can invite contacts. There is no command to create accounts for others; operators do that.",
                 },
                 Standard {
                     document: "XEP-0379",
                     title: "Pre-Authenticated Roster Subscription",
                     version: "0.3.3",
                     status: Status::Complete,
-                    note: "The server knows the tokens of invitations that it made; clients may go on with their own.",
+                    note: "The server redeems the tokens that it issued. Clients can still use their own.",
                 },
             ],
             ..Spec::EMPTY
@@ -111,14 +111,14 @@ impl Feature for AccountInvitations {
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.account_data::<Invitations>();
         registry.account_data::<InvitedBy>();
-        registry.session_events(Introductions(self.records.clone()));
-        registry.command(Invite(*self));
+        registry.session_events(InvitationEvents(self.records.clone()));
+        registry.command(InviteCommand(*self));
     }
 }
 
 // === impl Introductions ===
 
-impl Introductions {
+impl InvitationEvents {
     fn forget_inviter(&self, account: AccountView<'_>) -> Vec<Order> {
         vec![
             Order::Keep(Keep::new(None::<InvitedBy>)),
@@ -127,8 +127,8 @@ impl Introductions {
     }
 }
 
-impl SessionEvents for Introductions {
-    /// XEP-0379 §3.5: a token is good for one contact.
+impl SessionEvents for InvitationEvents {
+    /// Redeems a token, which is valid for one contact (XEP-0379 §3.5).
     fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let preauth = request.child(PREAUTH, NAMESPACE).ok()??;
         let open = account.kept.get::<Invitations>()?;
@@ -139,7 +139,7 @@ impl SessionEvents for Introductions {
         ])
     }
 
-    /// XEP-0401 §5.3.2: a newcomer becomes a contact of whoever invited him.
+    /// Sends a new account's subscription request to its inviter at initial presence (XEP-0401 §5.3.2).
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         let Some(InvitedBy { inviter, token }) = account.kept.get().filter(|_| event.initial)
         else {

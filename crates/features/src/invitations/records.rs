@@ -1,4 +1,4 @@
-//! What is stored of invitations: at the account that invites, and at the one that was made with an invitation.
+//! Invitation records, stored with the inviting account and with the invited one.
 
 use std::sync::Arc;
 
@@ -19,32 +19,32 @@ use super::{NAMESPACE, PREAUTH};
 const INVITATION: &str = "invitation";
 const INVITED_BY: &str = "invited_by";
 
-/// What an invitation is found by over all accounts of a host.
+/// The search field for finding an invitation across all accounts of a host.
 const TOKEN: &str = "token";
 
 /// One invitation.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Invitation {
     pub(super) token: String,
-    /// The time until which it can be used, in unix milliseconds.
+    /// Expiry time, in unix milliseconds.
     pub(super) expires: u64,
-    /// Whether an account was made with it. Then it is good for becoming a contact only.
+    /// Whether an account was registered with it. If so, it is valid only for the subscription.
     pub(super) has_registered: bool,
 }
 
-/// Those of an account that were not used for becoming a contact.
+/// An account's invitations that no subscription request has redeemed yet.
 pub(super) struct Invitations(pub(super) Vec<Invitation>);
 
-/// Whom the account asks for a subscription when it is available for the first time.
+/// The inviter, to whom the account sends a subscription request at its first presence.
 pub(super) struct InvitedBy {
     pub(super) inviter: BareJid,
     /// `<preauth/>`, as it is sent.
     pub(super) token: Element,
 }
 
-/// Somebody with an invitation who makes an account.
+/// The valid invitation of a user who is about to register.
 #[derive(Clone, Debug)]
-pub(crate) struct NewContact {
+pub(crate) struct Invitee {
     inviter: BareJid,
     invitation: Invitation,
 }
@@ -58,14 +58,14 @@ struct InvitationMessage {
 }
 
 /// An invitation without its token, which is the name of the record.
-struct Stored(InvitationMessage);
+struct InvitationRecord(InvitationMessage);
 
 // === impl Invitation ===
 
 impl Invitation {
-    /// What stores it.
+    /// Builds the write that stores the invitation.
     pub(super) fn write(&self) -> DataWrite {
-        let stored = Stored(InvitationMessage {
+        let stored = InvitationRecord(InvitationMessage {
             expires: self.expires,
             has_registered: self.has_registered,
         });
@@ -85,7 +85,7 @@ impl Invitation {
     }
 
     fn read(datum: &Datum) -> Result<Self, StoreError> {
-        let Stored(stored) = Stored::from_record(&datum.value)?;
+        let InvitationRecord(stored) = InvitationRecord::from_record(&datum.value)?;
         Ok(Self {
             token: datum.name.clone(),
             expires: stored.expires,
@@ -95,7 +95,7 @@ impl Invitation {
 }
 
 impl std::fmt::Debug for Invitation {
-    /// Without the token, which is a secret.
+    /// Omits the token, which is a secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Invitation")
             .field("expires", &self.expires)
@@ -112,7 +112,7 @@ fn term(token: &str) -> Term {
 
 // === impl Stored ===
 
-impl Record for Stored {
+impl Record for InvitationRecord {
     const NAME: &'static str = "invitation";
     const VERSION: u32 = 1;
 
@@ -128,7 +128,7 @@ impl Record for Stored {
 // === impl Invitations ===
 
 impl Invitations {
-    /// The one with this token, if it can still be used.
+    /// Finds the unexpired invitation with this token.
     pub(super) fn find(&self, token: &str, now: u64) -> Option<&Invitation> {
         let mut open = self.0.iter();
         open.find(|it| it.token == token && now < it.expires)
@@ -183,7 +183,7 @@ impl AccountData for InvitedBy {
             return Ok(None);
         };
         let inviter = BareJid::parse(&datum.name)
-            .map_err(|_| StoreError::Corrupt("whoever invited has no address".into()))?;
+            .map_err(|_| StoreError::Corrupt("invalid inviter JID".into()))?;
         let StoredElement(token) = StoredElement::from_record(&datum.value)?;
         Ok(Some(Self { inviter, token }))
     }
@@ -191,8 +191,8 @@ impl AccountData for InvitedBy {
 
 // === impl NewContact ===
 
-impl NewContact {
-    /// Whoever has this token of an invitation to a host, if he may make an account with it.
+impl Invitee {
+    /// Finds the invitation with this token on a host, if it is still valid for registration.
     pub(crate) async fn find(
         store: &Arc<dyn Store>,
         host: &str,
@@ -202,7 +202,7 @@ impl NewContact {
         if token.is_empty() {
             return Ok(None);
         }
-        // A term is found by its beginning, too.
+        // The search also matches prefixes, so the token is compared below.
         let found = store
             .find_data(host, INVITATION, vec![term(token)], 1)
             .await?;
@@ -218,13 +218,13 @@ impl NewContact {
         }))
     }
 
-    /// Whether two have the same invitation.
+    /// Whether both hold the same invitation.
     pub(crate) fn shares_with(&self, other: &Self) -> bool {
         self.invitation.token == other.invitation.token
     }
 
-    /// His account is made. From now on nobody makes another one with the invitation, and whoever invited him is his contact as
-    /// soon as he is available.
+    /// Records that the invitee has registered. The invitation allows no further registration, and the inviter
+    /// becomes a contact at the invitee's first presence.
     pub(crate) async fn has_account(
         self,
         account: &BareJid,
@@ -253,7 +253,7 @@ impl NewContact {
         store
             .update_data(records.update(account, writes), Fence::NONE)
             .await?;
-        // RFC 6121 §3.4: his answer to the request that comes in return is given already.
+        // RFC 6121 §3.4: pre-approve the inviter's subscription request.
         let contact = RosterItem {
             jid: self.inviter,
             name: None,

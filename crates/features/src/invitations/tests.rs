@@ -1,4 +1,4 @@
-//! XEP-0401, XEP-0379: links, and who is approved by them.
+//! XEP-0401, XEP-0379: invitation links and automatic approval.
 
 use rookery_extension::Order;
 use rookery_stanza::Condition;
@@ -9,7 +9,7 @@ use crate::fixture::{Scene, montague, stanza};
 const INVITE: &str =
     "<command xmlns='http://jabber.org/protocol/commands' node='urn:xmpp:invite#invite'/>";
 
-/// The link and the time until which it is good.
+/// The link and its expiry time.
 fn invite(scene: &Scene) -> (String, String) {
     let answer = scene.tell_host(INVITE).unwrap().unwrap().unwrap();
     let form = answer.children().find_map(Form::parse).unwrap();

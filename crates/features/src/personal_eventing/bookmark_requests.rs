@@ -1,7 +1,7 @@
 //! XEP-0402 §5.3: the account's own requests for bookmarks that need a conversion.
 //!
-//! The `storage:bookmarks` node is a view of the XEP-0402 node. Bookmarks that are still in private storage alone, or in a
-//! `storage:bookmarks` node that an older version stored, are imported before the first request.
+//! The `storage:bookmarks` node is a view of the XEP-0402 node. Bookmarks that are still in private storage alone,
+//! or in a `storage:bookmarks` node that an older version stored, are imported before the first request.
 
 use futures_util::FutureExt;
 use rookery_extension::{Answer, IqContext, Outcome};
@@ -12,7 +12,7 @@ use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
-use super::{Besides, Kept, PersonalEventing, fresh, make};
+use super::{SideEffects, PepState, PersonalEventing, fresh, make};
 use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 
@@ -22,15 +22,15 @@ struct BookmarkRequest {
     account: BareJid,
     session: Jid,
     now: u64,
-    kept: Kept,
+    kept: PepState,
     /// The orders of the changes so far.
     outcome: Outcome,
 }
 
-/// An account without contacts: nobody else hears of bookmarks.
-struct Alone<'a>(&'a BareJid);
+/// An empty contact list, because only the account itself is notified of bookmarks.
+struct NoContacts<'a>(&'a BareJid);
 
-impl Contacts for Alone<'_> {
+impl Contacts for NoContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         jid.bare_str() == self.0.as_str()
     }
@@ -65,7 +65,7 @@ impl PersonalEventing {
             account: context.account.jid.clone(),
             session: context.from.clone(),
             now: context.account.now,
-            kept: Kept::of(context.account),
+            kept: PepState::of(context.account),
             outcome: Outcome::from(Ok(None)),
         };
         let outcome = async move {
@@ -112,12 +112,12 @@ impl BookmarkRequest {
             request => match self.decide(|service, asker| service.handle(request, asker))? {
                 Work::Answer(payload) => Ok(payload),
                 Work::Read(reading) => reading.perform(&self.eventing.records).await,
-                Work::Change(change) => self.apply(vec![*change], Besides::default()).await,
+                Work::Change(change) => self.apply(vec![*change], SideEffects::default()).await,
             },
         }
     }
 
-    /// Moves bookmarks that are elsewhere to the XEP-0402 node. Where a room has several, that of the node wins.
+    /// Moves legacy bookmarks to the XEP-0402 node. If a room has several, the one in that node wins.
     async fn import(&mut self) -> Result<(), StanzaError> {
         if self.kept.nodes.get(LEGACY).is_none() {
             if self.kept.nodes.get(NODE).is_some() {
@@ -157,12 +157,12 @@ impl BookmarkRequest {
         }
     }
 
-    /// Replaces all bookmarks, and makes `other` in the same write.
+    /// Replaces all bookmarks, and applies `other` in the same write.
     async fn store(&mut self, storage: Element, other: Option<Change>) -> Result<(), StanzaError> {
         let rooms = bookmarks::of_storage(&storage);
         let node = self.decide(|service, _| bookmarks::node(service, rooms.len()))?;
         let node = bookmarks::replace(node, rooms, &self.eventing.records, &self.account).await?;
-        let besides = Besides {
+        let besides = SideEffects {
             writes: vec![private_storage::without_rooms(storage)],
             orders: Vec::new(),
             is_complete: true,
@@ -175,7 +175,7 @@ impl BookmarkRequest {
     async fn apply(
         &mut self,
         changes: Vec<Change>,
-        besides: Besides,
+        besides: SideEffects,
     ) -> Result<Option<Element>, StanzaError> {
         let records = &self.eventing.records;
         let outcome = make(&self.account, changes, records, &mut self.kept, besides).await?;
@@ -189,7 +189,7 @@ impl BookmarkRequest {
             address: &self.account,
             profile: Profile::Personal,
             nodes: &self.kept.nodes,
-            contacts: &Alone(&self.account),
+            contacts: &NoContacts(&self.account),
             most: &self.eventing.most(),
             now: self.now,
             fresh: &fresh(),

@@ -1,4 +1,4 @@
-//! Changes of nodes, and of everything that says the same for clients which do not know the nodes.
+//! Applies PEP node changes and keeps their legacy equivalents (vCard, avatar hash, bookmarks) in sync.
 
 use rookery_extension::{AccountView, Keep, Order, Outcome};
 use rookery_pubsub::{Change, Nodes};
@@ -12,21 +12,21 @@ use crate::{
     avatar_conversion, bookmarks, caps, displayed, private_storage, vcard, vcard_avatar, vcard4,
 };
 
-/// What changes together with nodes.
+/// Writes and orders that accompany a node change.
 #[derive(Debug, Default)]
-pub(crate) struct Besides {
-    /// What is written in the same step.
+pub(crate) struct SideEffects {
+    /// Writes made in the same transaction.
     pub(crate) writes: Vec<DataWrite>,
-    /// What is done then, before anybody hears of it.
+    /// Orders carried out after the write, before any notification.
     pub(crate) orders: Vec<Order>,
-    /// Whether that is all: the change comes from one of the older places.
+    /// Whether no legacy copies need updating, because the change came through a legacy protocol.
     pub(crate) is_complete: bool,
 }
 
-/// What is in memory of what an account publishes.
+/// An account's in-memory PEP state.
 #[derive(Debug)]
-pub(super) struct Kept {
-    /// The fence of the home that keeps it.
+pub(super) struct PepState {
+    /// The fence of the account's home.
     fence: Fence,
     pub(super) nodes: Nodes,
     pub(super) chats: ChatSettings,
@@ -36,7 +36,7 @@ pub(super) struct Kept {
 
 // === impl Kept ===
 
-impl Kept {
+impl PepState {
     pub(super) fn of(account: AccountView<'_>) -> Self {
         let mut legacy_clients = Vec::new();
         account.sessions.each(&mut |session| {
@@ -54,15 +54,15 @@ impl Kept {
     }
 }
 
-/// Makes changes, all or none, with what they mean elsewhere. `kept` is what the account has in memory afterwards.
+/// Applies changes atomically, together with their legacy equivalents, and updates `kept`.
 pub(super) async fn make(
     account: &BareJid,
     changes: Vec<Change>,
     records: &AccountRecords,
-    kept: &mut Kept,
-    besides: Besides,
+    kept: &mut PepState,
+    besides: SideEffects,
 ) -> Result<Outcome, StanzaError> {
-    let Besides {
+    let SideEffects {
         mut writes,
         orders,
         is_complete,
@@ -74,9 +74,9 @@ pub(super) async fn make(
     });
     for change in changes {
         if !is_complete {
-            let elsewhere = elsewhere(&change, records, account).await?;
-            writes.extend(elsewhere.writes);
-            before.extend(elsewhere.orders);
+            let legacy_updates = legacy_updates(&change, records, account).await?;
+            writes.extend(legacy_updates.writes);
+            before.extend(legacy_updates.orders);
         }
         match change.name() {
             bookmarks::NODE => {
@@ -132,13 +132,13 @@ async fn legacy_notification(
     Ok(message.with_id(fresh()).with_payload(event))
 }
 
-/// What a node's new item is for clients that do not know the node.
-async fn elsewhere(
+/// Returns the updates to legacy data that a node change implies.
+async fn legacy_updates(
     change: &Change,
     records: &AccountRecords,
     account: &BareJid,
-) -> Result<Besides, StanzaError> {
-    let mut besides = Besides::default();
+) -> Result<SideEffects, StanzaError> {
+    let mut besides = SideEffects::default();
     let newest = change
         .items()
         .0

@@ -1,4 +1,4 @@
-//! XEP-0163 §6: which nodes an account has.
+//! XEP-0163 §6: service discovery of an account's nodes.
 
 use futures_util::FutureExt;
 use rookery_extension::{AccountNodes, Answer, IqContext};

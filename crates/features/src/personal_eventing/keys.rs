@@ -1,5 +1,5 @@
-//! Nodes with encryption keys. They have a reserve beyond the account's limits, because a device that cannot publish its keys
-//! receives no messages.
+//! Nodes with encryption keys. They have a reserve beyond the account's limits, because a device that cannot
+//! publish its keys receives no messages.
 
 use super::PersonalEventing;
 
@@ -19,7 +19,7 @@ const RESERVED_NODES: usize = 64;
 // === impl PersonalEventing ===
 
 impl PersonalEventing {
-    /// The feature with the limits that apply to `node`.
+    /// Returns a copy of the feature with the limits that apply to `node`.
     pub(super) fn for_node(&self, node: Option<&str>) -> Self {
         let has_keys = |node: &str| PREFIXES.iter().any(|prefix| node.starts_with(prefix));
         if !node.is_some_and(has_keys) {

@@ -1,8 +1,8 @@
 //! XEP-0163: Personal Eventing Protocol.
 //!
-//! Each account has nodes, on the engine of `rookery_pubsub`. What it publishes goes to everybody who sees its presence, once for each
-//! home; there it reaches the sessions whose clients want it (`notifications.rs`). A session that appears asks the homes of its contacts
-//! for what was published last.
+//! Each account has its own nodes, run by the `rookery_pubsub` engine. A published item goes once to the home of
+//! each presence subscriber, which delivers it to the interested sessions (`notifications.rs`). A session that
+//! comes online asks the homes of its contacts for their last published items.
 
 mod bookmark_requests;
 mod changes;
@@ -32,30 +32,31 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::changes::Besides;
-use self::changes::{Kept, make};
+pub(crate) use self::changes::SideEffects;
+use self::changes::{PepState, make};
 use self::notifications::Notifications;
 use self::standards::{FEATURES, PEP, STANDARDS};
 use crate::chat_notifications::ChatSettings;
 use crate::{ConfigError, bookmarks, vcard4};
 
-/// The most addresses that belong to one node, or are subscribed to it.
-const PEOPLE: usize = 10_000;
+/// Maximum number of affiliated or subscribed addresses per node.
+const MAX_ADDRESSES_PER_NODE: usize = 10_000;
 
-/// `[features.personal_eventing]`: what accounts publish (XEP-0163): avatars, bookmarks, keys for encryption.
+/// `[features.personal_eventing]`: data that accounts publish with PEP (XEP-0163), such as avatars, bookmarks and
+/// encryption keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most nodes of an account.
+    /// Maximum number of nodes per account.
     pub max_nodes: usize,
-    /// The most items of a node: what clients call `max`. An item that would be one more takes the place of the oldest.
+    /// Maximum number of items per node, and the value that `max` stands for. A further item replaces the oldest.
     pub max_items: u32,
-    /// The most bytes of an item; an avatar is a third larger than its file.
+    /// Maximum size of an item, in bytes. An encoded avatar is a third larger than its file.
     pub max_item_bytes: u32,
 }
 
-/// Publishes what accounts have to tell.
+/// The PEP service of all accounts.
 #[derive(Clone, Debug)]
 pub struct PersonalEventing {
     records: AccountRecords,
@@ -68,20 +69,20 @@ pub struct PersonalEventing {
 #[derive(Debug, Default)]
 pub(crate) struct OwnNodes(Nodes);
 
-/// Whom an account knows.
-struct Friends<'a>(AccountView<'a>);
+/// An account's roster, as the pubsub engine sees it.
+struct RosterContacts<'a>(AccountView<'a>);
 
-/// A request of anybody.
-struct Asked(Request);
+/// A request in the `pubsub` namespace.
+struct PubsubRequest(Request);
 
-/// A request of an owner.
-struct OwnerAsked(OwnerRequest);
+/// A request in the `pubsub#owner` namespace.
+struct PubsubOwnerRequest(OwnerRequest);
 
-/// Answers requests of anybody.
-struct Anybody(PersonalEventing);
+/// Handles `pubsub` requests.
+struct PubsubHandler(PersonalEventing);
 
-/// Answers requests of owners.
-struct Owners(PersonalEventing);
+/// Handles `pubsub#owner` requests.
+struct PubsubOwnerHandler(PersonalEventing);
 
 // === impl Config ===
 
@@ -128,7 +129,7 @@ fn nodes(account: AccountView<'_>) -> Nodes {
 
 // === impl Friends ===
 
-impl Contacts for Friends<'_> {
+impl Contacts for RosterContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {
         let Self(account) = self;
         let subscription = account.roster.subscription(jid);
@@ -165,11 +166,11 @@ impl PersonalEventing {
             items: config.max_items,
             item_bytes: config.max_item_bytes,
             nodes: config.max_nodes.saturating_add(self.reserved_nodes),
-            people: PEOPLE,
+            people: MAX_ADDRESSES_PER_NODE,
         }
     }
 
-    /// Looks at the account as a service.
+    /// Runs `look` on the account's pubsub service.
     pub(crate) fn look<T>(
         &self,
         account: AccountView<'_>,
@@ -180,7 +181,7 @@ impl PersonalEventing {
             address: account.jid,
             profile: Profile::Personal,
             nodes: &nodes(account),
-            contacts: &Friends(account),
+            contacts: &RosterContacts(account),
             most: &self.most(),
             now: account.now,
             fresh: &fresh,
@@ -199,7 +200,7 @@ impl PersonalEventing {
             Ok(Work::Read(reading)) => {
                 let records = self.records.clone();
                 let read = async move { reading.perform(&records).await };
-                // What the same client changes next is not in the answer (RFC 6120 §10.1).
+                // Ordered, so that the reply does not include the same client's later changes (RFC 6120 §10.1).
                 if context.is_own() {
                     Answer::Ordered(read.map(Outcome::from).boxed())
                 } else {
@@ -207,7 +208,7 @@ impl PersonalEventing {
                 }
             }
             Ok(Work::Change(change)) => {
-                self.make(context.account, vec![*change], Besides::default())
+                self.make(context.account, vec![*change], SideEffects::default())
             }
         }
     }
@@ -223,32 +224,32 @@ impl PersonalEventing {
         self.look(context.account, |service| service.admits(node, &asker))
     }
 
-    /// Whether the sender may read a copy that another protocol keeps of a node's item. The copy of an item that expires would
-    /// outlive it, so only the account itself sees that one.
+    /// Whether the sender may read a copy that another protocol keeps of a node's item. The copy of an item that
+    /// expires would outlive it, so only the account itself sees that one.
     pub(crate) fn admits_to_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.admits(node, context))
         })
     }
 
-    /// Makes these changes of an account's nodes, all or none. The answer is that of the last.
+    /// Applies these node changes atomically, and replies with the answer of the last.
     pub(crate) fn make(
         &self,
         account: AccountView<'_>,
         changes: Vec<Change>,
-        besides: Besides,
+        besides: SideEffects,
     ) -> Answer {
         self.make_soon(account, ready(Ok(changes)), besides)
     }
 
-    /// The same, with changes that depend on what is to be read.
+    /// Like `make`, for changes that depend on a store read.
     pub(crate) fn make_soon(
         &self,
         account: AccountView<'_>,
         changes: impl Future<Output = Result<Vec<Change>, StanzaError>> + Send + 'static,
-        besides: Besides,
+        besides: SideEffects,
     ) -> Answer {
-        let (records, mut kept) = (self.records.clone(), Kept::of(account));
+        let (records, mut kept) = (self.records.clone(), PepState::of(account));
         let account = account.jid.clone();
         let change =
             async move { make(&account, changes.await?, &records, &mut kept, besides).await };
@@ -272,10 +273,10 @@ fn asker<'a>(context: &IqContext<'a>) -> Asker<'a> {
     }
 }
 
-/// A text that was never used.
+/// Generates a random id.
 fn fresh() -> String {
     let mut bytes = [0; 12];
-    // Without entropy ids repeat, which harms nobody but who publishes without ids.
+    // Without entropy ids repeat, which affects only publishers that supply no item id.
     getrandom::fill(&mut bytes).unwrap_or_default();
     data_encoding::HEXLOWER.encode(&bytes)
 }
@@ -300,23 +301,23 @@ impl Feature for PersonalEventing {
         registry.account_data::<ChatSettings>();
         registry.account_nodes(self.as_ref().clone());
         registry.session_events(Notifications(self.as_ref().clone()));
-        registry.filter(notifications::Wanted);
-        registry.iq(Owners(self.as_ref().clone()));
-        registry.iq(Anybody(*self));
+        registry.filter(notifications::NotifyFilter);
+        registry.iq(PubsubOwnerHandler(self.as_ref().clone()));
+        registry.iq(PubsubHandler(*self));
     }
 }
 
-/// Anybody may ask: each node has its own rules. An account that does not exist has no nodes, like one that has none.
+/// Accepts any sender, because each node has its own access model. A missing account looks like one without nodes.
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Stranger),
 };
 
-impl IqHandler for Anybody {
-    type Request = Asked;
+impl IqHandler for PubsubHandler {
+    type Request = PubsubRequest;
     const SCOPE: Scope = SCOPE;
 
-    fn handle(&self, Asked(request): Asked, context: IqContext<'_>) -> Answer {
+    fn handle(&self, PubsubRequest(request): PubsubRequest, context: IqContext<'_>) -> Answer {
         let needs_conversion = match request.node() {
             Some(bookmarks::LEGACY) => true,
             Some(bookmarks::NODE) => {
@@ -341,18 +342,18 @@ impl IqHandler for Anybody {
     }
 }
 
-impl IqHandler for Owners {
-    type Request = OwnerAsked;
+impl IqHandler for PubsubOwnerHandler {
+    type Request = PubsubOwnerRequest;
     const SCOPE: Scope = SCOPE;
 
-    fn handle(&self, OwnerAsked(request): OwnerAsked, context: IqContext<'_>) -> Answer {
+    fn handle(&self, PubsubOwnerRequest(request): PubsubOwnerRequest, context: IqContext<'_>) -> Answer {
         let eventing = self.0.for_node(request.node());
         let decide = |service: Service<'_>, asker: &Asker<'_>| service.handle_owner(request, asker);
         eventing.answer(context, decide)
     }
 }
 
-impl IqRequest for Asked {
+impl IqRequest for PubsubRequest {
     const NAME: &'static str = "pubsub";
     const NAMESPACE: &'static str = PUBSUB;
 
@@ -361,7 +362,7 @@ impl IqRequest for Asked {
     }
 }
 
-impl IqRequest for OwnerAsked {
+impl IqRequest for PubsubOwnerRequest {
     const NAME: &'static str = "pubsub";
     const NAMESPACE: &'static str = OWNER;
 

@@ -1,7 +1,8 @@
-//! XEP-0163 §4.3: who is told of what accounts publish.
+//! XEP-0163 §4.3: delivery of PEP notifications.
 //!
-//! A notification goes to the bare address of a contact. At the contact's home it reaches the sessions whose clients want it, by
-//! `+notify` (XEP-0060 §9.2). So a home tells everybody with one message, and knows of no client but its own.
+//! A notification goes to a contact's bare JID. The contact's home delivers it to the sessions that announce
+//! `+notify` (XEP-0060 §9.2). The publisher's home thus sends one message for all contacts and need not track their
+//! clients.
 
 use rookery_extension::{AccountView, Keep, Order, SessionEvents, SessionView, StanzaFilter};
 use rookery_pubsub::{IMPLICIT, PERSONAL_EVENTING};
@@ -11,16 +12,16 @@ use rookery_xml::Element;
 use super::{OwnNodes, PersonalEventing};
 use crate::caps;
 
-/// What a client's features say of the nodes that it wants to hear of.
+/// Suffix of the disco features that request notifications for a node.
 const NOTIFY: &str = "+notify";
-/// The namespace of what one home asks another for. Whoever else asks gets what he may see.
+/// Namespace of requests for last items between homes. Other senders also get only the items that they may read.
 const ASK: &str = PERSONAL_EVENTING;
 
-/// Sends what was published last to who appears, or is let in.
+/// Sends the last published items to sessions that come online and to newly approved subscribers.
 pub(super) struct Notifications(pub(super) PersonalEventing);
 
-/// Lets pass what clients want.
-pub(super) struct Wanted;
+/// Delivers notifications only to the clients that asked for them.
+pub(super) struct NotifyFilter;
 
 // === impl Notifications ===
 
@@ -39,8 +40,8 @@ impl Notifications {
 }
 
 impl SessionEvents for Notifications {
-    /// Sends a contact's client the last items of the nodes that it wants (§4.3.4). For a client of the account itself, asks the
-    /// homes of the contacts for theirs.
+    /// Sends a contact's client the last items of the nodes that it wants (§4.3.4). For a client of the account
+    /// itself, asks the homes of the contacts for theirs.
     fn learned(
         &self,
         session: &Jid,
@@ -70,7 +71,7 @@ impl SessionEvents for Notifications {
         let ask = probe.child("last", ASK).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
-            // Its presence came first, and it gets the items for that.
+            // The client's presence arrived first and already triggers the items.
             return Some(Vec::new());
         }
         Some(self.last_items(ask.children().map(Element::text), from, account))
@@ -103,7 +104,7 @@ impl SessionEvents for Notifications {
 
 // === impl Wanted ===
 
-impl StanzaFilter for Wanted {
+impl StanzaFilter for NotifyFilter {
     fn judges_sessions(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {
         is_implicit(stanza)
     }
@@ -125,7 +126,8 @@ impl StanzaFilter for Wanted {
     }
 }
 
-/// Whether a notification comes through a presence subscription alone. One for an explicit subscription reaches all clients.
+/// Whether a notification comes through a presence subscription alone. One for an explicit subscription reaches all
+/// clients.
 fn is_implicit(stanza: &Stanza) -> bool {
     stanza.kind == Kind::Message(MessageType::Headline) && stanza.has(IMPLICIT, PERSONAL_EVENTING)
 }

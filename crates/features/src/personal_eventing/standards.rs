@@ -1,8 +1,8 @@
-//! What is announced of personal eventing.
+//! Disco identity, features and supported standards of personal eventing.
 
 use rookery_extension::{Identity, Standard, Status};
 
-/// What an account is.
+/// The disco identity of an account's PEP service.
 pub(super) const PEP: &[Identity] = &[Identity {
     category: "pubsub",
     kind: "pep",
@@ -23,7 +23,7 @@ pub(super) const STANDARDS: &[Standard] = &[
         title: "Publish-Subscribe",
         version: "1.30.0",
         status: Status::Partial,
-        note: "Without collections, options of subscriptions, several subscriptions of one address, and temporary ones.",
+        note: "Without collections, subscription options, multiple subscriptions per address and temporary subscriptions.",
     },
     Standard {
         document: "XEP-0084",
@@ -37,21 +37,21 @@ pub(super) const STANDARDS: &[Standard] = &[
         title: "PEP Native Bookmarks",
         version: "1.2.0",
         status: Status::Complete,
-        note: "They are also the bookmarks of XEP-0048, in private storage and at the `storage:bookmarks` node.",
+        note: "Kept in sync with XEP-0048 bookmarks, in private storage and at the `storage:bookmarks` node.",
     },
     Standard {
         document: "XEP-0490",
         title: "Message Displayed Synchronization",
         version: "1.0.1",
         status: Status::Complete,
-        note: "Without the optional assistance of the server.",
+        note: "Without the optional server assist.",
     },
     Standard {
         document: "XEP-0492",
         title: "Chat notification settings",
         version: "0.2.0",
         status: Status::Complete,
-        note: "Devices are called as the setting of phones says.",
+        note: "Push notifications follow the setting for phones.",
     },
     Standard {
         document: "XEP-0222",
@@ -69,8 +69,7 @@ pub(super) const STANDARDS: &[Standard] = &[
     },
 ];
 
-/// Those of XEP-0060 §10 that accounts have.
-/// What an account can do.
+/// The XEP-0060 §10 features that accounts support.
 pub(super) const FEATURES: &[&str] = &[
     "http://jabber.org/protocol/pubsub",
     "http://jabber.org/protocol/pubsub#access-presence",

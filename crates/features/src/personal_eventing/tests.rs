@@ -1,4 +1,4 @@
-//! XEP-0163: what an account publishes, and what it is for clients that know older standards.
+//! XEP-0163: published items, and their conversion for legacy clients.
 
 use rookery_extension::{Order, Relation};
 use rookery_stanza::{Condition, RowId};
@@ -98,7 +98,7 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
     for room in ["play@conference.montague.lit", "The Ball"] {
         assert!(older.contains(room), "{older}");
     }
-    // Whoever is not the owner reads neither.
+    // Other users can read neither.
     let ask = "<pubsub xmlns='http://jabber.org/protocol/pubsub'>\
         <items node='urn:xmpp:bookmarks:1'/></pubsub>";
     let refused = scene.ask_account(ask, Relation::Subscriber).unwrap();
@@ -137,7 +137,7 @@ fn a_muted_chat_wakes_no_phone_xep0492() {
         scene.load_again();
         assert_eq!(calls(), expected, "{setting}, read from the store");
     }
-    // What was muted is not when the bookmarks are gone.
+    // Removing the bookmarks unmutes their chats.
     let mute = "<conference xmlns='urn:xmpp:bookmarks:1'><extensions>\
         <notify xmlns='urn:xmpp:notification-settings:1'><never/></notify></extensions></conference>";
     publish(&scene, "urn:xmpp:bookmarks:1", "romeo@montague.lit", mute);

@@ -1,4 +1,4 @@
-//! What becomes of stanzas that a list does not let pass (XEP-0016 §2.14).
+//! Stanza filter for privacy lists (XEP-0016 §2.14).
 
 use rookery_extension::{AccountView, SessionView, StanzaFilter, Verdict};
 use rookery_stanza::{Condition, ErrorType, Jid, Kind, PresenceType, Stanza, StanzaError};
@@ -7,14 +7,14 @@ use super::list::{Action, Traffic};
 use super::rules::{Lists, active, decide};
 use crate::blocking::{self, filter::keep_out};
 
-/// Holds stanzas to the lists of an account.
+/// Enforces an account's privacy lists.
 #[derive(Debug)]
 pub(super) struct Filter;
 
 // === impl Filter ===
 
 impl StanzaFilter for Filter {
-    /// It is not routed but returned; what may not be returned, since it is an answer, goes nowhere.
+    /// Bounces denied stanzas. Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         let Some(to) = &stanza.to else {
             return Verdict::Pass; // a broadcast, which shows_presence is asked about
@@ -55,7 +55,7 @@ impl StanzaFilter for Filter {
         is_any_active(account)
     }
 
-    /// By the list that is active in a session, or else the default one (§2.2, rules 1 and 2).
+    /// Applies the session's active list, or else the default list (§2.2, rules 1 and 2).
     fn reaches(
         &self,
         stanza: &Stanza,
@@ -69,8 +69,8 @@ impl StanzaFilter for Filter {
         decide(incoming(stanza.kind), from, session, account) == Action::Allow
     }
 
-    /// An account answers no probes of, and sends none to, whom it keeps out altogether; a session in which a list
-    /// is active may want to.
+    /// An account neither sends nor answers probes for an address that it denies entirely, unless a session has an
+    /// active list, which may allow it.
     fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
         decide(Traffic::Other, with, None, account) == Action::Allow || is_any_active(account)
     }
@@ -86,7 +86,7 @@ impl StanzaFilter for Filter {
     }
 }
 
-/// What a stanza that comes in is.
+/// Classifies an inbound stanza.
 fn incoming(kind: Kind) -> Traffic {
     match kind {
         Kind::Message(_) => Traffic::Message,
@@ -96,8 +96,8 @@ fn incoming(kind: Kind) -> Traffic {
     }
 }
 
-/// Whether a stanza is for the account as a whole, and each of its sessions is asked whether it gets it: messages, and
-/// presence, where a list is active in any.
+/// Whether filtering is deferred to each session: true for messages and presence to the account as a whole while
+/// any session has an active list.
 pub(crate) fn is_judged_later(stanza: &Stanza, account: AccountView<'_>) -> bool {
     let is_for_sessions = matches!(
         stanza.kind,

@@ -1,4 +1,4 @@
-//! A privacy list: whom its items name, and what they say (XEP-0016 §2.1).
+//! A privacy list and the matching of its items (XEP-0016 §2.1).
 
 use std::collections::BTreeSet;
 
@@ -17,46 +17,46 @@ pub(super) struct List {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Item {
-    whom: Whom,
+    matcher: ItemMatcher,
     action: Action,
     order: u32,
-    /// What it is about; if it names nothing, about everything.
+    /// The kinds of traffic that the item applies to. Empty means all.
     about: BTreeSet<Traffic>,
 }
 
-/// Whom an item names.
+/// The addresses that an item matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Whom {
+enum ItemMatcher {
     /// Everybody: the fall-through case.
     Everybody,
     Jid(Jid),
     /// Contacts in this group of the roster.
     Group(String),
-    /// Whoever stands to the account like this.
+    /// Addresses with this subscription state.
     Subscription(Subscription),
 }
 
-/// What an item says.
+/// The action of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// It passes.
+    /// The stanza passes.
     Allow,
-    /// It does not.
+    /// The stanza is blocked.
     Deny,
 }
 
-/// What an item can be about.
+/// The kinds of traffic that an item can apply to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Traffic {
-    /// Messages that come in.
+    /// Inbound messages.
     Message,
-    /// IQ stanzas that come in.
+    /// Inbound IQ stanzas.
     Iq,
-    /// Presence that comes in, but not what manages subscriptions.
+    /// Inbound presence, except subscription management.
     PresenceIn,
-    /// Presence that goes out, but not what manages subscriptions.
+    /// Outbound presence, except subscription management.
     PresenceOut,
-    /// Anything else, which only an item about everything is about.
+    /// All other stanzas. Only an item without child elements matches them.
     Other,
 }
 
@@ -80,7 +80,7 @@ impl List {
     /// Reads the items of a `<list/>`.
     ///
     /// # Errors
-    /// `bad-request` for what §2.1 does not allow, among it an order that is there twice; `jid-malformed`.
+    /// `bad-request` if the list violates §2.1, such as by a duplicate `order`; `jid-malformed` for an invalid JID.
     pub(super) fn parse(list: &Element) -> Result<Self, StanzaError> {
         let items = list.children().map(Item::parse);
         let mut items = items.collect::<Result<Vec<_>, _>>()?;
@@ -92,7 +92,7 @@ impl List {
         Ok(Self { items })
     }
 
-    /// The `<list/>` of this name.
+    /// Serialises the list under this name.
     pub(super) fn to_element(&self, name: &str) -> Element {
         let list = Element::new("list", NAMESPACE).with_attribute("name", name.to_owned());
         (self.items.iter().map(Item::to_element)).fold(list, Element::with_child)
@@ -106,30 +106,32 @@ impl List {
         self.items.is_empty()
     }
 
-    /// The groups that it names.
+    /// The roster groups that the items refer to.
     pub(super) fn groups(&self) -> impl Iterator<Item = &str> {
-        self.items.iter().filter_map(|item| match &item.whom {
-            Whom::Group(group) => Some(group.as_str()),
+        self.items.iter().filter_map(|item| match &item.matcher {
+            ItemMatcher::Group(group) => Some(group.as_str()),
             _ => None,
         })
     }
 
-    /// What it says about traffic with an address: the first item that is about both decides (§2.2, rule 6),
-    /// and where none is, it passes (rule 7).
+    /// Returns the action of the first item that matches the traffic and the address (§2.2, rule 6). If none
+    /// matches, the stanza is allowed (rule 7).
     pub(super) fn decide(&self, traffic: Traffic, with: &Jid, roster: &dyn Roster) -> Action {
         let mut deciding = self.items.iter();
-        let first = deciding.find(|item| item.is_about(traffic) && item.whom.is(with, roster));
+        let first = deciding.find(|item| item.is_about(traffic) && item.matcher.is(with, roster));
         first.map_or(Action::Allow, |item| item.action)
     }
 
-    /// Takes out the addresses that it denies everything whatever its other items say: those are what a block
-    /// list can say (XEP-0191 §5). What is left says the same behind them.
+    /// Removes and returns the addresses that are denied everything regardless of other items, which is what a
+    /// block list can express (XEP-0191 §5).
+    ///
+    /// The block list followed by the remaining items is equivalent to the original list.
     pub(super) fn take_blocked(&mut self) -> Vec<Jid> {
         let mut blocked = Vec::new();
         let mut left: Vec<Item> = Vec::with_capacity(self.items.len());
         for item in self.items.drain(..) {
-            match &item.whom {
-                Whom::Jid(jid) if item.denies_all() && left.iter().all(|it| it.yields_to(jid)) => {
+            match &item.matcher {
+                ItemMatcher::Jid(jid) if item.denies_all() && left.iter().all(|it| it.yields_to(jid)) => {
                     blocked.push(jid.clone());
                 }
                 _ => left.push(item),
@@ -139,7 +141,7 @@ impl List {
         blocked
     }
 
-    /// With these addresses denied before anything else. The items are numbered anew.
+    /// Returns the list with deny items for these addresses in front, and all items renumbered.
     pub(super) fn behind(&self, blocked: impl Iterator<Item = Jid>) -> Self {
         let blocked = blocked.map(Item::blocking);
         let items = blocked.chain(self.items.iter().cloned()).zip(1..);
@@ -155,7 +157,7 @@ impl List {
 impl Item {
     fn blocking(jid: Jid) -> Self {
         Self {
-            whom: Whom::Jid(jid),
+            matcher: ItemMatcher::Jid(jid),
             action: Action::Deny,
             order: 0,
             about: BTreeSet::new(),
@@ -178,7 +180,7 @@ impl Item {
         };
         let about = item.children().map(about).collect::<Option<_>>();
         Ok(Self {
-            whom: Whom::parse(item)?,
+            matcher: ItemMatcher::parse(item)?,
             action,
             order: order.ok_or(Condition::BadRequest)?,
             about: about.ok_or(Condition::BadRequest)?,
@@ -187,7 +189,7 @@ impl Item {
 
     fn to_element(&self) -> Element {
         let mut element = Element::new("item", NAMESPACE);
-        if let Some((kind, value)) = self.whom.attributes() {
+        if let Some((kind, value)) = self.matcher.attributes() {
             element = element
                 .with_attribute("type", kind)
                 .with_attribute("value", value.to_owned());
@@ -213,16 +215,16 @@ impl Item {
         self.action == Action::Deny && self.about.is_empty()
     }
 
-    /// Whether it makes no difference if everything is denied to this address before this item or behind it.
+    /// Whether a deny-all item for this address can move in front of this item without changing any result.
     fn yields_to(&self, denied: &Jid) -> bool {
         self.action == Action::Deny
-            || matches!(&self.whom, Whom::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))
+            || matches!(&self.matcher, ItemMatcher::Jid(jid) if !covers(jid, denied) && !covers(denied, jid))
     }
 }
 
 // === impl Whom ===
 
-impl Whom {
+impl ItemMatcher {
     fn parse(item: &Element) -> Result<Self, StanzaError> {
         let Some(kind) = item.attribute("type") else {
             return Ok(Self::Everybody);
@@ -257,7 +259,7 @@ impl Whom {
         }
     }
 
-    /// Whether it names this address; the roster is what it is now (§2.2, rule 9).
+    /// Whether the address matches, according to the current roster (§2.2, rule 9).
     fn is(&self, jid: &Jid, roster: &dyn Roster) -> bool {
         match self {
             Self::Everybody => true,
@@ -268,8 +270,7 @@ impl Whom {
     }
 }
 
-/// Whether an address in an item names another one: itself, any resource of a bare one, anybody of a domain
-/// (§2.1).
+/// Whether an item's JID matches an address: it is equal, or is the address's bare JID or domain (§2.1).
 fn covers(named: &Jid, jid: &Jid) -> bool {
     named.as_str() == jid.as_str()
         || named.as_str() == jid.bare_str()

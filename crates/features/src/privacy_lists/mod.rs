@@ -1,8 +1,8 @@
 //! XEP-0016: Privacy Lists.
 //!
-//! The lists of an account are kept in memory at its home, where `filter.rs` asks them about every stanza.
-//! `rules.rs` says how they go together with the block list (XEP-0191). The requests of this file change them: the
-//! store first, then the rules, then whoever shall know.
+//! The account's home keeps the lists in memory, and `filter.rs` checks every stanza against them. `rules.rs`
+//! combines them with the block list (XEP-0191). The handler here updates the store first, then the rules in
+//! memory, and then sends notifications.
 
 mod filter;
 mod list;
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::filter::{is_any_active, is_judged_later};
 use self::list::{List, Traffic};
 use self::request::PrivacyRequest;
-use self::rules::{Active, Lists, Rules};
+use self::rules::{ActiveList, Lists, Rules};
 pub(crate) use self::rules::{active, replaces_block_list};
 use crate::ConfigError;
 use crate::blocking::{self, BlockList};
@@ -35,19 +35,19 @@ use rookery_storage::records::AccountRecords;
 /// The namespace of the requests, which is also the feature.
 const NAMESPACE: &str = "jabber:iq:privacy";
 
-/// `[features.privacy_lists]`: rules of accounts about what they send and receive (XEP-0016). Whether accounts may
-/// make any is said for each host, by `privacy_lists` in its `[[host]]`.
+/// `[features.privacy_lists]`: per-account rules for the stanzas that it sends and receives (XEP-0016). Enabled per
+/// host, by `privacy_lists` in `[[host]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most lists of one account; a request for more gets `resource-constraint`.
+    /// Maximum number of lists per account. A request for more gets `resource-constraint`.
     pub max_lists: usize,
-    /// The most items of one list; a larger list gets `resource-constraint`.
+    /// Maximum number of items per list. A larger list gets `resource-constraint`.
     pub max_items: usize,
 }
 
-/// Keeps privacy lists, and stanzas to them.
+/// Stores and enforces privacy lists.
 #[derive(Debug)]
 pub struct PrivacyLists {
     handler: Handler,
@@ -94,7 +94,7 @@ impl PrivacyLists {
 // === impl Handler ===
 
 impl Handler {
-    /// The rules after a change, and the list that is active in the session that asks, if it is allowed.
+    /// Validates a change, and returns the new rules and the requesting session's active list.
     fn changed(
         &self,
         request: PrivacyRequest,
@@ -138,7 +138,7 @@ impl Handler {
         Ok((rules, active))
     }
 
-    /// Whether a list can be kept: it names groups that are there (§2.1), and there is room.
+    /// Checks that a list refers only to existing groups (§2.1) and is within the limits.
     fn check(
         &self,
         name: &str,
@@ -160,7 +160,7 @@ impl Handler {
         Ok(())
     }
 
-    /// Makes a change; `pushed` is the list whose definition it changes.
+    /// Applies a change, and pushes the name of the list if its definition changed.
     fn change(&self, request: PrivacyRequest, context: &IqContext<'_>) -> Answer {
         let pushed = match &request {
             PrivacyRequest::Put(name, _) | PrivacyRequest::Remove(name) => Some(name.clone()),
@@ -184,7 +184,7 @@ impl Handler {
             let mut orders = vec![
                 Order::Keep(Keep::new::<Lists>(lists)),
                 Order::Keep(Keep::new::<BlockList>(block_list)),
-                Order::KeepForSession(Keep::about_sessions(active.map(Active))),
+                Order::KeepForSession(Keep::about_sessions(active.map(ActiveList))),
             ];
             orders.extend(shown);
             let mut then: Vec<Order> = pushed.map(changed_push).into_iter().collect();
@@ -200,14 +200,14 @@ impl Handler {
     }
 }
 
-/// The list that is active in the session that asks.
+/// The active list of the requesting session.
 fn active_of<'a>(context: &IqContext<'a>) -> Option<&'a str> {
     let session = context.account.session(context.from)?;
     active(&session)
 }
 
-/// Whether a list applies to another session than the one that asks: it is active there, or it is the default one
-/// and none is (§2.2, rule 11).
+/// Whether a list applies to a session other than the requester, as its active list or as the default (§2.2, rule
+/// 11).
 fn applies_to_others(name: &str, rules: &Rules, context: &IqContext<'_>) -> bool {
     let is_default = rules.default_name().as_deref() == Some(name);
     let mut applies = false;
@@ -218,10 +218,11 @@ fn applies_to_others(name: &str, rules: &Rules, context: &IqContext<'_>) -> bool
     applies
 }
 
-/// Subscribers that see a session no longer are told that it is unavailable (§2.11), those that see it now what its
-/// presence is; a session that sees a contact no longer is told that the contact is unavailable (§2.10), and one that sees
-/// it again asks. `active` is the
-/// list that is active in the session that asks, after the change.
+/// Builds the presence updates that a change of the rules causes.
+///
+/// Subscribers who can no longer see a session get unavailable presence (§2.11), and those who now can get its
+/// presence. A session gets unavailable presence from newly hidden contacts (§2.10), and probes those that are
+/// visible again. `active_after` is the requester's active list after the change.
 fn presence_changes(
     before: &Rules,
     after: &Rules,
@@ -266,8 +267,8 @@ fn presence_changes(
     orders
 }
 
-/// What a session learns of a contact whose presence it is shown no longer, or again: that it is unavailable (§2.10), or whatever
-/// it answers.
+/// Sends a session unavailable presence from a newly hidden contact (§2.10), or probes a contact that is visible
+/// again.
 pub(crate) fn contact_changed(own: &Jid, contact: &Jid, is_shown: bool) -> Order {
     let (own, contact) = (own.clone(), contact.clone());
     if is_shown {
@@ -278,13 +279,13 @@ pub(crate) fn contact_changed(own: &Jid, contact: &Jid, is_shown: bool) -> Order
     Order::Tell(own.clone(), gone.with_from(contact).with_to(own))
 }
 
-/// §2.2, rule 10: the name of a list whose definition changed.
+/// Builds the push that announces a changed list (§2.2, rule 10).
 pub(crate) fn changed_push(name: String) -> Order {
     let list = Element::new("list", NAMESPACE).with_attribute("name", name);
     Order::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
-/// The name of the default list of the account that asks, when its block list becomes this one.
+/// Returns the name of the requester's default list once its block list is `blocked`.
 pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;
@@ -306,8 +307,7 @@ impl Feature for PrivacyLists {
                 title: "Privacy Lists",
                 version: "1.7",
                 status: Status::Complete,
-                note: "Off until a host allows it. Requests to the account as a whole, and subscriptions, are judged by \
-                       the default list. What was taken up while nobody was there is delivered whatever is active by then.",
+                note: "Off by default; enabled per host. The default list applies to subscriptions and to requests to the bare JID. Offline messages are delivered regardless of the list that is active at delivery.",
             }],
             switched_host_features: |host| {
                 if host.privacy_lists {
@@ -322,7 +322,7 @@ impl Feature for PrivacyLists {
 
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.account_data::<Lists>();
-        registry.session_data(Active::from_record);
+        registry.session_data(ActiveList::from_record);
         registry.filter(filter::Filter);
         registry.iq(self.handler);
     }
@@ -355,7 +355,7 @@ impl IqHandler for Handler {
     }
 }
 
-/// §2.3: the names of all lists, behind those of the active and of the default one.
+/// Lists the active list, the default list and then the names of all lists (§2.3).
 fn names(rules: &Rules, active: Option<&str>) -> Element {
     let named = |element: &'static str, name: &str| {
         Element::new(element, NAMESPACE).with_attribute("name", name.to_owned())

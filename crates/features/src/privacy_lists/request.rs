@@ -1,4 +1,4 @@
-//! What clients ask for (XEP-0016 §2.3 to §2.8).
+//! Parses privacy list requests (XEP-0016 §2.3 to §2.8).
 
 use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::{Condition, StanzaError};
@@ -7,19 +7,19 @@ use rookery_xml::Element;
 use super::NAMESPACE;
 use super::list::List;
 
-/// The request; a list is named by its name.
+/// A privacy list request. Lists are identified by name.
 pub(super) enum PrivacyRequest {
-    /// Which lists are there (§2.3)?
+    /// Gets the names of all lists (§2.3).
     Names,
-    /// What does this list say (§2.3)?
+    /// Gets one list (§2.3).
     Get(String),
-    /// This list shall be active in the session that asks; `None`: none (§2.4).
+    /// Sets or clears the requesting session's active list (§2.4).
     Activate(Option<String>),
-    /// This list shall be the default one; `None`: there shall be none (§2.5).
+    /// Sets or clears the default list (§2.5).
     SetDefault(Option<String>),
-    /// This list shall say this (§2.6, §2.7).
+    /// Creates or replaces a list (§2.6, §2.7).
     Put(String, List),
-    /// There shall be no such list any more (§2.8).
+    /// Removes a list (§2.8).
     Remove(String),
 }
 
@@ -29,7 +29,7 @@ impl IqRequest for PrivacyRequest {
     const NAME: &'static str = "query";
     const NAMESPACE: &'static str = NAMESPACE;
 
-    /// §2.1, §2.3: a request is about one thing at a time.
+    /// A request has at most one child element (§2.1, §2.3).
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         let mut children = payload.children();
         let (child, more) = (children.next(), children.next());

@@ -1,8 +1,8 @@
-//! All lists of an account, and how they go together with its block list (XEP-0191 §5).
+//! An account's privacy lists, combined with its block list (XEP-0191 §5).
 //!
-//! The block list is the beginning of the default list: there is one store for both. While a list is the default
-//! one, the addresses that it denies everything are kept as the block list, and the rest of it as the list. An
-//! account that blocks somebody without having made a list has a default list that holds nothing else.
+//! The block list is the head of the default list, so both share one store. The addresses that the default list
+//! denies entirely are stored as the block list, and its other items as the privacy list. An account with a block
+//! list but no privacy lists has an implicit default list with just those addresses.
 
 use std::collections::BTreeMap;
 
@@ -18,19 +18,19 @@ use super::list::{Action, List, Traffic};
 use crate::blocking::{self, BlockList};
 use rookery_storage::records::StoredElement;
 
-/// The kind of the records: one for each list, and one that names the default list.
+/// Record kind. There is one record per list, and one that names the default list.
 const KIND: &str = "privacy";
 
 /// The name of the record that names the default list.
 const DEFAULT: &str = "default";
 
-/// What stands before the name of a list in that of its record.
+/// Prefix of the record name of a list.
 const LIST: &str = "list/";
 
-/// The name of the default list of an account that has made none, but blocks somebody.
+/// Name of the implicit default list of an account that has only a block list.
 const BLOCKED: &str = "blocked";
 
-/// The lists as they are kept: the default one without what the block list says.
+/// The lists as stored: the default list excludes the block list's entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lists {
     lists: BTreeMap<String, List>,
@@ -39,9 +39,9 @@ pub(super) struct Lists {
 
 /// The name of the list that is active in a session.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Active(pub(super) String);
+pub(super) struct ActiveList(pub(super) String);
 
-/// All that decides what passes.
+/// The privacy lists and the block list together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Rules {
     lists: Lists,
@@ -54,7 +54,7 @@ struct ActiveMessage {
     list: String,
 }
 
-impl Record for Active {
+impl Record for ActiveList {
     const NAME: &'static str = "active privacy list";
     const VERSION: u32 = 1;
 
@@ -69,14 +69,14 @@ impl Record for Active {
     }
 }
 
-impl SessionData for Active {
+impl SessionData for ActiveList {
     const NEEDED: bool = true;
 }
 
 /// The list that is active in a session.
 pub(crate) fn active<'a>(session: &SessionView<'a>) -> Option<&'a str> {
-    let active = session.kept.get::<Active>();
-    active.map(|Active(name)| name.as_str())
+    let active = session.kept.get::<ActiveList>();
+    active.map(|ActiveList(name)| name.as_str())
 }
 
 // === impl Lists ===
@@ -86,8 +86,7 @@ impl Lists {
         self.lists.get(name)
     }
 
-    /// The list that decides for a session in which this one is active: that, or the default one, which is
-    /// without what the block list says (§2.2, rules 1 and 2).
+    /// Returns the active list, or else the default list without the block list's entries (§2.2, rules 1 and 2).
     pub(super) fn applying(&self, active: Option<&str>) -> Option<&List> {
         let active = active.and_then(|name| self.get(name));
         active.or_else(|| self.get(self.default.as_deref()?))
@@ -100,7 +99,7 @@ impl AccountData for Lists {
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
         let mut read = Self::default();
         for datum in records {
-            let corrupt = || StoreError::Corrupt("a privacy list makes no sense".to_owned());
+            let corrupt = || StoreError::Corrupt("invalid privacy list".to_owned());
             let StoredElement(element) = StoredElement::from_record(&datum.value)?;
             match datum.name.strip_prefix(LIST) {
                 Some(name) => {
@@ -124,12 +123,12 @@ impl Rules {
         }
     }
 
-    /// With another block list.
+    /// Replaces the block list.
     pub(super) fn with_blocked(self, blocked: BlockList) -> Self {
         Self { blocked, ..self }
     }
 
-    /// What is kept of it from now on.
+    /// Splits the rules into the values that the home keeps in memory.
     pub(super) fn into_kept(self) -> (Option<Lists>, Option<BlockList>) {
         let lists = (self.lists != Lists::default()).then_some(self.lists);
         (lists, (!self.blocked.is_empty()).then_some(self.blocked))
@@ -158,7 +157,7 @@ impl Rules {
         names
     }
 
-    /// A list as clients know it.
+    /// Returns a list as clients see it. The default list includes the block list.
     pub(super) fn list(&self, name: &str) -> Option<List> {
         let kept = self.lists.get(name);
         if self.default_name().as_deref() == Some(name) {
@@ -168,7 +167,7 @@ impl Rules {
         kept.cloned()
     }
 
-    /// Puts a list in the place of the one with its name, if any.
+    /// Creates or replaces a list.
     pub(super) fn put(&mut self, name: &str, mut list: List) {
         if self.default_name().as_deref() == Some(name) {
             self.blocked = list.take_blocked().into_iter().collect();
@@ -186,7 +185,7 @@ impl Rules {
         self.lists.lists.remove(name);
     }
 
-    /// Makes a list that is there the default one, or none. The one that was it is a list of its own again.
+    /// Sets an existing list as the default, or clears the default. The old default keeps the block list's entries.
     pub(super) fn set_default(&mut self, name: Option<&str>) {
         if let Some(before) = self.default_name()
             && let Some(list) = self.list(&before)
@@ -200,7 +199,7 @@ impl Rules {
         }
     }
 
-    /// Whether presence passes, in this direction, between a contact and a session in which this list is active.
+    /// Whether presence in this direction passes between a contact and a session with this active list.
     pub(super) fn passes(
         &self,
         presence: Traffic,
@@ -219,7 +218,7 @@ impl Rules {
         list.is_none_or(|list| list.decide(presence, contact, account.roster) == Action::Allow)
     }
 
-    /// What is written to the store when these rules take the place of others.
+    /// Returns the writes that turn `before` into these rules.
     pub(super) fn writes(&self, before: &Self) -> Vec<DataWrite> {
         let mut writes = Vec::new();
         for (name, list) in &self.lists.lists {
@@ -254,7 +253,7 @@ impl Rules {
         writes
     }
 
-    /// Whom the block list names that it did not before, and whom it does not any more.
+    /// Returns the addresses added to and removed from the block list since `before`.
     pub(super) fn blocked_since(&self, before: &Self) -> (Vec<Jid>, Vec<Jid>) {
         let only_in = |one: &BlockList, other: &BlockList| {
             let jids = one.iter().filter(|jid| !other.contains(jid));
@@ -276,8 +275,7 @@ fn put(name: String, element: Element) -> DataWrite {
     }
 }
 
-/// Whether the block list of an account does not count for a session, since a list is active there (§2.2,
-/// rule 1).
+/// Whether an active privacy list overrides the block list for a session (§2.2, rule 1).
 pub(crate) fn replaces_block_list(account: AccountView<'_>, session: &Jid) -> bool {
     let lists = account.kept.get::<Lists>();
     lists.is_some()
@@ -286,8 +284,8 @@ pub(crate) fn replaces_block_list(account: AccountView<'_>, session: &Jid) -> bo
             .is_some_and(|session| active(&session).is_some())
 }
 
-/// What an account's rules say about traffic of a session, or of the account as a whole. What its block list says
-/// is decided elsewhere.
+/// Applies the privacy lists to traffic of a session, or of the account as a whole. The block list is applied
+/// separately.
 pub(super) fn decide(
     traffic: Traffic,
     with: &Jid,
@@ -314,7 +312,7 @@ mod tests {
     #[test]
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x06\x0a\x04work";
-        assert_eq!(Active("work".to_owned()).to_record(), golden);
-        assert_eq!(Active::from_record(golden), Ok(Active("work".to_owned())));
+        assert_eq!(ActiveList("work".to_owned()).to_record(), golden);
+        assert_eq!(ActiveList::from_record(golden), Ok(ActiveList("work".to_owned())));
     }
 }

@@ -6,7 +6,7 @@ mod services;
 mod tests;
 
 use futures_util::FutureExt;
-use rookery_archive::{Push as Wakes, Side, Treatment};
+use rookery_archive::{Push, Side, Treatment};
 use rookery_extension::{
     AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, Keep,
     Order, Outcome, Registry, Relation, Scope, Spec, Standard, Status, Waiting, WaitingMessage,
@@ -22,57 +22,57 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{ConfigError, chat_notifications};
-use notification::{Pending, empty_summary, publish, summary};
+use notification::{PendingNotifications, empty_summary, publish, summary};
 use rookery_storage::records::AccountRecords;
-use services::{Device, PublishOptions, Services, Target};
+use services::{Device, PublishOptions, PushServices, PushTarget};
 
 const NAMESPACE: &str = "urn:xmpp:push:0";
 const PUBLISH_OPTIONS: &str = "http://jabber.org/protocol/pubsub#publish-options";
-/// What ids of notifications begin with.
-const ID: &str = "push";
+/// Prefix of notification ids.
+const ID_PREFIX: &str = "push";
 
-/// `[features.push]`: calling the devices of accounts that are away (XEP-0357), by services that their
-/// clients name.
+/// `[features.push]`: push notifications to offline devices (XEP-0357), sent through the push services that clients
+/// register.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most services that an account may have enabled; a request for more gets `resource-constraint`.
+    /// Maximum number of enabled push services per account. A request for more gets `resource-constraint`.
     pub max_services: usize,
-    /// The most bytes of a node and the options that are published with each notification; a request with
-    /// more gets `not-acceptable`.
+    /// Maximum size, in bytes, of the node name and publish options sent with each notification. A larger request
+    /// gets `not-acceptable`.
     pub max_options_bytes: usize,
-    /// Whether services are told who sent the last message.
+    /// Whether notifications include the sender of the last message.
     pub tell_sender: bool,
-    /// Whether services are told how the last message begins, if it is not encrypted.
+    /// Whether notifications include the start of the last message, if it is not encrypted.
     pub tell_body: bool,
-    /// A fixed text, such as `New message`, that services get in place of a body that they are not told. Some iOS push services
-    /// show an alert only for notifications with a body. Empty sends none.
+    /// A fixed text, such as `New message`, sent when the real body is not included. Some iOS push services show an
+    /// alert only for notifications with a body. If empty, no body is sent.
     pub placeholder_body: String,
 }
 
 label! {
-    /// What became of notifications.
-    enum Notified("outcome") {
+    /// Outcome of a push notification.
+    enum PushOutcome("outcome") {
         /// Sent to the service.
         Sent = "sent",
-        /// The service has taken it.
+        /// The service accepted it.
         Taken = "taken",
-        /// The service cannot take any for the time being.
+        /// The service is temporarily unavailable.
         Deferred = "deferred",
-        /// The service takes no more, and is disabled.
+        /// The service failed permanently and was disabled.
         Disabled = "disabled",
-        /// The service has not answered for long.
+        /// The service did not reply before newer notifications displaced this one.
         Unanswered = "unanswered",
     }
 }
 
-/// Calls devices.
+/// Sends push notifications to offline devices.
 #[derive(Debug)]
 pub struct PushNotifications {
     enable: EnableHandler,
     disable: DisableHandler,
-    caller: Caller,
+    notifier: Notifier,
 }
 
 /// Answers `<enable/>` (§5).
@@ -90,25 +90,25 @@ struct DisableHandler {
 
 /// Publishes notifications (§7).
 #[derive(Debug)]
-struct Caller {
+struct Notifier {
     settings: Settings<crate::Config>,
     bytes_per_account: u64,
-    notified: CounterFamily<Notified>,
+    notified: CounterFamily<PushOutcome>,
 }
 
 /// `<enable/>`.
 struct Enable {
-    target: Target,
+    target: PushTarget,
     options: PublishOptions,
 }
 
-/// `<disable/>`: of a service, or one node of it.
+/// `<disable/>` for a whole service or for one of its nodes.
 struct Disable {
     jid: Jid,
     node: Option<String>,
 }
 
-/// §5: an account decides for itself.
+/// Only the account itself manages its push services (§5).
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Own),
@@ -146,7 +146,7 @@ impl PushNotifications {
     ) -> Self {
         let notified = metrics.counters(
             "push_notifications_total",
-            "What becomes of notifications to push services?",
+            "Notifications to push services, by outcome.",
         );
         Self {
             enable: EnableHandler {
@@ -156,7 +156,7 @@ impl PushNotifications {
             disable: DisableHandler {
                 records: records.clone(),
             },
-            caller: Caller {
+            notifier: Notifier {
                 settings: settings.clone(),
                 bytes_per_account,
                 notified,
@@ -175,8 +175,7 @@ impl Feature for PushNotifications {
                 title: "Push Notifications",
                 version: "0.4.1",
                 status: Status::Complete,
-                note: "Services are told how many messages wait to be read; who sent the last one and how it begins only \
-                       where the operator allows it.",
+                note: "Notifications include the number of unread messages. The sender and start of the last message are included only if the operator allows it.",
             }],
             account_features: &[NAMESPACE],
             ..Spec::EMPTY
@@ -184,11 +183,11 @@ impl Feature for PushNotifications {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Services>();
-        registry.session_data(Pending::from_record);
+        registry.account_data::<PushServices>();
+        registry.session_data(PendingNotifications::from_record);
         registry.iq(self.enable);
         registry.iq(self.disable);
-        registry.waiting(self.caller);
+        registry.waiting(self.notifier);
     }
 }
 
@@ -220,24 +219,24 @@ impl IqHandler for DisableHandler {
     type Request = Disable;
     const SCOPE: Scope = SCOPE;
 
-    /// To disable what is not enabled is no error.
+    /// Disabling a service that is not enabled is not an error.
     fn handle(&self, Disable { jid, node }: Disable, context: IqContext<'_>) -> Answer {
         let mut services = enabled(context.account.kept);
         let gone = services.of(&jid, node.as_deref());
         for target in &gone {
             services.disable(target);
         }
-        let writes = gone.iter().map(Target::disable).collect();
+        let writes = gone.iter().map(PushTarget::disable).collect();
         change(&self.records, context, writes, services)
     }
 }
 
-/// Makes a change durable before it is in use.
+/// Stores a change, then applies it in memory.
 fn change(
     records: &AccountRecords,
     context: IqContext<'_>,
     writes: Vec<DataWrite>,
-    services: Services,
+    services: PushServices,
 ) -> Answer {
     let (records, account) = (records.clone(), context.account.jid.clone());
     let fence = context.account.fence;
@@ -257,7 +256,7 @@ fn change(
     Answer::Ordered(outcome.boxed())
 }
 
-fn enabled(kept: &FeatureState) -> Services {
+fn enabled(kept: &FeatureState) -> PushServices {
     kept.get().cloned().unwrap_or_default()
 }
 
@@ -277,7 +276,7 @@ impl IqRequest for Enable {
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
         method.must_be(IqMethod::Set)?;
         Ok(Self {
-            target: Target {
+            target: PushTarget {
                 jid: service(payload)?,
                 node: payload.attribute("node").unwrap_or_default().to_owned(),
             },
@@ -305,31 +304,31 @@ fn service(payload: &Element) -> Result<Jid, StanzaError> {
     Jid::parse(jid).map_err(|_| Condition::JidMalformed.into())
 }
 
-/// §5: options are a submitted form of their own kind.
+/// Checks that the options are a submitted `publish-options` form (§5).
 fn submitted(form: Form) -> Result<Element, StanzaError> {
     let is_submitted = form.form_type == FormType::Submit && form.kind() == Some(PUBLISH_OPTIONS);
     let error = || StanzaError::new(Condition::BadRequest).with_text("no publish options");
     is_submitted.then(|| form.to_element()).ok_or_else(error)
 }
 
-/// What ids of notifications begin with that are sent together: nobody else can answer for the service.
+/// Generates the id prefix for a batch of notifications. It is random so that replies cannot be forged.
 fn random_id() -> Result<String, getrandom::Error> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)?;
-    Ok(format!("{ID}-{:032x}", u128::from_be_bytes(bytes)))
+    Ok(format!("{ID_PREFIX}-{:032x}", u128::from_be_bytes(bytes)))
 }
 
 // === impl Caller ===
 
-impl Caller {
+impl Notifier {
     /// Publishes a notification to each device that is not online and for which `summarize` gives one (§7).
     fn notify(
         &self,
         account: AccountView<'_>,
         summarize: impl Fn(&Device) -> Option<Element>,
     ) -> Vec<Order> {
-        let services = account.kept.get::<Services>();
-        let due: Vec<_> = (services.into_iter().flat_map(Services::iter))
+        let services = account.kept.get::<PushServices>();
+        let due: Vec<_> = (services.into_iter().flat_map(PushServices::iter))
             .filter(|(_, device)| !device.is_online(account))
             .filter_map(|(target, device)| Some((target, &device.options, summarize(device)?)))
             .collect();
@@ -353,9 +352,9 @@ impl Caller {
                 options,
                 &summary,
             )));
-            self.notified.of(Notified::Sent).increment();
+            self.notified.of(PushOutcome::Sent).increment();
             if pending.expect(id, target.clone()) {
-                self.notified.of(Notified::Unanswered).increment();
+                self.notified.of(PushOutcome::Unanswered).increment();
             }
         }
         orders.push(Order::Keep(Keep::about_sessions(Some(pending))));
@@ -363,17 +362,17 @@ impl Caller {
     }
 }
 
-impl Waiting for Caller {
-    /// Sends each device one notification, about the last message that concerns it. A room message concerns only the device whose
-    /// session is in the room.
+impl Waiting for Notifier {
+    /// Sends each device one notification, about the last message that concerns it. A room message concerns only
+    /// the device whose session is in the room.
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         self.notify(account, |device| {
             let message = messages.iter().rfind(|WaitingMessage { stanza, .. }| {
                 let is_for_device = stanza.kind != Kind::Message(MessageType::Groupchat)
                     || stanza.to.as_ref().is_some_and(|to| device.has_session(to));
                 is_for_device
-                    && Treatment::of(stanza, Side::Recipient).push != Wakes::No
-                    && chat_notifications::is_heard(stanza, account)
+                    && Treatment::of(stanza, Side::Recipient).push != Push::No
+                    && chat_notifications::allows_push(stanza, account)
             })?;
             Some(summary(*message, &self.settings.get().push))
         })
@@ -386,7 +385,7 @@ impl Waiting for Caller {
         })
     }
 
-    /// §7.1: a service that answers with an error is disabled, unless it asks to be tried again; in the end also one that is never reached.
+    /// Disables a service that replies with a permanent error (§7.1), or that stays unreachable for too long.
     fn answered(
         &self,
         from: &Jid,
@@ -399,23 +398,23 @@ impl Waiting for Caller {
             return Vec::new();
         };
         let outcome = match answer {
-            Ok(()) => Notified::Taken,
+            Ok(()) => PushOutcome::Taken,
             Err(error) if is_transient(error) && !pending.missed(&target, account.now) => {
-                Notified::Deferred
+                PushOutcome::Deferred
             }
-            Err(_) => Notified::Disabled,
+            Err(_) => PushOutcome::Disabled,
         };
         let mut services = enabled(account.kept);
         let is_enabled = services.contains(&target);
-        if outcome != Notified::Deferred || !is_enabled {
+        if outcome != PushOutcome::Deferred || !is_enabled {
             pending.reached(&target);
         }
         let mut orders = vec![Order::Keep(Keep::about_sessions(pending.or_none()))];
         if let Err(error) = answer
-            && outcome == Notified::Disabled
+            && outcome == PushOutcome::Disabled
             && is_enabled
         {
-            tracing::debug!(account = %account.jid, service = %target.jid, condition = error.condition.as_str(), "a push service is disabled");
+            tracing::debug!(account = %account.jid, service = %target.jid, condition = error.condition.as_str(), "push service disabled after an error reply");
             services.disable(&target);
             orders.push(Order::Store(DataUpdate {
                 account: account.jid.clone(),
@@ -431,7 +430,8 @@ impl Waiting for Caller {
 
 /// Whether an error is about reaching the service, not about the registration (§7.1).
 ///
-/// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes them too.
+/// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes
+/// them too.
 fn is_transient(error: &StanzaError) -> bool {
     error.error_type == ErrorType::Wait
         || matches!(
@@ -443,6 +443,6 @@ fn is_transient(error: &StanzaError) -> bool {
         )
 }
 
-fn pending(kept: &FeatureState) -> Pending {
+fn pending(kept: &FeatureState) -> PendingNotifications {
     kept.get().cloned().unwrap_or_default()
 }

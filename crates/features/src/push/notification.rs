@@ -1,4 +1,4 @@
-//! What is published when a message waits (§7), and the answers that are still to come.
+//! Builds push notifications (§7) and tracks those that await a reply.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,26 +10,26 @@ use rookery_stanza::{BareJid, IqType, Jid, Stanza, ns};
 use rookery_storage::record::{Record, RecordError};
 use rookery_xml::Element;
 
-use super::services::{PublishOptions, Target};
+use super::services::{PublishOptions, PushTarget};
 use super::{Config, NAMESPACE};
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 const SUMMARY: &str = "urn:xmpp:push:summary";
-/// Characters of a body that are told at most.
-const BODY: usize = 200;
-/// Answers of services that are waited for; the oldest is given up then.
-const PENDING: usize = 64;
+/// Maximum number of body characters in a notification.
+const MAX_BODY_CHARS: usize = 200;
+/// Maximum number of notifications that await a reply. Beyond it, the oldest is dropped.
+const MAX_PENDING: usize = 64;
 
-/// How often in a row, and for how many milliseconds, a service may not be reached until it is given up.
-const FAILURES: u32 = 10;
-const FAILING: u64 = 7 * 24 * 3_600_000;
+/// A service is disabled after this many consecutive failures that span at least `MAX_FAILING_MS` milliseconds.
+const MAX_FAILURES: u32 = 10;
+const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 
-/// Which notifications have not been answered yet, in order.
+/// Notifications that await a reply, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pending {
-    asked: VecDeque<(String, Target)>,
-    /// Services that were not reached of late: how often, and since when.
-    failing: BTreeMap<Target, (u32, u64)>,
+pub(super) struct PendingNotifications {
+    asked: VecDeque<(String, PushTarget)>,
+    /// Currently unreachable services, with the failure count and the time of the first failure.
+    failing: BTreeMap<PushTarget, (u32, u64)>,
 }
 
 // === impl Pending ===
@@ -37,7 +37,7 @@ pub(super) struct Pending {
 #[derive(Clone, PartialEq, Message)]
 struct PendingMessage {
     #[prost(message, repeated, tag = "1")]
-    asked: Vec<AskedMessage>,
+    asked: Vec<SentMessage>,
     #[prost(message, repeated, tag = "2")]
     failing: Vec<FailingMessage>,
 }
@@ -55,7 +55,7 @@ struct FailingMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct AskedMessage {
+struct SentMessage {
     #[prost(string, tag = "1")]
     id: String,
     #[prost(string, tag = "2")]
@@ -64,12 +64,12 @@ struct AskedMessage {
     node: String,
 }
 
-impl Record for Pending {
+impl Record for PendingNotifications {
     const NAME: &'static str = "push notifications";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let asked = self.asked.iter().map(|(id, target)| AskedMessage {
+        let asked = self.asked.iter().map(|(id, target)| SentMessage {
             id: id.clone(),
             service: target.jid.to_string(),
             node: target.node.clone(),
@@ -88,8 +88,8 @@ impl Record for Pending {
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let PendingMessage { asked, failing } = PendingMessage::decode(body)?;
         let target = |service: &str, node| match Jid::parse(service) {
-            Ok(jid) => Ok(Target { jid, node }),
-            Err(_) => Err(RecordError::Field("a service has no address")),
+            Ok(jid) => Ok(PushTarget { jid, node }),
+            Err(_) => Err(RecordError::Field("invalid push service JID")),
         };
         let asked = asked.into_iter();
         let asked = asked.map(|it| Ok((it.id, target(&it.service, it.node)?)));
@@ -102,12 +102,12 @@ impl Record for Pending {
     }
 }
 
-impl SessionData for Pending {}
+impl SessionData for PendingNotifications {}
 
-impl Pending {
-    /// Waits for one more answer; whether one is given up for it.
-    pub(super) fn expect(&mut self, id: String, target: Target) -> bool {
-        let is_full = self.asked.len() >= PENDING;
+impl PendingNotifications {
+    /// Tracks a sent notification. Returns whether the oldest was dropped to make room.
+    pub(super) fn expect(&mut self, id: String, target: PushTarget) -> bool {
+        let is_full = self.asked.len() >= MAX_PENDING;
         if is_full {
             self.asked.pop_front();
         }
@@ -115,23 +115,23 @@ impl Pending {
         is_full
     }
 
-    /// The service that answers the request of this id, if `from` is who was asked.
-    pub(super) fn answered(&mut self, from: &Jid, id: &str) -> Option<Target> {
-        let is_asked = |(asked, target): &(String, Target)| asked == id && target.jid == *from;
+    /// Removes the notification with this id and returns its target, if `from` is that target.
+    pub(super) fn answered(&mut self, from: &Jid, id: &str) -> Option<PushTarget> {
+        let is_asked = |(asked, target): &(String, PushTarget)| asked == id && target.jid == *from;
         let at = self.asked.iter().position(is_asked)?;
         self.asked.remove(at).map(|(_, target)| target)
     }
 
-    /// The service was reached, or is not asked any more.
-    pub(super) fn reached(&mut self, target: &Target) {
+    /// Resets the failure count of a service that was reached or disabled.
+    pub(super) fn reached(&mut self, target: &PushTarget) {
         self.failing.remove(target);
     }
 
-    /// The service could not be reached; whether that goes on for so long that it is given up.
-    pub(super) fn missed(&mut self, target: &Target, now: u64) -> bool {
+    /// Counts a failure. Returns whether the service has failed for long enough to be disabled.
+    pub(super) fn missed(&mut self, target: &PushTarget, now: u64) -> bool {
         let (times, since) = self.failing.entry(target.clone()).or_insert((0, now));
         *times = times.saturating_add(1);
-        let is_over = *times >= FAILURES && now.saturating_sub(*since) >= FAILING;
+        let is_over = *times >= MAX_FAILURES && now.saturating_sub(*since) >= MAX_FAILING_MS;
         if is_over {
             self.failing.remove(target);
         }
@@ -143,11 +143,11 @@ impl Pending {
     }
 }
 
-/// The notification about a message, told by the account itself.
+/// Builds the publish request for a notification, sent from the account's bare JID.
 pub(super) fn publish(
     id: &str,
     account: &BareJid,
-    target: &Target,
+    target: &PushTarget,
     options: &PublishOptions,
     summary: &Element,
 ) -> Stanza {
@@ -167,7 +167,7 @@ pub(super) fn publish(
         .with_payload(pubsub)
 }
 
-/// What is told about a message: how many wait, and what the operator allows beside (§9).
+/// Builds the summary: the message count and the details that the operator allows (§9).
 pub(super) fn summary(message: WaitingMessage<'_>, config: &Config) -> Element {
     let count = Field::new("message-count").with_value(message.count.to_string());
     let mut form = Form::of_kind(FormType::Submit, SUMMARY).with_field(count);
@@ -180,7 +180,7 @@ pub(super) fn summary(message: WaitingMessage<'_>, config: &Config) -> Element {
         && Content::of(message.stanza.names()) != Content::Encrypted
         && let Ok(Some(body)) = message.stanza.child("body", ns::CLIENT)
     {
-        let body: String = body.text().chars().take(BODY).collect();
+        let body: String = body.text().chars().take(MAX_BODY_CHARS).collect();
         form = form.with_field(Field::new("last-message-body").with_value(body));
     } else if !config.placeholder_body.is_empty() {
         let body = config.placeholder_body.clone();
@@ -198,8 +198,8 @@ pub(super) fn empty_summary() -> Element {
 mod tests {
     use super::*;
 
-    fn target() -> Target {
-        Target {
+    fn target() -> PushTarget {
+        PushTarget {
             jid: Jid::parse("push.example.net").unwrap(),
             node: "n".to_owned(),
         }
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn only_who_was_asked_answers_and_once() {
-        let mut pending = Pending::default();
+        let mut pending = PendingNotifications::default();
         assert!(!pending.expect("1".to_owned(), target()));
         let stranger = Jid::parse("push.example.org").unwrap();
         assert_eq!(pending.answered(&stranger, "1"), None);
@@ -219,33 +219,33 @@ mod tests {
 
     #[test]
     fn a_service_that_never_answers_fills_nothing() {
-        let mut pending = Pending::default();
+        let mut pending = PendingNotifications::default();
         let given_up = (0..1000)
             .filter(|id| pending.expect(id.to_string(), target()))
             .count();
-        assert_eq!((pending.asked.len(), given_up), (PENDING, 1000 - PENDING));
+        assert_eq!((pending.asked.len(), given_up), (MAX_PENDING, 1000 - MAX_PENDING));
     }
 
     #[test]
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x1a\x0a\x18\x0a\x01\x31\x12\x10push.example.net\x1a\x01n";
-        let mut pending = Pending::default();
+        let mut pending = PendingNotifications::default();
         pending.expect("1".to_owned(), target());
         assert_eq!(pending.to_record(), golden);
-        let mut read = Pending::from_record(golden).unwrap();
+        let mut read = PendingNotifications::from_record(golden).unwrap();
         assert_eq!(read.to_record(), golden);
         assert_eq!(read.answered(&target().jid, "1"), Some(target()));
     }
 
     #[test]
     fn a_service_that_is_never_reached_is_given_up_after_a_week() {
-        let mut pending = Pending::default();
-        let missed = |pending: &mut Pending, now| pending.missed(&target(), now);
+        let mut pending = PendingNotifications::default();
+        let missed = |pending: &mut PendingNotifications, now| pending.missed(&target(), now);
         assert!((0..20).all(|_| !missed(&mut pending, 0)));
         let record = pending.to_record();
-        let mut pending = Pending::from_record(&record).unwrap();
-        assert!(missed(&mut pending, FAILING));
-        assert!(!missed(&mut pending, 2 * FAILING), "it begins anew");
+        let mut pending = PendingNotifications::from_record(&record).unwrap();
+        assert!(missed(&mut pending, MAX_FAILING_MS));
+        assert!(!missed(&mut pending, 2 * MAX_FAILING_MS), "it begins anew");
         pending.reached(&target());
         assert!(pending.or_none().is_none());
     }

@@ -1,4 +1,4 @@
-//! The push services that an account has enabled, and what is published to each (§5, §6).
+//! The push services that an account has enabled, with their publish options (§5, §6).
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
-/// The kind of the records: one for each service, named by its address and node.
+/// Record kind. There is one record per service, named by its address and node.
 const KIND: &str = "push";
 
-/// Names a service: no two of an account have the same address and node (§5).
+/// Identifies a push service by address and node, which are unique within an account (§5).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Target {
+pub(super) struct PushTarget {
     /// The service.
     pub(super) jid: Jid,
     /// Its node; empty for none.
     pub(super) node: String,
 }
 
-/// The form with the options that its client wants published with each notification, if any.
+/// The options form, if any, that the client wants sent with each notification.
 pub(super) type PublishOptions = Option<Element>;
 
 /// The services of one account.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Services {
-    enabled: BTreeMap<Target, Device>,
+pub(super) struct PushServices {
+    enabled: BTreeMap<PushTarget, Device>,
 }
 
 /// The client that enabled a service.
@@ -48,8 +48,8 @@ struct EnabledMessage {
 
 // === impl Target ===
 
-impl Target {
-    /// The name of its record. An address has no line end.
+impl PushTarget {
+    /// The record name. A newline is a safe separator because a JID cannot contain one.
     fn name(&self) -> String {
         format!("{}\n{}", self.jid, self.node)
     }
@@ -62,7 +62,7 @@ impl Target {
         })
     }
 
-    /// The write that enables it.
+    /// Builds the write that enables the service.
     pub(super) fn enable(&self, device: &Device) -> DataWrite {
         DataWrite::Put {
             kind: KIND,
@@ -72,7 +72,7 @@ impl Target {
         }
     }
 
-    /// The write that disables it.
+    /// Builds the write that disables the service.
     pub(super) fn disable(&self) -> DataWrite {
         DataWrite::Remove {
             kind: KIND,
@@ -83,51 +83,51 @@ impl Target {
 
 // === impl Services ===
 
-impl Services {
+impl PushServices {
     pub(super) fn len(&self) -> usize {
         self.enabled.len()
     }
 
-    /// All of them, with their devices.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Target, &Device)> {
+    /// Iterates over the services and their devices.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&PushTarget, &Device)> {
         self.enabled.iter()
     }
 
-    pub(super) fn contains(&self, target: &Target) -> bool {
+    pub(super) fn contains(&self, target: &PushTarget) -> bool {
         self.enabled.contains_key(target)
     }
 
-    /// Enables one, or changes its options (§5).
-    pub(super) fn enable(&mut self, target: Target, device: Device) {
+    /// Enables a service, or updates its options (§5).
+    pub(super) fn enable(&mut self, target: PushTarget, device: Device) {
         self.enabled.insert(target, device);
     }
 
-    /// Disables one.
-    pub(super) fn disable(&mut self, target: &Target) {
+    /// Disables a service.
+    pub(super) fn disable(&mut self, target: &PushTarget) {
         self.enabled.remove(target);
     }
 
-    /// Those of a service; with a node, the one that has it (§6).
-    pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<Target> {
+    /// Returns the targets with this address and, if given, this node (§6).
+    pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<PushTarget> {
         let is_meant =
-            |target: &&Target| target.jid == *jid && node.is_none_or(|node| target.node == node);
+            |target: &&PushTarget| target.jid == *jid && node.is_none_or(|node| target.node == node);
         self.enabled.keys().filter(is_meant).cloned().collect()
     }
 
-    /// Itself, if there is one.
+    /// Returns `None` if no service is enabled.
     pub(super) fn or_none(self) -> Option<Self> {
         (!self.enabled.is_empty()).then_some(self)
     }
 }
 
-impl AccountData for Services {
+impl AccountData for PushServices {
     const KIND: &'static str = KIND;
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
         let mut services = Self::default();
         for datum in records {
-            let target = Target::read(&datum.name)
-                .ok_or_else(|| StoreError::Corrupt("a push service has no address".to_owned()))?;
+            let target = PushTarget::read(&datum.name)
+                .ok_or_else(|| StoreError::Corrupt("invalid push service JID".to_owned()))?;
             services.enable(target, Device::from_record(&datum.value)?);
         }
         Ok(services.or_none())
@@ -137,7 +137,7 @@ impl AccountData for Services {
 // === impl Device ===
 
 impl Device {
-    /// Whether this is the address of its session.
+    /// Whether this JID is the device's session.
     pub(super) fn has_session(&self, session: &Jid) -> bool {
         session.resource() == Some(&self.resource)
     }
@@ -167,7 +167,7 @@ impl Record for Device {
         let EnabledMessage { options, resource } = EnabledMessage::decode(body)?;
         let parse = |xml: Vec<u8>| {
             Element::parse(&xml, &StreamNamespaces::default(), &Limits::default())
-                .map_err(|_| RecordError::Field("the options are not an element"))
+                .map_err(|_| RecordError::Field("the publish options are not valid XML"))
         };
         let options = options.map(parse).transpose()?;
         Ok(Self { options, resource })
@@ -178,8 +178,8 @@ impl Record for Device {
 mod tests {
     use super::*;
 
-    fn target(node: &str) -> Target {
-        Target {
+    fn target(node: &str) -> PushTarget {
+        PushTarget {
             jid: Jid::parse("push.example.net").unwrap(),
             node: node.to_owned(),
         }
@@ -206,14 +206,14 @@ mod tests {
                 name,
                 value,
             };
-            let read = Services::read(&[datum]).unwrap().unwrap();
+            let read = PushServices::read(&[datum]).unwrap().unwrap();
             assert_eq!(read.iter().next(), Some((&target, &device)));
         }
     }
 
     #[test]
     fn all_nodes_of_a_service_or_one_are_meant_by_s6() {
-        let mut services = Services::default();
+        let mut services = PushServices::default();
         for node in ["a", "b"] {
             services.enable(target(node), device(None));
         }

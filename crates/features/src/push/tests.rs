@@ -1,4 +1,4 @@
-//! XEP-0357: what is enabled, and what services are told.
+//! XEP-0357: enabling services, and the contents of notifications.
 
 use rookery_extension::{Order, Relation};
 use rookery_stanza::{Condition, ErrorType, Jid, Stanza, StanzaError};
@@ -16,7 +16,7 @@ fn service() -> Jid {
     Jid::parse("push.example.net").unwrap()
 }
 
-/// The notifications that were sent since this was asked last.
+/// Takes the notifications sent since the last call.
 fn sent(scene: &Scene) -> Vec<Stanza> {
     let sent = |order| match order {
         Order::Send(stanza) => Some(stanza),
@@ -25,7 +25,7 @@ fn sent(scene: &Scene) -> Vec<Stanza> {
     scene.orders().into_iter().filter_map(sent).collect()
 }
 
-/// The nodes that a message calls.
+/// The push nodes that a message notifies.
 fn called(scene: &Scene) -> Vec<String> {
     scene.waits(MESSAGE, 1);
     let node = |stanza: Stanza| {

@@ -1,19 +1,19 @@
-//! Users change their password by a command (XEP-0050), whichever client they use.
+//! Ad-hoc command (XEP-0050) for changing the password from any client.
 
 use futures_util::FutureExt;
 use rookery_extension::{AdHocCommand, Answer, IqContext, Outcome};
 use rookery_stanza::payload::command::{Command, CommandError, CommandStatus};
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 
-use super::Changes;
+use super::AccountHandler;
 use super::form::Submission;
 use crate::commands::done;
 
 const PASSWORD: &str = "password";
 const AGAIN: &str = "password-verify";
 
-/// Changes the password of whoever executes it.
-pub(super) struct ChangePassword(pub(super) Changes);
+/// Changes the requester's password.
+pub(super) struct ChangePassword(pub(super) AccountHandler);
 
 impl AdHocCommand for ChangePassword {
     fn node(&self) -> &'static str {

@@ -1,4 +1,4 @@
-//! XEP-0077 §3, §4: what is asked and submitted, as fields of the namespace and as a data form.
+//! XEP-0077 §3, §4: the registration form, as legacy fields and as a data form.
 
 use rookery_extension::{IqMethod, IqRequest};
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
@@ -7,17 +7,17 @@ use rookery_xml::Element;
 
 use super::NAMESPACE;
 
-/// What somebody wants.
+/// An in-band registration request.
 pub(super) enum RegistrationRequest {
-    /// To know what has to be filled in.
+    /// Gets the fields to fill in.
     Fields,
-    /// To make an account, or to change the password of one's own.
+    /// Creates an account, or changes the requester's password.
     Submit(Submission),
-    /// To remove one's own account.
+    /// Removes the requester's account.
     Remove,
 }
 
-/// What was filled in. It holds a password, and is not shown.
+/// The submitted fields. They include a password, so they must not be logged.
 pub(super) struct Submission {
     username: Option<String>,
     password: Option<String>,
@@ -34,7 +34,7 @@ impl IqRequest for RegistrationRequest {
             return Ok(Self::Fields);
         }
         if payload.child("remove", NAMESPACE).is_some() {
-            // §3.2: nothing beside it.
+            // §3.2: `<remove/>` must be the only child.
             return match payload.children().count() {
                 1 => Ok(Self::Remove),
                 _ => Err(Condition::BadRequest.into()),
@@ -69,7 +69,7 @@ impl Submission {
         }
     }
 
-    /// §13.4: registration and the change of a password have a type each, and the same fields.
+    /// Parses a registration or password change form. They differ in type but have the same fields (§13.4).
     fn of_form(form: &Form) -> Result<Self, StanzaError> {
         let known = [
             None,
@@ -86,14 +86,14 @@ impl Submission {
         })
     }
 
-    /// Name and password, if both were filled in: an element with nothing in it was not (§3.1).
+    /// Returns the username and password if both are present and not empty (§3.1).
     pub(super) fn complete(self) -> Option<(String, String)> {
         let filled = |text: &String| !text.is_empty();
         Some((self.username.filter(filled)?, self.password.filter(filled)?))
     }
 }
 
-/// What a newcomer has to fill in (§3.1).
+/// Builds the form for a new user (§3.1).
 pub(super) fn empty() -> Element {
     let instructions = "Choose a name and a password.";
     let form = form(instructions, None);
@@ -103,7 +103,7 @@ pub(super) fn empty() -> Element {
         .with_child(form.to_element())
 }
 
-/// What somebody who has an account is shown (§3.1).
+/// Builds the form for a user who is already registered (§3.1).
 pub(super) fn registered(account: &BareJid) -> Element {
     let instructions = "You have an account. Here you can give it another password.";
     let name = account.local().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! XEP-0445: Pre-Authenticated In-Band Registration.
 //!
-//! Whoever was invited (XEP-0401) shows the token of his invitation, and then makes his account as others do.
+//! An invitee (XEP-0401) presents the invitation token, and then registers as usual.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -16,58 +16,58 @@ use rookery_storage::records::refusal;
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use super::newcomers::Newcomers;
-use crate::invitations::{NAMESPACE, NewContact, PREAUTH};
+use super::newcomers::SignupHandler;
+use crate::invitations::{NAMESPACE, Invitee, PREAUTH};
 
 /// The stream feature (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
 
-/// How long a connection can last on which nobody has logged in: ten forms, three minutes each.
-const PATIENCE: Duration = Duration::from_secs(30 * 60);
+/// The longest that an unauthenticated connection can last: ten forms of three minutes each.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// Takes tokens.
+/// Accepts invitation tokens before login.
 #[derive(Clone, Debug)]
-pub(super) struct Invited(pub(super) Newcomers);
+pub(super) struct PreauthHandler(pub(super) SignupHandler);
 
-/// The connections on which a good token was shown.
+/// The connections that presented a valid token.
 #[derive(Debug)]
-pub(super) struct GuestList {
-    guests: Mutex<HashMap<SocketAddr, Guest>>,
+pub(super) struct PreauthConnections {
+    guests: Mutex<HashMap<SocketAddr, PreauthConnection>>,
     limit: usize,
 }
 
 #[derive(Clone, Debug)]
-struct Guest {
-    contact: NewContact,
+struct PreauthConnection {
+    contact: Invitee,
     until: Instant,
 }
 
 // === impl GuestList ===
 
-impl GuestList {
+impl PreauthConnections {
     pub(super) fn new(limit: usize) -> Self {
         let guests = Mutex::default();
         Self { guests, limit }
     }
 
-    /// Somebody has a token. `false`: too many have.
-    pub(super) fn add(&self, peer: SocketAddr, contact: NewContact, now: Instant) -> bool {
+    /// Records a connection that presented a token. Returns `false` if the list is full.
+    pub(super) fn add(&self, peer: SocketAddr, contact: Invitee, now: Instant) -> bool {
         let mut guests = self.guests.lock();
         if guests.len() >= self.limit {
             guests.retain(|_, guest| now < guest.until);
         }
         let has_room = guests.len() < self.limit;
         if has_room {
-            let until = now + PATIENCE;
-            guests.insert(peer, Guest { contact, until });
+            let until = now + TOKEN_TIMEOUT;
+            guests.insert(peer, PreauthConnection { contact, until });
         }
         has_room
     }
 
-    /// Somebody makes an account. Nobody else who showed the same token can do so any more.
-    pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<NewContact> {
+    /// Takes a connection's invitation for registration. Other connections with the same token lose theirs.
+    pub(super) fn take(&self, peer: SocketAddr, now: Instant) -> Option<Invitee> {
         let mut guests = self.guests.lock();
-        let Guest { contact, until } = guests.remove(&peer)?;
+        let PreauthConnection { contact, until } = guests.remove(&peer)?;
         guests.retain(|_, guest| !guest.contact.shares_with(&contact));
         (now < until).then_some(contact)
     }
@@ -75,7 +75,7 @@ impl GuestList {
 
 // === impl Invited ===
 
-impl BeforeLogin for Invited {
+impl BeforeLogin for PreauthHandler {
     fn namespace(&self) -> &'static str {
         NAMESPACE
     }
@@ -88,7 +88,7 @@ impl BeforeLogin for Invited {
         host.invitations && secure
     }
 
-    /// §4: the time of an invitation is looked at here, and not again.
+    /// Checks the token. Its expiry is checked only here, not again at registration (§4).
     fn handle(
         &self,
         method: IqMethod,
@@ -104,7 +104,7 @@ impl BeforeLogin for Invited {
         let shown = async move {
             inner.may_try(peer).map_err(|(_, error)| error)?;
             let now = inner.clock.unix_millis();
-            let found = NewContact::find(&inner.store, host.name(), &token, now).await;
+            let found = Invitee::find(&inner.store, host.name(), &token, now).await;
             let Some(contact) = found.map_err(|error| refusal(&error))? else {
                 let error = StanzaError::new(Condition::ItemNotFound);
                 return Err(error.with_text("this invitation is unknown, was used, or has expired"));

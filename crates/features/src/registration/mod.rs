@@ -1,8 +1,8 @@
 //! XEP-0077: In-Band Registration.
 //!
-//! Users change their password and remove their account (here); whoever has none makes one, on hosts that
-//! allow it (`newcomers.rs`). Sessions stay when the password of their account changes: no standard ends
-//! them, and the client that changed it goes on. When an operator changes it, all end.
+//! This module handles password changes and account removal. `newcomers.rs` creates accounts on hosts that allow
+//! it. When a user changes the password, the requesting session continues and all others end. When an operator
+//! changes it, all sessions end.
 
 mod command;
 mod form;
@@ -30,15 +30,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::form::{RegistrationRequest, Submission};
-use self::invited::Invited;
-use self::newcomers::Newcomers;
-use crate::{ConfigError, Parts};
+use self::invited::PreauthHandler;
+use self::newcomers::SignupHandler;
+use crate::{ConfigError, FeatureContext};
 use rookery_storage::records::{AccountRecords, refusal};
 
 /// The namespace of the requests, which is also the feature.
 pub(crate) const NAMESPACE: &str = "jabber:iq:register";
 
-/// Names that RFC 2142 gives a meaning, and those that people take for the operator's.
+/// The role names of RFC 2142, and names that users could mistake for the operator's.
 const RESERVED: [&str; 16] = [
     "abuse",
     "admin",
@@ -58,66 +58,67 @@ const RESERVED: [&str; 16] = [
     "xmpp",
 ];
 
-/// `[features.registration]`: what clients may do to accounts (XEP-0077). Whether new ones may be made is
-/// said for each host, by `registration` in its `[[host]]`.
+/// `[features.registration]`: in-band registration, password change and account removal (XEP-0077). Registration is
+/// enabled per host, by `registration` in `[[host]]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
     /// Whether users may change their password.
     pub change_password: bool,
-    /// Whether users may remove their account, with everything that is kept for it.
+    /// Whether users may remove their account and all its data.
     pub remove_account: bool,
-    /// How many accounts may be made from one address (IPv6: one /64 network) in `window_seconds`; ten times
-    /// as many names may be tried. Whoever wants more is told to wait. A program that makes many accounts in this way
-    /// needs a larger number; on the server's own machine there is `rookery user import`.
+    /// Maximum number of accounts that one IP address (for IPv6, one /64 network) may register per
+    /// `window_seconds`.
+    /// It may try ten times as many names. Further requests are told to wait. Raise this for a tool that registers
+    /// many accounts in-band, or run `rookery user import` on the server instead.
     pub accounts_per_address: u32,
-    /// In how many seconds an address that made as many accounts as it may is like new.
+    /// Seconds until an IP address that reached its limit has its full allowance again.
     pub window_seconds: u64,
-    /// How many addresses that made accounts are remembered. When there are more, the half that can soonest
-    /// be forgotten is forgotten.
+    /// Maximum number of IP addresses that the rate limiter tracks. When it is full, the half that would expire
+    /// soonest is dropped.
     #[schemars(extend("x-reload" = false))]
     pub addresses: usize,
-    /// Names, the part before the `@`, that nobody can take.
+    /// Usernames (the part before the `@`) that cannot be registered.
     pub reserved_names: Vec<String>,
 }
 
-/// Makes, changes and removes accounts.
+/// Creates, changes and removes accounts.
 #[derive(Debug)]
 pub struct Registration {
-    changes: Changes,
-    newcomers: Newcomers,
+    changes: AccountHandler,
+    newcomers: SignupHandler,
 }
 
-/// Lets users change what is theirs.
+/// Handles password changes and account removal for authenticated users.
 #[derive(Clone, Debug)]
-struct Changes {
+struct AccountHandler {
     settings: Settings<crate::Config>,
     accounts: Accounts,
     store: Arc<dyn Store>,
-    counted: CounterFamily2<Action, Done>,
+    counted: CounterFamily2<Action, RequestOutcome>,
 }
 
 label! {
-    /// What is wanted.
+    /// The requested action.
     enum Action("action") {
-        /// A new account.
+        /// Account creation.
         Register = "register",
-        /// A new password.
+        /// Password change.
         ChangePassword = "change_password",
-        /// The end of an account.
+        /// Account removal.
         Remove = "remove",
     }
 }
 
 label! {
-    /// What came of it.
-    enum Done("result") {
-        /// It was done.
+    /// The result of a request.
+    enum RequestOutcome("result") {
+        /// The request succeeded.
         Ok = "ok",
-        /// The request cannot be granted: the name is taken or reserved, the password cannot be used.
+        /// The request was refused, for example for a taken or reserved name or an invalid password.
         Refused = "refused",
-        /// Too many came from the same address.
+        /// The IP address exceeded its rate limit.
         Limited = "limited",
         /// The store or the hashing failed.
         Failed = "failed",
@@ -158,7 +159,7 @@ impl Config {
         }
     }
 
-    /// Whether nobody can take this name, which is a prepared one.
+    /// Whether this normalised username is reserved.
     fn is_reserved(&self, wanted: &str) -> bool {
         let mut names = self.reserved_names.iter();
         names.any(|name| enforce_localpart(name).is_ok_and(|name| name == wanted))
@@ -175,15 +176,15 @@ impl Registration {
     pub(crate) fn new(
         settings: &Settings<crate::Config>,
         records: &AccountRecords,
-        parts: &Parts,
+        parts: &FeatureContext,
     ) -> Self {
         let counted = parts.metrics.counters2(
             "registration_requests_total",
-            "What do clients want to do to accounts, and what comes of it?",
+            "In-band registration, password change and account removal requests, by action and result.",
         );
         Self {
-            newcomers: Newcomers::new(settings, records, parts, counted.clone()),
-            changes: Changes {
+            newcomers: SignupHandler::new(settings, records, parts, counted.clone()),
+            changes: AccountHandler {
                 settings: settings.clone(),
                 accounts: parts.accounts.clone(),
                 store: parts.store.clone(),
@@ -193,7 +194,7 @@ impl Registration {
     }
 }
 
-/// The client whose session asks, if it is one that names itself.
+/// The client id of the requesting session, if it has one.
 fn asking_client(context: &IqContext<'_>) -> Option<ClientId> {
     let mut client = None;
     context.account.sessions.each(&mut |session| {
@@ -206,18 +207,18 @@ fn asking_client(context: &IqContext<'_>) -> Option<ClientId> {
 
 // === impl Changes ===
 
-impl Changes {
-    /// §3.3; then all other sessions end. One account's requests come one after the other, so that nobody fills the queue of passwords
-    /// that wait to be hashed.
+impl AccountHandler {
+    /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
+    /// user cannot fill the password hashing queue.
     fn change_password(&self, context: &IqContext<'_>, submission: Submission) -> Answer {
         if !self.settings.get().registration.change_password {
             return self.refuse(Action::ChangePassword, Condition::NotAllowed);
         }
-        // An empty password leaves the old one.
+        // An empty password does not replace the old one.
         let Some((username, password)) = submission.complete() else {
             return self.refuse(Action::ChangePassword, Condition::BadRequest);
         };
-        // §3.1.1: a second account is not made by way of the first.
+        // §3.1.1: an authenticated user cannot register a second account.
         let account = context.account.jid;
         let named = BareJid::from_parts(Some(&username), account.domain());
         if named.ok().as_ref() != Some(account) {
@@ -230,10 +231,10 @@ impl Changes {
             if let (Ok(()), Some(client), Some(clients)) = (&changed, client, accounts.clients())
                 && let Err(error) = clients.changed_password(&account, client).await
             {
-                tracing::warn!(%account, %error, "it could not be noted who knows the new password");
+                tracing::warn!(%account, %error, "password changed, but cannot record which client knows the new one");
             }
             counted
-                .of(Action::ChangePassword, Done::of(&changed))
+                .of(Action::ChangePassword, RequestOutcome::of(&changed))
                 .increment();
             if let Err(error) = changed {
                 return Outcome::from(Err(stanza_error(&error)));
@@ -246,7 +247,7 @@ impl Changes {
         Answer::Ordered(change.boxed())
     }
 
-    /// §3.2: the result first; then the contacts learn of it, and all sessions end.
+    /// Removes the account (§3.2). Sends the result, then notifies the contacts and ends all sessions.
     fn remove(&self, account: &BareJid) -> Answer {
         if !self.settings.get().registration.remove_account {
             return self.refuse(Action::Remove, Condition::NotAllowed);
@@ -257,12 +258,12 @@ impl Changes {
             let state = match store.load_account(&account, &[]).await {
                 Ok(state) => state.unwrap_or_default(),
                 Err(error) => {
-                    counted.of(Action::Remove, Done::Failed).increment();
+                    counted.of(Action::Remove, RequestOutcome::Failed).increment();
                     return Outcome::from(Err(refusal(&error)));
                 }
             };
             let removed = accounts.delete(account.as_str()).await;
-            counted.of(Action::Remove, Done::of(&removed)).increment();
+            counted.of(Action::Remove, RequestOutcome::of(&removed)).increment();
             if let Err(error) = removed {
                 return Outcome::from(Err(stanza_error(&error)));
             }
@@ -281,12 +282,12 @@ impl Changes {
     }
 
     fn refuse(&self, action: Action, condition: Condition) -> Answer {
-        self.counted.of(action, Done::Refused).increment();
+        self.counted.of(action, RequestOutcome::Refused).increment();
         Answer::Now(Err(condition.into()))
     }
 }
 
-/// What a client is told.
+/// Maps an account error to the stanza error for the client.
 fn stanza_error(error: &AccountError) -> StanzaError {
     let condition = match error {
         AccountError::Exists => Condition::Conflict,
@@ -309,7 +310,7 @@ fn stanza_error(error: &AccountError) -> StanzaError {
 
 // === impl Done ===
 
-impl Done {
+impl RequestOutcome {
     fn of<T>(result: &Result<T, AccountError>) -> Self {
         match result {
             Ok(_) => Self::Ok,
@@ -334,14 +335,14 @@ impl Feature for Registration {
                     title: "In-Band Registration",
                     version: "2.4",
                     status: Status::Complete,
-                    note: "New accounts are off until a host allows them, and need TLS.",
+                    note: "Registration is off by default, is enabled per host, and requires TLS.",
                 },
                 Standard {
                     document: "XEP-0445",
                     title: "Pre-Authenticated In-Band Registration",
                     version: "0.2.0",
                     status: Status::Complete,
-                    note: "Off until a host allows it.",
+                    note: "Off by default; enabled per host.",
                 },
             ],
             host_features: &[NAMESPACE],
@@ -352,16 +353,16 @@ impl Feature for Registration {
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.command(command::ChangePassword(self.changes.clone()));
         registry.iq(self.changes);
-        registry.before_login(Invited(self.newcomers.clone()));
+        registry.before_login(PreauthHandler(self.newcomers.clone()));
         registry.before_login(self.newcomers);
     }
 }
 
 // === impl Changes ===
 
-impl IqHandler for Changes {
+impl IqHandler for AccountHandler {
     type Request = RegistrationRequest;
-    // §3.2: to the host, or to nobody, which is the account.
+    // §3.2: addressed to the host, or without `to`, which means the account.
     const SCOPE: Scope = Scope {
         host: true,
         account: Some(Relation::Own),
@@ -371,7 +372,7 @@ impl IqHandler for Changes {
         let account = context.account.jid;
         let is_here = account.domain() == context.host.name() && account.local().is_some();
         if !is_here {
-            // The account of another host is nothing that this one could change; a component has none.
+            // A host cannot change another host's account, and a component has no account.
             return Answer::Now(Err(Condition::NotAllowed.into()));
         }
         match request {

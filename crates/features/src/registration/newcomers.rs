@@ -1,4 +1,4 @@
-//! XEP-0077 §3.1.1: accounts for those who have not authenticated.
+//! XEP-0077 §3.1.1: account creation before authentication.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,24 +16,24 @@ use rookery_telemetry::CounterFamily2;
 use rookery_xml::Element;
 
 use super::form::{self, RegistrationRequest, Submission};
-use super::invited::GuestList;
-use super::{Action, Done, NAMESPACE, stanza_error};
-use crate::Parts;
+use super::invited::PreauthConnections;
+use super::{Action, RequestOutcome, NAMESPACE, stanza_error};
+use crate::FeatureContext;
 
 /// The stream feature (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
 
-/// How many names may be tried for each account that may be made.
-const TRIES: u32 = 10;
+/// Usernames that an IP address may try for each account that it may register.
+const NAME_ATTEMPTS_PER_ACCOUNT: u32 = 10;
 
-/// What an address is told that has tried as many names as it may.
+/// Error text when an IP address exceeds its limit of username attempts.
 const TOO_MANY_NAMES: &str = "too many names were tried from your address; try again later";
-/// What an address is told that has made as many accounts as it may.
+/// Error text when an IP address exceeds its limit of registrations.
 const TOO_MANY_ACCOUNTS: &str = "too many accounts were made from your address; try again later";
 
-/// Makes accounts.
+/// Handles registration requests from unauthenticated connections.
 #[derive(Clone, Debug)]
-pub(super) struct Newcomers {
+pub(super) struct SignupHandler {
     pub(super) inner: Arc<Inner>,
 }
 
@@ -43,32 +43,32 @@ pub(super) struct Inner {
     records: AccountRecords,
     pub(super) store: Arc<dyn Store>,
     pub(super) clock: Clock,
-    pub(super) guests: GuestList,
+    pub(super) guests: PreauthConnections,
     settings: Settings<crate::Config>,
     made: Mutex<AddressLimiter>,
     tried: Mutex<AddressLimiter>,
-    counted: CounterFamily2<Action, Done>,
+    counted: CounterFamily2<Action, RequestOutcome>,
 }
 
 // === impl Newcomers ===
 
-impl Newcomers {
+impl SignupHandler {
     pub(super) fn new(
         settings: &Settings<crate::Config>,
         records: &AccountRecords,
-        parts: &Parts,
-        counted: CounterFamily2<Action, Done>,
+        parts: &FeatureContext,
+        counted: CounterFamily2<Action, RequestOutcome>,
     ) -> Self {
         let kept = settings.keep();
         let config = &kept.registration;
-        // How much they bear is said whenever they are asked.
+        // The real limits are passed on each use, so that they follow reloads.
         let limiter = || Mutex::new(AddressLimiter::new(1, config.window(), config.addresses));
         Self {
             inner: Arc::new(Inner {
                 accounts: parts.accounts.clone(),
                 records: records.clone(),
                 store: parts.store.clone(),
-                guests: GuestList::new(config.addresses),
+                guests: PreauthConnections::new(config.addresses),
                 clock: parts.clock.clone(),
                 settings: settings.clone(),
                 made: limiter(),
@@ -81,7 +81,7 @@ impl Newcomers {
 
 // === impl Newcomers ===
 
-impl BeforeLogin for Newcomers {
+impl BeforeLogin for SignupHandler {
     fn namespace(&self) -> &'static str {
         NAMESPACE
     }
@@ -90,7 +90,7 @@ impl BeforeLogin for Newcomers {
         Element::new("register", STREAM_FEATURE)
     }
 
-    /// §11: a password does not travel in the clear.
+    /// Requires TLS, so that passwords are never sent in clear text (§11).
     fn is_open(&self, host: &Host, secure: bool) -> bool {
         (host.registration || host.invitations) && secure
     }
@@ -120,7 +120,7 @@ impl BeforeLogin for Newcomers {
             let (done, answer) = match result {
                 Ok(account) => {
                     tracing::info!(%account, peer = %peer.ip(), "account registered");
-                    (Done::Ok, Ok(None))
+                    (RequestOutcome::Ok, Ok(None))
                 }
                 Err((done, error)) => (done, Err(error)),
             };
@@ -134,18 +134,18 @@ impl BeforeLogin for Newcomers {
 // === impl Inner ===
 
 impl Inner {
-    /// Who is not invited learns nothing where an invitation is needed, not even which names there are.
+    /// Registers an account. If an invitation is required, uninvited clients cannot even probe for existing names.
     async fn register(
         &self,
         submission: Submission,
         host: &Host,
         peer: SocketAddr,
-    ) -> Result<BareJid, (Done, StanzaError)> {
+    ) -> Result<BareJid, (RequestOutcome, StanzaError)> {
         let invited = self.guests.take(peer, self.clock.now());
         if invited.is_none() && !host.registration {
             let error = StanzaError::new(Condition::NotAllowed);
             let text = "accounts are made with an invitation only";
-            return Err((Done::Refused, error.with_text(text)));
+            return Err((RequestOutcome::Refused, error.with_text(text)));
         }
         let made = self.make(submission, host, peer, invited.is_some()).await;
         let Some(contact) = invited else { return made };
@@ -153,10 +153,10 @@ impl Inner {
             Ok(account) => {
                 let noted = contact.has_account(account, &self.records, &self.store);
                 if let Err(error) = noted.await {
-                    tracing::warn!(%account, %error, "somebody who was invited has to add his contact himself");
+                    tracing::warn!(%account, %error, "account registered by invitation, but cannot add the inviter as a contact; the user must do so");
                 }
             }
-            // XEP-0445 §4: the invitation is not used, and good for the next try.
+            // XEP-0445 §4: the invitation stays valid for the next attempt.
             Err(_) => drop(self.guests.add(peer, contact, self.clock.now())),
         }
         made
@@ -168,26 +168,26 @@ impl Inner {
         host: &Host,
         peer: SocketAddr,
         is_invited: bool,
-    ) -> Result<BareJid, (Done, StanzaError)> {
+    ) -> Result<BareJid, (RequestOutcome, StanzaError)> {
         let refused = |error: AccountError| {
             (
-                Done::of::<()>(&Err(error)),
+                RequestOutcome::of::<()>(&Err(error)),
                 StanzaError::new(Condition::NotAcceptable),
             )
         };
         let failed = |error: AccountError| {
             let told = stanza_error(&error);
-            (Done::of::<()>(&Err(error)), told)
+            (RequestOutcome::of::<()>(&Err(error)), told)
         };
         let Some((username, password)) = submission.complete() else {
-            return Err((Done::Refused, Condition::NotAcceptable.into()));
+            return Err((RequestOutcome::Refused, Condition::NotAcceptable.into()));
         };
         let address = format!("{username}@{}", host.name());
         let account = self.accounts.address(&address).map_err(refused)?;
         let name = account.local().unwrap_or_default();
         if self.settings.get().registration.is_reserved(name) {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Err((Done::Refused, error.with_text("this name cannot be taken")));
+            return Err((RequestOutcome::Refused, error.with_text("this name cannot be taken")));
         }
         self.may_try(peer)?;
         if self
@@ -196,7 +196,7 @@ impl Inner {
             .await
             .map_err(failed)?
         {
-            return Err((Done::Refused, Condition::Conflict.into()));
+            return Err((RequestOutcome::Refused, Condition::Conflict.into()));
         }
         if !is_invited {
             self.admit(&self.made, 1, peer, TOO_MANY_ACCOUNTS)?;
@@ -207,19 +207,19 @@ impl Inner {
             .map_err(failed)
     }
 
-    /// Counts a name that is tried from an address.
-    pub(super) fn may_try(&self, peer: SocketAddr) -> Result<(), (Done, StanzaError)> {
-        self.admit(&self.tried, TRIES, peer, TOO_MANY_NAMES)
+    /// Counts a username attempt against the IP address's limit.
+    pub(super) fn may_try(&self, peer: SocketAddr) -> Result<(), (RequestOutcome, StanzaError)> {
+        self.admit(&self.tried, NAME_ATTEMPTS_PER_ACCOUNT, peer, TOO_MANY_NAMES)
     }
 
-    /// Counts what an address does, if it may: so many `times` for each account that it may make.
+    /// Counts an attempt against a limit of `times` per allowed account, and fails if the limit is exceeded.
     fn admit(
         &self,
         limiter: &Mutex<AddressLimiter>,
         times: u32,
         peer: SocketAddr,
         otherwise: &'static str,
-    ) -> Result<(), (Done, StanzaError)> {
+    ) -> Result<(), (RequestOutcome, StanzaError)> {
         let settings = self.settings.get();
         let config = &settings.registration;
         let most = config.accounts_per_address.saturating_mul(times);
@@ -230,6 +230,6 @@ impl Inner {
         }
         tracing::debug!(peer = %peer.ip(), "registration refused: {otherwise}");
         let error = StanzaError::new(Condition::ResourceConstraint);
-        Err((Done::Limited, error.with_text(otherwise)))
+        Err((RequestOutcome::Limited, error.with_text(otherwise)))
     }
 }

@@ -1,4 +1,4 @@
-//! Registration, with passwords that are really hashed.
+//! Tests of registration, with real password hashing.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use rookery_storage::{RosterItem, Subscription};
 
 const GET: &str = "<query xmlns='jabber:iq:register'/>";
 
-type Got = Result<Option<Element>, StanzaError>;
+type IqReply = Result<Option<Element>, StanzaError>;
 
 /// A host that allows new accounts.
 struct Office {
@@ -56,20 +56,20 @@ impl Office {
         }
     }
 
-    /// Somebody without an account asks or fills in.
-    async fn newcomer(&self, method: IqMethod, query: &str, last: u8) -> Got {
+    /// Sends a request from an unauthenticated client.
+    async fn newcomer(&self, method: IqMethod, query: &str, last: u8) -> IqReply {
         let peer = SocketAddr::from(([192, 0, 2, last], 5000));
         let payload = Element::parse_str(query).unwrap();
         let newcomers = &self.registration.newcomers;
         newcomers.handle(method, payload, &self.host, peer).await
     }
 
-    async fn register(&self, name: &str, password: &str) -> Got {
+    async fn register(&self, name: &str, password: &str) -> IqReply {
         let query = fields(name, password);
         self.newcomer(IqMethod::Set, &query, 1).await
     }
 
-    /// Juliet asks or fills in.
+    /// Sends a request from juliet.
     async fn user(&self, method: IqMethod, query: &str) -> Outcome {
         let payload = Element::parse_str(query).unwrap();
         let from = Jid::parse("juliet@montague.lit/balcony").unwrap();
@@ -123,7 +123,7 @@ fn submitted(kind: &str, name: &str, password: &str) -> String {
     )
 }
 
-fn refused(got: Got) -> Condition {
+fn refused(got: IqReply) -> Condition {
     got.unwrap_err().condition
 }
 

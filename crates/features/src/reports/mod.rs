@@ -1,9 +1,9 @@
 //! XEP-0377: Blocking Command Reports.
 //!
-//! A report comes inside of a request to block (`blocking/mod.rs`). It is counted, logged without what
-//! anybody wrote, and sent to the people whom the operator names; and to the server of the reported address, if
-//! the reporter allows that (§5). It goes to no third party. What other servers report about accounts of this one goes to the
-//! operator's people as well.
+//! A report arrives inside a block request (`blocking/mod.rs`). It is counted, logged without its text, and
+//! forwarded to the addresses that the operator configures. If the reporter allows it, it also goes to the reported
+//! address's server (§5), but never to third parties. Reports from other servers about local accounts also go to
+//! the operator's addresses.
 
 #[cfg(test)]
 mod tests;
@@ -19,42 +19,42 @@ use rookery_xml::{Element, XML_NAMESPACE};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ConfigError, Parts};
+use crate::{ConfigError, FeatureContext};
 
 /// The namespace of reports, which is also the feature.
 pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
 
-/// The namespace around a report that is sent on, as it was around it when it came.
+/// Namespace of the `<block/>` that wraps a forwarded report, as it wrapped the original.
 const BLOCKING: &str = "urn:xmpp:blocking";
 
-/// How many reports of other servers a node sends on in a minute. The rest are counted and logged.
+/// Reports from other servers that a node forwards per minute. The rest are only counted and logged.
 const FORWARDED_PER_MINUTE: u32 = 20;
 
 /// COMPAT: Prosody names the reported address inside of the report, in this namespace.
 const ADDRESS: &str = "urn:xmpp:jid:0";
 
-/// `[features.reports]`: what becomes of reports of spam and abuse, which clients send when they block
-/// somebody (XEP-0377).
+/// `[features.reports]`: handling of the spam and abuse reports that clients send when they block an address
+/// (XEP-0377).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// Addresses of the people who run this server, such as `abuse@example.org`. Each gets a message for
-    /// each report, in the name of the account that reports, or of the host if another server reports one of its accounts.
-    /// Without any, reports are counted and logged.
+    /// Operator addresses, such as `abuse@example.org`, that get a message for each report. The sender is the
+    /// reporting account, or the host if the report comes from another server.
+    /// If empty, reports are only counted and logged.
     pub forward_to: Vec<String>,
-    /// Whether a report also goes to the server of the reported address, if the reporter allows that. It does not say who reports.
+    /// Whether to forward a report to the reported address's server too, if the reporter allows it. The forwarded
+    /// report does not name the reporter.
     pub forward_to_origin: bool,
-    /// The most bytes of what a reporter writes that are sent on; the rest is cut off.
+    /// Maximum length of a forwarded report's text, in bytes. Longer text is truncated.
     pub max_text_bytes: usize,
-    /// The most messages that one report may name; the others are left out.
+    /// Maximum number of messages that one report may refer to. Further ones are omitted.
     pub max_stanza_ids: usize,
-    /// The most reports of one request that are looked at. Whom the others are about is blocked all the
-    /// same.
+    /// Maximum number of reports processed per request. The addresses in further reports are still blocked.
     pub max_reports: usize,
 }
 
-/// Takes reports.
+/// Counts, logs and forwards spam and abuse reports.
 #[derive(Clone, Debug)]
 pub struct Reports {
     inner: Arc<Inner>,
@@ -65,27 +65,27 @@ struct Inner {
     settings: Settings<crate::Config>,
     counted: CounterFamily<Reason>,
     received: CounterFamily<Reason>,
-    forwarded: Mutex<Forwarded>,
+    forwarded: Mutex<ForwardLimiter>,
     clock: Clock,
 }
 
-/// How many reports of other servers were sent on in which minute.
+/// Per-minute limit on forwarding reports from other servers.
 #[derive(Debug, Default)]
-struct Forwarded {
+struct ForwardLimiter {
     minute: u64,
     count: u32,
 }
 
 label! {
-    /// What is reported (§4).
+    /// The reason of a report (§4).
     enum Reason("reason") {
         /// Unwanted messages.
         Spam = "spam",
         /// Abuse.
         Abuse = "abuse",
-        /// Something that a later standard names.
+        /// A reason that this server does not know.
         Other = "other",
-        /// Nothing: a report without a reason, which is none.
+        /// The report has no reason and is ignored.
         Missing = "missing",
     }
 }
@@ -123,17 +123,17 @@ impl Config {
 // === impl Reports ===
 
 impl Reports {
-    /// Reports that go where the configuration says; an address in it that is none is left out.
-    pub fn new(settings: &Settings<crate::Config>, parts: &Parts) -> Self {
+    /// Creates the feature. Invalid addresses in `forward_to` are skipped.
+    pub fn new(settings: &Settings<crate::Config>, parts: &FeatureContext) -> Self {
         let inner = Inner {
             settings: settings.clone(),
             counted: parts.metrics.counters(
                 "abuse_reports_total",
-                "What do users report when they block somebody?",
+                "Spam and abuse reports from local users, by reason.",
             ),
             received: parts.metrics.counters(
                 "abuse_reports_received_total",
-                "What do other servers report about accounts of this one?",
+                "Spam and abuse reports from other servers about local accounts, by reason.",
             ),
             forwarded: Mutex::default(),
             clock: parts.clock.clone(),
@@ -143,7 +143,7 @@ impl Reports {
         }
     }
 
-    /// Takes the reports of one request to block. A report that is none never fails the request (§6).
+    /// Processes the reports in one block request. An invalid report never fails the request (§6).
     pub(crate) fn process<'a>(
         &self,
         reporter: &BareJid,
@@ -180,7 +180,7 @@ impl Reports {
 }
 
 impl HostHandler for Reports {
-    /// Another server reports an account of this host (§5).
+    /// Handles another server's report about an account of this host (§5).
     fn receive(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
         // Only servers may report. Otherwise any user could use reports to get past the operators' block lists.
         let reporter = message
@@ -214,8 +214,8 @@ impl HostHandler for Reports {
     }
 }
 
-impl Forwarded {
-    /// Whether one more may be sent on at `now`, in unix milliseconds.
+impl ForwardLimiter {
+    /// Counts a report at `now`, in unix milliseconds, and returns whether it may be forwarded.
     fn take(&mut self, now: u64) -> bool {
         let minute = now / 60_000;
         if minute != self.minute {
@@ -226,7 +226,7 @@ impl Forwarded {
     }
 }
 
-/// Whom a message reports, and the report.
+/// Extracts the reported address and the report from a message.
 fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
     if let Some(block) = message.child("block", BLOCKING).ok()? {
         let item = block.child("item", BLOCKING)?;
@@ -241,7 +241,7 @@ fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
 // === impl Config ===
 
 impl Config {
-    /// A report, for each of the people who run this server.
+    /// Builds one message for each operator address.
     fn messages(
         &self,
         reporter: &BareJid,
@@ -255,7 +255,7 @@ impl Config {
         to.map(move |to| message(reporter, &to, reported, report))
     }
 
-    /// What is sent on of a report: its reason, and as much of the rest as is allowed.
+    /// Returns a copy of the report that is truncated to the configured limits.
     fn bounded(&self, report: &Element) -> Element {
         let reason = report.attribute("reason").unwrap_or_default();
         let mut bounded = Element::new("report", NAMESPACE)
@@ -285,20 +285,20 @@ impl Config {
     }
 }
 
-/// The most bytes of a reason, and of a language.
+/// Maximum length of a reason or a language tag.
 const MAX_REASON_BYTES: usize = 256;
 
-/// The most bytes of the parts of a stanza-id: an address fits.
+/// Maximum length of a `<stanza-id/>` attribute. Any JID fits.
 const MAX_ID_BYTES: usize = 3071;
 
-/// As much of the beginning of a text as fits, in whole characters.
+/// Truncates a text to at most `bytes`, at a character boundary.
 fn start_of(text: &str, bytes: usize) -> &str {
     let end = (0..=bytes.min(text.len())).rev();
     let whole = end.into_iter().find(|at| text.is_char_boundary(*at));
     text.get(..whole.unwrap_or_default()).unwrap_or_default()
 }
 
-/// A report for somebody who runs the server: to be read by people, and the item as the client sent it.
+/// Builds the message for an operator: a human-readable body and the reported item.
 fn message(reporter: &BareJid, to: &Jid, reported: &Jid, report: &Element) -> Stanza {
     let reason = report.attribute("reason").unwrap_or_default();
     let mut words = format!("{reporter} reports {reported}: {reason}");
@@ -341,7 +341,7 @@ impl Feature for Reports {
                 title: "Blocking Command Reports",
                 version: "0.4.1",
                 status: Status::Complete,
-                note: "Reports go to the people whom the configuration names and, if the reporter allows that, to the server of the reported address; not to third parties.",
+                note: "Reports go to the configured addresses and, if the reporter allows it, to the reported address's server. They never go to third parties.",
             }],
             host_features: &[NAMESPACE],
             ..Spec::EMPTY

@@ -1,4 +1,4 @@
-//! Reports of users here, and of other servers.
+//! Tests of reports from local users and from other servers.
 
 use rookery_extension::Relation;
 use rookery_stanza::{Condition, StanzaError};

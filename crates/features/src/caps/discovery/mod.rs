@@ -1,7 +1,7 @@
-//! XEP-0115 §5.4: clients that announce what is not known are asked, and their answers verified.
+//! XEP-0115 §5.4: queries clients that announce an unknown hash, and verifies their replies.
 //!
-//! Nothing waits for an answer. What a client can do is known for each session, as long as it is available.
-//! What was verified, and can be read in one way only, is known of all that announce the same.
+//! No stanza waits for a reply. Capabilities are kept per session while it is available. Verified, unambiguous ones
+//! are cached for all clients that announce the same hash.
 
 #[cfg(test)]
 mod tests;
@@ -15,14 +15,14 @@ use rookery_xml::Element;
 
 use super::announcement::Announcement;
 use super::cache::Cache;
-use super::capabilities::{Capabilities, Known, Sessions};
+use super::capabilities::{Capabilities, SessionCaps, CapsBySession};
 use super::contacts::ContactClients;
-use super::verification::{Flaw, Info};
+use super::verification::{VerificationError, Info};
 
 /// The id of requests to the clients of contacts on other servers.
 const CONTACT_REQUEST: &str = "caps";
 
-/// Learns what clients can do.
+/// Discovers client capabilities.
 #[derive(Debug)]
 pub(super) struct Discovery {
     cache: Arc<Cache>,
@@ -30,21 +30,21 @@ pub(super) struct Discovery {
 }
 
 label! {
-    /// What came of asking a client.
+    /// Outcome of a disco#info query to a client.
     enum Outcome("outcome") {
-        /// It is what was announced, and holds for all that announce the same.
+        /// The reply matches the hash and is cached for all clients.
         Verified = "verified",
-        /// The hash is right, but other features have it too: it holds for this session.
+        /// The hash matches, but other feature sets have the same hash. Used for this session only.
         Ambiguous = "ambiguous",
-        /// There is no hash that could be compared: it holds for this session.
+        /// There is no hash to verify. Used for this session only.
         Unverifiable = "unverifiable",
-        /// The hash is wrong.
+        /// The reply does not match the hash.
         Mismatched = "mismatched",
-        /// Something is there twice that may be there once.
+        /// The reply has a duplicate identity, feature or form.
         IllFormed = "ill_formed",
-        /// More than is looked at.
+        /// The reply exceeds the size limits.
         TooLarge = "too_large",
-        /// An error, or something that was not asked for.
+        /// The reply is an error or has an unexpected payload.
         Refused = "refused",
     }
 }
@@ -52,28 +52,28 @@ label! {
 // === impl Discovery ===
 
 impl Discovery {
-    /// Knows nothing yet, and will not know more than these bytes at a time.
+    /// Starts with an empty cache of at most `max_bytes`.
     pub(super) fn new(max_bytes: usize, metrics: &Registry) -> Self {
         Self {
             cache: Arc::new(Cache::new(max_bytes, metrics)),
             answers: metrics.counters(
                 "capabilities_answers_total",
-                "What came of asking clients what they can do?",
+                "Replies of clients to entity capabilities queries, by outcome.",
             ),
         }
     }
 
-    /// What was verified.
+    /// The cache of verified capabilities.
     pub(super) fn cache(&self) -> Arc<Cache> {
         Arc::clone(&self.cache)
     }
 
-    /// Somebody is there, and announces this: it is known what that means, or its client is asked.
+    /// Handles a session's new announcement: uses the cached capabilities, or queries the client.
     fn announced(
         &self,
         announcement: Announcement,
         session: &Jid,
-        sessions: Option<&Sessions>,
+        sessions: Option<&CapsBySession>,
     ) -> Vec<Order> {
         let capabilities = announcement.key().and_then(|key| self.cache.get(&key));
         let question = capabilities.is_none().then(|| {
@@ -110,7 +110,7 @@ impl Discovery {
         vec![Order::Keep(Keep::about_sessions(clients)), order]
     }
 
-    /// What an answer tells of the client that announced this; and of all others, if it can.
+    /// Extracts the capabilities from a reply, and caches them if they are verified and unambiguous.
     fn learn(
         &self,
         announcement: &Announcement,
@@ -139,9 +139,9 @@ impl Discovery {
     }
 }
 
-/// Tells the other features what was not known of a session's client yet.
-fn learned(session: &Jid, sessions: &Sessions, now: Option<&Capabilities>) -> Option<Order> {
-    let earlier = sessions.get(session).and_then(Known::latest);
+/// Notifies the other features of the disco features that are new for a session.
+fn learned(session: &Jid, sessions: &CapsBySession, now: Option<&Capabilities>) -> Option<Order> {
+    let earlier = sessions.get(session).and_then(SessionCaps::latest);
     let is_new = |feature: &&str| earlier.is_none_or(|earlier| !earlier.has(feature));
     let new: Vec<Box<str>> = (now?.features()).filter(is_new).map(Into::into).collect();
     (!new.is_empty()).then(|| Order::Learned(session.clone(), new))
@@ -154,12 +154,12 @@ fn learned_of_contact(client: &Jid, capabilities: &Capabilities) -> Order {
     )
 }
 
-impl From<Flaw> for Outcome {
-    fn from(flaw: Flaw) -> Self {
+impl From<VerificationError> for Outcome {
+    fn from(flaw: VerificationError) -> Self {
         match flaw {
-            Flaw::TooLarge => Self::TooLarge,
-            Flaw::IllFormed => Self::IllFormed,
-            Flaw::Mismatched => Self::Mismatched,
+            VerificationError::TooLarge => Self::TooLarge,
+            VerificationError::IllFormed => Self::IllFormed,
+            VerificationError::Mismatched => Self::Mismatched,
         }
     }
 }
@@ -167,10 +167,10 @@ impl From<Flaw> for Outcome {
 // === impl Discovery ===
 
 impl SessionEvents for Discovery {
-    /// Presence without an announcement takes none back (§8.4), and what was announced already is known, or
-    /// was asked for.
+    /// Handles new announcements only. Presence without one does not withdraw the last (§8.4), and a repeated one
+    /// is already resolved or being queried.
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
-        let sessions = account.kept.get::<Sessions>();
+        let sessions = account.kept.get::<CapsBySession>();
         let known = sessions.and_then(|sessions| sessions.get(event.session));
         if event.stanza.kind == Kind::Presence(PresenceType::Available) {
             let announced = Announcement::of(event.stanza);
@@ -214,7 +214,7 @@ impl SessionEvents for Discovery {
         }
     }
 
-    /// The session may have gone, or announce something else by now.
+    /// Ignores the reply if the session has ended or changed its announcement since the query.
     fn answered(
         &self,
         session: &Jid,
@@ -222,7 +222,7 @@ impl SessionEvents for Discovery {
         answer: &Result<Option<Element>, StanzaError>,
         account: AccountView<'_>,
     ) -> Vec<Order> {
-        let Some(sessions) = account.kept.get::<Sessions>() else {
+        let Some(sessions) = account.kept.get::<CapsBySession>() else {
             return Vec::new();
         };
         let announcement = match sessions.get(session) {

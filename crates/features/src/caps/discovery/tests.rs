@@ -1,4 +1,4 @@
-//! Clients that are asked, those that lie, and what others learn from them (XEP-0115 §5.4, §9.3).
+//! Capability queries to honest and lying clients, and their effect on the cache (XEP-0115 §5.4, §9.3).
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Condition};
@@ -54,7 +54,7 @@ impl<'a> Home<'a> {
         questions
     }
 
-    /// A client broadcasts this presence; what it is asked.
+    /// Broadcasts this presence and returns the queries to the client.
     fn presence(&mut self, resource: &str, xml: &str) -> Vec<Question> {
         let event = PresenceEvent {
             session: &self.jid.with_resource(resource).unwrap(),
@@ -72,7 +72,7 @@ impl<'a> Home<'a> {
         )
     }
 
-    /// A client becomes available and is asked one thing.
+    /// Makes a client available and expects one query.
     fn asked(&mut self, resource: &str, ver: &str) -> Question {
         let mut questions = self.announce(resource, ver);
         assert_eq!(questions.len(), 1);
@@ -236,7 +236,7 @@ fn nothing_is_known_any_more_of_a_session_that_has_gone() {
     juliet.answer(&question, &truth);
     assert_eq!(juliet.can("balcony"), None);
     juliet.presence("chamber", "<presence type='unavailable'/>");
-    assert!(juliet.kept.get::<Sessions>().is_none());
+    assert!(juliet.kept.get::<CapsBySession>().is_none());
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn answer_with_another_hash_is_believed_of_nobody_by_s5_4() {
     liar.answer(&question, &info(&["urn:example:b"]));
     assert_eq!(liar.can("x"), None);
     assert_eq!(outcomes(&scene, "mismatched"), 1);
-    // The next one is asked himself.
+    // The next client is queried too.
     let mut juliet = Home::new(&scene, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
@@ -347,7 +347,7 @@ fn announcements_that_say_nothing_bring_about_no_question() {
         let presence = format!("<presence>{caps}</presence>");
         assert!(juliet.presence("balcony", &presence).is_empty(), "{caps}");
     }
-    assert!(juliet.kept.get::<Sessions>().is_none());
+    assert!(juliet.kept.get::<CapsBySession>().is_none());
 }
 
 #[test]
@@ -381,15 +381,15 @@ fn what_was_forgotten_is_asked_for_again() {
     assert_eq!(juliet.can("chamber").unwrap().len(), 1);
 }
 
-/// What clients of one kind have, in the order of octets.
+/// The features of one kind of client, in byte order.
 const KINDS: [&[&str]; 3] = [&["a", "b", "c"], &["a", "d"], &["e", "f+notify"]];
 
 #[derive(Clone, Copy, Debug)]
 enum Behaviour {
     Honest,
-    /// As another kind.
+    /// Replies as another kind of client.
     Lies,
-    /// With a feature that is two.
+    /// Replies with two features joined into one.
     Hides,
     Refuses,
     Silent,
@@ -419,7 +419,7 @@ fn answer(kind: usize, behaviour: Behaviour) -> Option<Result<Option<Element>, S
 }
 
 proptest! {
-    /// Whatever others do: of a session that does not lie, the truth is known, or nothing.
+    /// An honest session has its true capabilities or none, regardless of other clients.
     #[test]
     fn nobody_makes_anybody_believe_something_of_somebody_else(
         steps in prop::collection::vec((0_usize..3, 0_usize..2, 0_usize..3, behaviour()), 0..40)

@@ -1,4 +1,4 @@
-//! XEP-0016: the rules of privacy lists, one by one. `play.rs` is the account that has them.
+//! XEP-0016: tests of each privacy list rule. `play.rs` has the fixture.
 
 mod play;
 
@@ -133,7 +133,7 @@ fn requests_are_about_one_list_that_is_there_by_s2_1() {
 
 #[test]
 fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
-    for (whom, denied) in [
+    for (matcher, denied) in [
         ("type='jid' value='tybalt@example.com/pda'", vec![TYBALT]),
         ("type='jid' value='tybalt@example.com'", vec![TYBALT]),
         (
@@ -162,7 +162,7 @@ fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
             ],
         ),
     ] {
-        let items = format!("<item {whom} action='deny' order='1'><message/></item>");
+        let items = format!("<item {matcher} action='deny' order='1'><message/></item>");
         let play = Play::new().with_default(&items);
         let all = [
             ROMEO,
@@ -173,7 +173,7 @@ fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
         let silent = all
             .into_iter()
             .filter(|with| !play.passes(with).contains('m'));
-        assert_eq!(silent.collect::<Vec<_>>(), denied, "{whom}");
+        assert_eq!(silent.collect::<Vec<_>>(), denied, "{matcher}");
     }
 }
 

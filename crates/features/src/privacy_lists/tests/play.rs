@@ -1,4 +1,4 @@
-//! An account with lists, and what becomes of its stanzas.
+//! Test fixture: an account with privacy lists, and the verdicts for its stanzas.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub(super) struct Play {
     pub(super) kept: FeatureState,
     pub(super) bound: Bound,
     pub(super) contacts: Contacts,
-    /// What the home was told to do besides keeping things.
+    /// The home's orders, other than those that store state.
     pub(super) orders: Vec<Order>,
 }
 
@@ -230,7 +230,7 @@ impl Play {
         self.features.outbound(&mut stanza, self.view(&juliet()))
     }
 
-    /// Whether somebody sees the presence of a session.
+    /// Whether an address sees the presence of a session.
     pub(super) fn shows(&self, session: &str, to: &str) -> bool {
         let account = juliet();
         let view = self.view(&account);
@@ -257,7 +257,7 @@ impl Play {
         passed.map(|(what, _)| what).collect()
     }
 
-    /// Which sessions something reaches that is for the account as a whole, and whether it is kept for later.
+    /// The sessions that a stanza to the bare JID reaches, and whether it is stored offline.
     pub(super) fn reached_by(&self, from: &str, xml: &str) -> String {
         let (account, stanza) = (juliet(), stanza(xml).with_from(jid(from)));
         let view = self.view(&account);
@@ -273,7 +273,7 @@ impl Play {
         reached.join(" ")
     }
 
-    /// What was sent in the name of sessions since this was asked last.
+    /// Takes the stanzas sent on behalf of sessions since the last call.
     pub(super) fn sent(&mut self) -> Vec<String> {
         let orders = std::mem::take(&mut self.orders);
         let sent = orders.into_iter().filter_map(|order| match order {
@@ -287,7 +287,7 @@ impl Play {
         sent.collect()
     }
 
-    /// The payloads that were pushed since this was asked last.
+    /// Takes the payloads pushed since the last call.
     pub(super) fn pushed(&mut self) -> Vec<String> {
         let orders = std::mem::take(&mut self.orders);
         let pushed = orders.into_iter().filter_map(|order| match order {
