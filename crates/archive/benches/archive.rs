@@ -1,4 +1,4 @@
-//! What an archive adds to one message: judging it, copying it, handing it out.
+//! Per-message cost of archiving: classification, carbon copies and query results.
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};

@@ -1,7 +1,7 @@
-//! XEP-0280 §6.1: an error is copied if the message that it answers was.
+//! XEP-0280 §6.1: an error is carbon-copied if the original message was.
 //!
-//! An error need not hold the message that it answers (XEP-0280 §10.3, RFC 6120 §8.3.1), so that an account
-//! remembers which of its last messages were copied.
+//! An error need not include the original message (XEP-0280 §10.3, RFC 6120 §8.3.1), so an account remembers which
+//! of its recent messages were copied.
 
 use std::collections::VecDeque;
 
@@ -9,10 +9,10 @@ use rookery_stanza::{Jid, Stanza};
 
 use crate::classification::{Copies, Side, Treatment};
 
-/// The last messages of an account that were copied.
+/// An account's most recent carbon-copied messages.
 #[derive(Debug)]
 pub struct CopiedMessages {
-    /// A hash of each, the oldest first. Should two be equal, one error is copied too many.
+    /// A hash of each message, oldest first. A collision only causes one extra error to be copied.
     marks: VecDeque<u64>,
     most: usize,
 }
@@ -20,7 +20,7 @@ pub struct CopiedMessages {
 // === impl CopiedMessages ===
 
 impl CopiedMessages {
-    /// Remembers as many messages.
+    /// Creates an empty list for up to `most` messages.
     pub fn new(most: usize) -> Self {
         Self {
             marks: VecDeque::new(),
@@ -28,19 +28,19 @@ impl CopiedMessages {
         }
     }
 
-    /// Remembers as many messages, and these already, which another one has remembered.
+    /// Restores a list for up to `most` messages from the hashes of another instance.
     pub fn of(most: usize, marks: Vec<u64>) -> Self {
         let marks = marks.into();
         Self { marks, most }
     }
 
-    /// What is remembered, the oldest first. It means the same to every server.
+    /// The message hashes, oldest first. They are the same on every node.
     pub fn marks(&self) -> impl Iterator<Item = u64> {
         self.marks.iter().copied()
     }
 
-    /// Whether a message is copied to the account's other clients. It is remembered if it is one that may be answered
-    /// with an error.
+    /// Returns whether a message is copied to the account's other clients, and remembers it in case an error
+    /// follows.
     pub fn copies(&mut self, message: &Stanza, treatment: Treatment, side: Side) -> bool {
         let contact = match side {
             Side::Sender => message.to.as_ref(),
@@ -67,8 +67,8 @@ impl CopiedMessages {
     }
 }
 
-/// What a message and an error about it have in common: the contact, with whichever resource, and the id. FNV-1a, which
-/// stays what it is, since other servers read it.
+/// Hashes what a message and its error share: the contact's bare JID and the id. The function is FNV-1a and must
+/// not change, because other nodes read the hashes.
 fn mark(contact: Option<&Jid>, id: Option<&str>) -> Option<u64> {
     let texts = [contact?.bare_str(), "\0", id?];
     let bytes = texts.iter().flat_map(|text| text.bytes());

@@ -1,13 +1,12 @@
-//! Archives of messages: what stands in them, and how they are asked.
+//! Message archive logic: what is archived, and how queries are answered.
 //!
-//! * [`classification`]: the one table that says what becomes of a message: archived, kept for an account that is
-//!   away, carbon-copied, pushed;
+//! * [`classification`]: the single table of which messages are archived, stored offline, carbon-copied and pushed;
 //! * [`copied`]: which errors are carbon-copied (XEP-0280);
-//! * [`query`]: how a query of an archive is answered (XEP-0313);
-//! * [`tombstone`]: what stands in the place of a message that was taken back (XEP-0424);
-//! * [`preferences`]: with whom an account's messages are archived (XEP-0441).
+//! * [`query`]: archive queries (XEP-0313);
+//! * [`tombstone`]: placeholders for retracted messages (XEP-0424);
+//! * [`preferences`]: which of an account's conversations are archived (XEP-0441).
 //!
-//! This crate decides only. It does not know who is connected, and asks no log by itself.
+//! This crate only makes decisions. It has no session state and does no I/O.
 
 pub mod classification;
 pub mod copied;

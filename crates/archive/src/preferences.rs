@@ -1,12 +1,14 @@
-//! XEP-0441 §2.3: whether messages exchanged with somebody are archived.
+//! XEP-0441 §2.3: applies archiving preferences to a conversation.
 
 use rookery_stanza::Jid;
 use rookery_stanza::payload::archive::{Policy, Preferences};
 
-/// Whether an account with these preferences archives what it exchanges with `contact`: for a message that it sends,
-/// the `to`, for one that it receives, the `from` (§2.3.2, §2.3.3). The roster is looked into only if that decides.
+/// Whether messages exchanged with `contact` are archived under these preferences.
 ///
-/// Where both lists name the contact, which the standard does not foresee, it is not archived.
+/// `contact` is the `to` of a sent message or the `from` of a received one (§2.3.2, §2.3.3). `is_in_roster` is
+/// called only if the result depends on it.
+///
+/// A contact in both lists, a case that the standard leaves open, is not archived.
 pub fn archives(
     preferences: &Preferences,
     contact: &Jid,
@@ -24,7 +26,7 @@ pub fn archives(
         }
 }
 
-/// A listed full JID is compared as it is, a bare one without the contact's resource (§2.3.1).
+/// A listed full JID must match exactly; a bare JID matches any resource (§2.3.1).
 fn matches(listed: &Jid, contact: &Jid) -> bool {
     if listed.is_full() {
         listed == contact

@@ -1,20 +1,20 @@
-//! XEP-0424 §4: what stands in the place of a message that was taken back.
+//! XEP-0424 §4: tombstones, which replace retracted messages in the archive.
 
 use rookery_stanza::payload::retraction::{Retract, Retracted};
 use rookery_stanza::{Jid, Kind, MessageType, Stanza, ns};
 
 const CORRECTION: &str = "urn:xmpp:message-correct:0";
-/// What rooms add to messages of one occupant to another (XEP-0045 §7.5).
+/// Namespace of the element that rooms add to private messages (XEP-0045 §7.5).
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// What a message takes back: the `id` of an earlier one in the same conversation. `None` for one that takes nothing
-/// back, for errors, and in rooms, where the room decides.
+/// Returns a message's `<retract/>`, which names an earlier message of the conversation. `None` if there is none,
+/// for errors, and for groupchat messages, which the room handles.
 pub fn retracts(message: &Stanza) -> Option<Retract> {
     let in_conversation = matches!(
         message.kind,
         Kind::Message(MessageType::Normal | MessageType::Chat)
     );
-    // Without an id of its own, nobody could find it (§4).
+    // A tombstone must refer to the retraction's own id (§4).
     if !in_conversation || message.id.is_none() || !message.has(Retract::NAME, ns::RETRACTION) {
         return None;
     }
@@ -22,10 +22,11 @@ pub fn retracts(message: &Stanza) -> Option<Retract> {
     Retract::parse(&element).ok()
 }
 
-/// The tombstone for `original`, which `retraction` takes back at `received` (unix milliseconds): its tag, without
-/// anything that was in it; also for a correction of what is taken back (XEP-0308), which says the same in other words.
-/// `None` if it is another message, one of another sender, who may not (§5), one that is a tombstone already, or one that took
-/// something back itself: that stays, for clients that have yet to hear of it (§5).
+/// Builds the tombstone for `original`, retracted by `retraction` at `received` (unix milliseconds).
+///
+/// The tombstone keeps the type, addresses and id, and none of the payload. Corrections of the retracted message
+/// (XEP-0308) get one too. Returns `None` if `original` is a different message, has a different sender (§5), is
+/// already a tombstone, or is itself a retraction, which stays for clients that have not seen it yet (§5).
 pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Option<Stanza> {
     let retract = retracts(retraction)?;
     let is_it = original.id.as_deref() == Some(&*retract.id);
@@ -38,7 +39,7 @@ pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Optio
         return None;
     };
     let retracted = Retracted {
-        // Clients find the retraction by it (§4); without one, there is nothing that they could find.
+        // Clients find the retraction by this id (§4), so there is no tombstone without it.
         id: retraction.id.as_deref()?.into(),
         by: None,
         stamp: Some(received),
@@ -50,13 +51,13 @@ pub fn tombstone(original: &Stanza, retraction: &Stanza, received: i64) -> Optio
     Some(tombstone.with_payload(retracted.to_element()))
 }
 
-/// Whether a message takes the place of the one with this id (XEP-0308 §3).
+/// Whether a message corrects the one with this id (XEP-0308 §3).
 fn corrects(message: &Stanza, id: &str) -> bool {
     message.has("replace", CORRECTION)
         && matches!(message.child("replace", CORRECTION), Ok(Some(replace)) if replace.attribute("id") == Some(id))
 }
 
-/// Whether both are of the same sender: of the same occupant, if he speaks out of a room (§5).
+/// Whether both have the same sender. For private MUC messages, that means the same occupant (§5).
 fn same_sender(one: &Stanza, other: &Stanza) -> bool {
     let is_of_room = |message: &Stanza| message.has("x", MUC_USER);
     if is_of_room(one) || is_of_room(other) {
@@ -65,7 +66,7 @@ fn same_sender(one: &Stanza, other: &Stanza) -> bool {
     same_account(one.from.as_ref(), other.from.as_ref())
 }
 
-/// Whether both are there and have the same bare JID.
+/// Whether both are present and have the same bare JID.
 fn same_account(one: Option<&Jid>, other: Option<&Jid>) -> bool {
     one.zip(other)
         .is_some_and(|(one, other)| one.bare_str() == other.bare_str())

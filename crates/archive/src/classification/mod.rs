@@ -1,8 +1,8 @@
-//! What becomes of a message: the one table of what is archived, kept, carbon-copied and pushed.
+//! Message classification: the single table of which messages are archived, stored offline, carbon-copied and
+//! pushed.
 //!
-//! A message is judged by its type and by the names of its payloads, without a look into them. Its payloads
-//! say what it carries ([`Content`]: the strongest of them counts), `Row::of` is the table, and hints
-//! (XEP-0334) change what the table says.
+//! A message is classified by its type and the names of its payloads, without parsing them. The highest-ranking
+//! payload determines its [`Content`], `TableRow::of` is the table, and processing hints (XEP-0334) override the table.
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +11,7 @@ use rookery_stanza::payload::carbon::PRIVATE;
 use rookery_stanza::payload::hint::Hint;
 use rookery_stanza::{Jid, Kind, MessageType, PayloadName, Stanza, ns};
 
-/// Whose copy of a message is judged.
+/// Whose copy of a message is classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
     /// The account that sends it.
@@ -20,49 +20,49 @@ pub enum Side {
     Recipient,
 }
 
-/// What becomes of a message on one side.
+/// How a message is handled on one side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Treatment {
-    /// It stands in the archive of the account (XEP-0313 §6.1.1).
+    /// It is stored in the account's archive (XEP-0313 §6.1.1).
     pub archived: bool,
-    /// It is kept until a client of the recipient has it (XEP-0160 §3); never so on the sender's side.
+    /// It is stored until a client of the recipient has received it (XEP-0160 §3). Always false for the sender.
     pub owed: bool,
     /// Whether the account's other clients get a copy (XEP-0280 §6.1).
     pub copies: Copies,
-    /// Whether it wakes the devices of a recipient that is away (XEP-0357); never so on the sender's side.
+    /// Whether it triggers a push notification to an offline recipient (XEP-0357). Never for the sender.
     pub push: Push,
 }
 
 /// Whether a message is eligible for carbon copies (XEP-0280 §6.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Copies {
-    /// No client gets one.
+    /// No client gets a copy.
     No,
-    /// Each client that enabled carbons gets one.
+    /// Each client that enabled carbons gets a copy.
     Yes,
-    /// It is an error: copied if the message that it answers was.
+    /// An error, which is copied if the original message was.
     AsTheOriginal,
 }
 
-/// Whether a message wakes devices.
+/// Whether a message triggers a push notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Push {
-    /// It waits until a client comes by itself.
+    /// No notification.
     No,
-    /// It wakes them: there is something to read.
+    /// A normal notification: there is a message to read.
     Alert,
-    /// It wakes them at once: somebody calls.
+    /// An urgent notification: there is an incoming call.
     Call,
 }
 
-/// What a message carries, from the weakest to the strongest; the strongest payload counts.
+/// The kind of content in a message, in ascending rank. The highest-ranking payload determines it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Content {
-    /// Nothing, or only what accompanies content: a thread, ids, requests for receipts.
+    /// No payload, or only metadata such as a thread, ids or receipt requests.
     Nothing,
-    /// What is of interest only now: a chat state (XEP-0085), real-time text (XEP-0301).
+    /// Ephemeral content: a chat state (XEP-0085) or real-time text (XEP-0301).
     Momentary,
-    /// Payloads that nobody here knows.
+    /// Unknown payloads.
     Other,
     /// A subject (RFC 6121 §5.2.4).
     Subject,
@@ -70,45 +70,44 @@ pub enum Content {
     Receipt,
     /// A displayed marker (XEP-0333).
     Marker,
-    /// An invitation to a room, or what a room or its occupants say beside the conversation (XEP-0249,
-    /// XEP-0045 §7.8).
+    /// A room invitation, or another room-related message outside the conversation (XEP-0249, XEP-0045 §7.8).
     Invitation,
     /// A body (RFC 6121 §5.2.3).
     Body,
-    /// A file or the address of one (XEP-0447, XEP-0066).
+    /// A file or its URL (XEP-0447, XEP-0066).
     File,
-    /// A body that only its recipients can read (XEP-0384, XEP-0373, XEP-0380, XEP-0027, RFC 3923).
+    /// An end-to-end encrypted body (XEP-0384, XEP-0373, XEP-0380, XEP-0027, RFC 3923).
     Encrypted,
-    /// More about a file that was shared before (XEP-0447 §3.3).
+    /// Further sources for a file that was shared earlier (XEP-0447 §3.3).
     FileSource,
-    /// How a call goes on: it rings, is taken, declined, over (XEP-0353 §3.2 to §3.7).
+    /// Call signalling: ringing, accepted, rejected or finished (XEP-0353 §3.2 to §3.7).
     CallProgress,
-    /// Somebody calls (XEP-0353 §3.1).
+    /// A call proposal (XEP-0353 §3.1).
     Call,
     /// Reactions to an earlier message (XEP-0444).
     Reaction,
-    /// Another wording of an earlier message (XEP-0308).
+    /// A correction of an earlier message (XEP-0308).
     Correction,
-    /// An earlier message is taken back (XEP-0424).
+    /// A retraction of an earlier message (XEP-0424).
     Retraction,
 }
 
-/// One row of the table: what becomes of a content in a message of type `normal` or `chat`.
-struct Row {
+/// One row of the table: the handling of a kind of content in a `normal` or `chat` message.
+struct TableRow {
     archived: bool,
     owed: bool,
-    /// Whether it is copied in a message of type `normal`; in one of type `chat`, everything is.
+    /// Whether a `normal` message is carbon-copied. A `chat` message always is.
     copied: bool,
     push: Push,
 }
 
-/// What the payloads of a message say.
-struct Marks {
+/// The properties of a message that follow from its payload names.
+struct MessageFlags {
     content: Content,
-    /// There is one that is typically used in conversations, or an invitation: what makes a message of any
-    /// type but `groupchat` eligible for carbon copies (XEP-0280 §6.1).
+    /// It has a typical conversation payload or an invitation. That makes a message of any type but `groupchat`
+    /// eligible for carbon copies (XEP-0280 §6.1).
     conversational: bool,
-    /// It has to do with a room (XEP-0280 §6.1).
+    /// It has a MUC `<x/>` element (XEP-0280 §6.1).
     room: bool,
     /// It asks for no carbon copies (XEP-0280 §9).
     private: bool,
@@ -125,7 +124,7 @@ const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
 // === impl Row ===
 
-impl Row {
+impl TableRow {
     /// The table.
     #[rustfmt::skip]
     #[expect(clippy::match_same_arms, reason = "each row of the table stands by itself")]
@@ -166,18 +165,18 @@ impl Row {
 // === impl Content ===
 
 impl Content {
-    /// What these payloads carry. A room's `<x/>` (XEP-0045) accompanies a private message, or is an
-    /// invitation: that it is one if there is nothing else.
+    /// Classifies a message by its payload names. A MUC `<x/>` (XEP-0045) counts as an invitation if there is no
+    /// other known content, and otherwise marks a private message.
     pub fn of(names: &[PayloadName]) -> Self {
-        Marks::of(names).content
+        MessageFlags::of(names).content
     }
 
-    /// Whether there is something for somebody to read or to answer, so that its sender wants to know that it did not come.
+    /// Whether a person is expected to read or answer it, so that the sender should learn of a failed delivery.
     pub fn is_for_a_person(self) -> bool {
-        Row::of(self).push != Push::No
+        TableRow::of(self).push != Push::No
     }
 
-    /// What a payload of this name is.
+    /// Classifies one payload by its name.
     #[rustfmt::skip]
     #[expect(clippy::match_same_arms, reason = "each standard has a line of its own")]
     fn of_name(namespace: &str, name: &str) -> Self {
@@ -204,7 +203,7 @@ impl Content {
             ("jabber:x:oob", "x") => Self::File,
 
             (DIRECT_INVITATION, "x") => Self::Invitation,
-            // XEP-0452: what a room tells somebody who is away.
+            // XEP-0452: a room's mention notification to an absent member.
             ("urn:xmpp:mmn:0", "mentions") => Self::Invitation,
 
             (MARKERS, "markable") => Self::Nothing,
@@ -230,7 +229,7 @@ impl Content {
 
 // === impl Marks ===
 
-impl Marks {
+impl MessageFlags {
     fn of(names: &[PayloadName]) -> Self {
         let mut marks = Self {
             content: Content::Nothing,
@@ -275,7 +274,7 @@ impl Marks {
 // === impl Treatment ===
 
 impl Treatment {
-    /// Nothing is done but to deliver the message.
+    /// Only deliver the message.
     pub const NONE: Self = Self {
         archived: false,
         owed: false,
@@ -283,7 +282,7 @@ impl Treatment {
         push: Push::No,
     };
 
-    /// For an account or a host that does not archive: only what is owed is kept.
+    /// Disables archiving, for an account or host without an archive. Undelivered messages are still stored.
     pub fn without_archive(self) -> Self {
         Self {
             archived: false,
@@ -291,14 +290,14 @@ impl Treatment {
         }
     }
 
-    /// What becomes of a message on one side; [`NONE`](Self::NONE) for any other stanza.
+    /// Classifies a message for one side. Returns [`NONE`](Self::NONE) for other stanzas.
     pub fn of(stanza: &Stanza, side: Side) -> Self {
         let Kind::Message(kind) = stanza.kind else {
             return Self::NONE;
         };
-        let marks = Marks::of(stanza.names());
+        let marks = MessageFlags::of(stanza.names());
         let treatment = match kind {
-            // RFC 6121 §8.5.2 never stores one; the archive of its room has it (XEP-0313 §6.1.2).
+            // Never stored for the account (RFC 6121 §8.5.2); the room archives it (XEP-0313 §6.1.2).
             MessageType::Groupchat => Self {
                 push: match marks.content {
                     Content::Body | Content::File | Content::Encrypted if !marks.no_store => {
@@ -308,7 +307,7 @@ impl Treatment {
                 },
                 ..Self::NONE
             },
-            // Hints in an error are those of the message that it answers (XEP-0334 §5).
+            // Hints in an error belong to the original message (XEP-0334 §5).
             MessageType::Error => Self {
                 copies: if marks.private {
                     Copies::No
@@ -333,9 +332,9 @@ impl Treatment {
         }
     }
 
-    /// What the table says. A headline is of interest only now (XEP-0160 §3, XEP-0313 §6.1.1).
-    fn of_content(kind: MessageType, marks: &Marks) -> Self {
-        let row = Row::of(marks.content);
+    /// Applies the table. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
+    fn of_content(kind: MessageType, marks: &MessageFlags) -> Self {
+        let row = TableRow::of(marks.content);
         let copied = match kind {
             MessageType::Chat => true,
             MessageType::Normal => row.copied || marks.conversational,
@@ -350,9 +349,9 @@ impl Treatment {
         }
     }
 
-    /// Private messages in a room reach each client of a recipient by themselves; those to a room are copied
-    /// whatever they carry (XEP-0280 §6.1).
-    fn without_reflection(self, stanza: &Stanza, marks: &Marks, side: Side) -> Self {
+    /// Applies the carbon rules for private MUC messages (XEP-0280 §6.1). Received ones are not copied, because the
+    /// room sends them to each client. Sent ones are always copied.
+    fn without_reflection(self, stanza: &Stanza, marks: &MessageFlags, side: Side) -> Self {
         let occupant = match side {
             Side::Sender => &stanza.to,
             Side::Recipient => &stanza.from,
@@ -368,13 +367,13 @@ impl Treatment {
         Self { copies, ..self }
     }
 
-    /// Hints: what asks for less is stronger than what asks for more (XEP-0334 §4).
-    fn with_hints(mut self, kind: MessageType, marks: &Marks) -> Self {
+    /// Applies processing hints. Restrictive hints override `<store/>` (XEP-0334 §4).
+    fn with_hints(mut self, kind: MessageType, marks: &MessageFlags) -> Self {
         if marks.private || marks.no_copy {
             self.copies = Copies::No;
         }
         if marks.no_store {
-            // What is not there when the device comes is no reason to wake it.
+            // Do not wake a device for a message that it will not find.
             return Self {
                 archived: false,
                 owed: false,

@@ -1,4 +1,4 @@
-//! The table, row by row, by the examples of the standards.
+//! Tests of each row of the table, with the examples from the standards.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -35,13 +35,13 @@ fn letters(treatment: Treatment) -> String {
     [archived, owed, copies, push].iter().collect()
 }
 
-/// What becomes of it on the side of its sender, and of its recipient.
+/// The message's treatment on the sender's side and on the recipient's side.
 fn both(stanza: &Stanza) -> (String, String) {
     let of = |side| letters(Treatment::of(stanza, side));
     (of(Side::Sender), of(Side::Recipient))
 }
 
-/// Checks rows of: where it is from, attributes, payload, the sender's side, the recipient's side.
+/// Checks rows of source, attributes, payload, sender's treatment and recipient's treatment.
 fn check(rows: &[(&str, &str, &str, &str, &str)]) {
     for (source, attributes, payload, sender, recipient) in rows {
         let found = both(&message(attributes, payload));

@@ -1,9 +1,9 @@
-//! XEP-0313: how a query of an account's archive is answered.
+//! XEP-0313: state machine that answers a query of an account's archive.
 //!
-//! [`ArchiveQuery`] turns what a client asks into questions to the log ([`Question`]), one after the other, and their
-//! answers ([`Answer`]) into what the client gets ([`Results`]). It asks the log for keys and pages only, so that
-//! nothing it does depends on how much an archive holds. It is pure: whoever holds it asks the log, and sends
-//! the results as fast as the client takes them.
+//! [`ArchiveQuery`] turns a client's query into a sequence of log reads ([`LogRead`]), and their results
+//! ([`LogReadResult`]) into the reply ([`Results`]). It reads only by key and by page, so its cost does not depend
+//! on the size of the archive. It does no I/O: the caller reads the log, and sends the results as fast as the
+//! client accepts them.
 
 mod results;
 #[cfg(test)]
@@ -17,26 +17,26 @@ use rookery_storage::message_log::{End, Filter, PageQuery, Paged, Row, RowId};
 
 pub use results::{Results, metadata};
 
-/// How much one query may bring.
+/// Limits of one query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Messages of a page whose size the client leaves open.
+    /// Page size when the client specifies none.
     pub default_page: usize,
-    /// The most messages of a page (§4.3.1).
+    /// Maximum page size (§4.3.1).
     pub largest_page: usize,
-    /// The most ids that a query may name (§4.1.3).
+    /// Maximum number of ids in a query (§4.1.3).
     pub ids: usize,
-    /// How far messages are counted for a client that asks for their number (XEP-0059 §2.7). If there are more, it is
-    /// not told how many.
+    /// Limit for counting messages when a client asks for the count (XEP-0059 §2.7). A count that reaches it is
+    /// omitted.
     pub count: usize,
 }
 
-/// Who asks, and whose archive.
+/// The requester and the archive of a query.
 #[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
+pub struct QueryParties<'a> {
     /// The account that the archive belongs to.
     pub archive: &'a BareJid,
-    /// The full JID of the client that asks.
+    /// The full JID of the requesting client.
     pub asker: &'a Jid,
 }
 
@@ -45,72 +45,72 @@ pub struct Context<'a> {
 pub struct ArchiveQuery {
     results: Results,
     state: State,
-    /// How far messages are counted.
+    /// Limit for counting messages.
     count: usize,
 }
 
-/// What is known, and what is asked next.
+/// The log read that is in progress.
 #[derive(Debug)]
 enum State {
-    /// These rows have to be in the archive.
-    Checking(Box<Named>),
-    /// These are the rows of a page, which is complete with them.
+    /// Checking that the rows named in the query exist.
+    Checking(Box<IdLookup>),
+    /// Fetching the rows of a page. The flag is whether the page completes the results.
     Fetching(Vec<RowId>, bool),
-    /// A page was asked for.
+    /// Reading a page.
     Paging,
-    /// One row was asked for, to know whether there is any; the rows that match this are counted next.
+    /// Reading one row to see whether any matches. The rows that match this filter are counted next.
     Probing(Filter),
-    /// A number was asked for; whether the page, which is empty, is all there is.
+    /// Counting rows. The flag is whether the empty page completes the results.
     Counting(bool),
 }
 
-/// What to ask the log of the account; each is a method of
+/// A read of the account's log. Each variant is a method of
 /// [`MessageLog`](rookery_storage::message_log::MessageLog).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
-    /// `rows`.
+pub enum LogRead {
+    /// Read these rows, with `rows`.
     Rows(Vec<RowId>),
-    /// `page`.
+    /// Read a page, with `page`.
     Page(PageQuery),
-    /// `count`.
+    /// Count the matching rows up to a limit, with `count`.
     Count(Filter, usize),
 }
 
-/// What the log answers.
+/// The result of a log read.
 #[derive(Debug)]
-pub enum Answer {
-    /// To [`Question::Rows`].
+pub enum LogReadResult {
+    /// The result of [`LogRead::Rows`].
     Rows(Vec<Option<Row>>),
-    /// To [`Question::Page`].
+    /// The result of [`LogRead::Page`].
     Page(Paged),
-    /// To [`Question::Count`].
+    /// The result of [`LogRead::Count`].
     Count(usize),
 }
 
-/// What comes of an answer.
+/// The next step of a query.
 #[derive(Debug)]
-pub enum Next {
-    /// Another question.
-    Ask(ArchiveQuery, Question),
-    /// The results.
+pub enum QueryStep {
+    /// Perform another log read.
+    Ask(ArchiveQuery, LogRead),
+    /// Send the results.
     Send(Results),
 }
 
-/// Rows that a query names by their ids.
+/// Lookup of the rows that a query names by id.
 #[derive(Debug)]
-struct Named {
-    /// Those that are still to be looked for.
+struct IdLookup {
+    /// The ids still to look up.
     ids: Vec<RowId>,
-    /// Those that were found. Their payloads are there if all were found at once: together they may be more than one
-    /// query may hold.
+    /// The rows found so far. Payloads are kept only if one read returned all rows, because together they may
+    /// exceed the memory allowed for a query.
     found: Vec<Row>,
-    /// So many of the first are wanted, if they match; those behind them are bounds, and a page is asked for when none is
-    /// wanted.
+    /// Number of leading ids that are requested messages; the rest are bounds. If 0, a page is read after the
+    /// lookup.
     wanted: usize,
     page: PageQuery,
 }
 
-/// The bounds that a query names, each a row of the archive: first those of the form, then those of the page.
+/// The row ids that bound a query: first the one from the form, then the one from the page request.
 #[derive(Clone, Copy, Debug, Default)]
 struct Bounds {
     /// Only rows after each of these.
@@ -122,17 +122,17 @@ struct Bounds {
 // === impl ArchiveQuery ===
 
 impl ArchiveQuery {
-    /// Takes up a query, with the first question to the log.
+    /// Starts a query and returns the first log read.
     ///
     /// # Errors
-    /// `forbidden` for an archive of somebody else (§8.1); `item-not-found` for an id that is none (§4.1.3, §4.3.2);
-    /// `feature-not-implemented` for a node (§6.1.3), and for a page by its index (XEP-0059 §2.6), which would have to be
-    /// counted; `not-acceptable` for too many ids.
+    /// `forbidden` for another user's archive (§8.1); `item-not-found` for a malformed id (§4.1.3, §4.3.2);
+    /// `feature-not-implemented` for a node (§6.1.3), and for paging by index (XEP-0059 §2.6), which would require
+    /// counting; `not-acceptable` for too many ids.
     pub fn new(
         query: Query,
-        context: Context<'_>,
+        context: QueryParties<'_>,
         limits: &Limits,
-    ) -> Result<(Self, Question), StanzaError> {
+    ) -> Result<(Self, LogRead), StanzaError> {
         if context.asker.bare() != *context.archive {
             return Err(Condition::Forbidden.into());
         }
@@ -154,11 +154,11 @@ impl ArchiveQuery {
         let count = limits.count;
         let (state, question) = if !ids.is_empty() {
             let wanted = ids.len();
-            Named::new(ids.into_iter().chain(bounds.all()), wanted, page).look()
+            IdLookup::new(ids.into_iter().chain(bounds.all()), wanted, page).look()
         } else if bounds.are_covered_by(&page) {
             page_or_probe(page)
         } else {
-            Named::new(bounds.all(), 0, page).look()
+            IdLookup::new(bounds.all(), 0, page).look()
         };
         let query = Self {
             results,
@@ -168,18 +168,18 @@ impl ArchiveQuery {
         Ok((query, question))
     }
 
-    /// Takes the answer to the question that was asked last.
+    /// Advances the query with the result of the last log read.
     ///
     /// # Errors
     /// `item-not-found` if a row that the query names is not in the archive (§4.1.3, §4.3.2).
-    pub fn answered(self, answer: Answer) -> Result<Next, StanzaError> {
+    pub fn answered(self, answer: LogReadResult) -> Result<QueryStep, StanzaError> {
         let Self {
             results,
             state,
             count,
         } = self;
         match (state, answer) {
-            (State::Checking(mut named), Answer::Rows(rows)) => {
+            (State::Checking(mut named), LogReadResult::Rows(rows)) => {
                 let at_once = named.take(rows)?;
                 let (state, question) = if !named.ids.is_empty() {
                     named.look()
@@ -189,51 +189,51 @@ impl ArchiveQuery {
                     named.found.truncate(named.wanted);
                     let (rows, complete) = select(named.found, &named.page);
                     if at_once {
-                        return Ok(Next::Send(results.with_page(rows, complete)));
+                        return Ok(QueryStep::Send(results.with_page(rows, complete)));
                     }
                     let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
-                    // What there is no room for is on the page behind.
+                    // Fetch the newest first, so that rows that do not fit fall on the next page.
                     if named.page.end == End::Newest {
                         ids.reverse();
                     }
-                    (State::Fetching(ids.clone(), complete), Question::Rows(ids))
+                    (State::Fetching(ids.clone(), complete), LogRead::Rows(ids))
                 };
                 let query = Self {
                     results,
                     state,
                     count,
                 };
-                Ok(Next::Ask(query, question))
+                Ok(QueryStep::Ask(query, question))
             }
-            (State::Fetching(ids, complete), Answer::Rows(rows)) => {
+            (State::Fetching(ids, complete), LogReadResult::Rows(rows)) => {
                 let complete = complete && rows.len() == ids.len();
                 let mut rows = all_there(rows)?;
                 rows.sort_by_key(|row| row.id);
-                Ok(Next::Send(results.with_page(rows, complete)))
+                Ok(QueryStep::Send(results.with_page(rows, complete)))
             }
-            (State::Paging, Answer::Page(Paged::Page(page))) => {
-                Ok(Next::Send(results.with_page(page.rows, page.complete)))
+            (State::Paging, LogReadResult::Page(Paged::Page(page))) => {
+                Ok(QueryStep::Send(results.with_page(page.rows, page.complete)))
             }
-            (State::Paging | State::Probing(_), Answer::Page(Paged::NoSuchRow(_))) => {
+            (State::Paging | State::Probing(_), LogReadResult::Page(Paged::NoSuchRow(_))) => {
                 Err(Condition::ItemNotFound.into())
             }
-            (State::Probing(filter), Answer::Page(Paged::Page(page))) => {
+            (State::Probing(filter), LogReadResult::Page(Paged::Page(page))) => {
                 let query = Self {
                     results,
                     state: State::Counting(page.rows.is_empty()),
                     count,
                 };
-                Ok(Next::Ask(query, Question::Count(filter, count)))
+                Ok(QueryStep::Ask(query, LogRead::Count(filter, count)))
             }
-            (State::Counting(complete), Answer::Count(number)) => {
-                Ok(Next::Send(results.with_count(number, count, complete)))
+            (State::Counting(complete), LogReadResult::Count(number)) => {
+                Ok(QueryStep::Send(results.with_count(number, count, complete)))
             }
             _ => Err(Condition::InternalServerError.into()),
         }
     }
 }
 
-/// The page that a query wants (§4.3).
+/// Builds the page read for a query (§4.3).
 fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuery, StanzaError> {
     let end = match query.page.place {
         PagePosition::First | PagePosition::After(_) | PagePosition::Index(0) => End::Oldest,
@@ -262,21 +262,20 @@ fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuer
     })
 }
 
-/// Asks for a page. When none of it is wanted, but the number of rows (XEP-0059 §2.7), one row says whether there are any.
-fn page_or_probe(page: PageQuery) -> (State, Question) {
+/// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one row to see whether any match.
+fn page_or_probe(page: PageQuery) -> (State, LogRead) {
     if page.limit == 0 {
         let filter = page.filter.clone();
         (
             State::Probing(filter),
-            Question::Page(PageQuery { limit: 1, ..page }),
+            LogRead::Page(PageQuery { limit: 1, ..page }),
         )
     } else {
-        (State::Paging, Question::Page(page))
+        (State::Paging, LogRead::Page(page))
     }
 }
 
-/// The page of rows that were named by their ids, and whether it is all of them. Each is there once, in the order of
-/// the archive.
+/// Selects a page from rows named by id, deduplicated and in archive order. Also returns whether it is complete.
 fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
     let times = page.filter.first_order()..page.filter.end_order();
     rows.retain(|row| {
@@ -295,20 +294,20 @@ fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
     (rows, complete)
 }
 
-/// The rows, if each of them is in the archive.
+/// Returns the rows, or `item-not-found` if one is missing.
 fn all_there(rows: Vec<Option<Row>>) -> Result<Vec<Row>, StanzaError> {
     let rows: Option<Vec<_>> = rows.into_iter().collect();
     rows.ok_or_else(|| Condition::ItemNotFound.into())
 }
 
-/// The id of a row. A text that is no id is not in the archive.
+/// Parses a row id. A malformed id gets `item-not-found`.
 fn row_id(text: &str) -> Result<RowId, StanzaError> {
     text.parse().map_err(|_| Condition::ItemNotFound.into())
 }
 
 // === impl Named ===
 
-impl Named {
+impl IdLookup {
     fn new(ids: impl Iterator<Item = RowId>, wanted: usize, page: PageQuery) -> Box<Self> {
         Box::new(Self {
             ids: ids.collect(),
@@ -318,13 +317,13 @@ impl Named {
         })
     }
 
-    /// Asks for those that are still to be looked for.
-    fn look(self: Box<Self>) -> (State, Question) {
-        let question = Question::Rows(self.ids.clone());
+    /// Requests the remaining ids.
+    fn look(self: Box<Self>) -> (State, LogRead) {
+        let question = LogRead::Rows(self.ids.clone());
         (State::Checking(self), question)
     }
 
-    /// Takes the rows with the first of the ids; whether that was all at once.
+    /// Consumes the rows for a prefix of the ids. Returns whether a single read returned all rows.
     fn take(&mut self, rows: Vec<Option<Row>>) -> Result<bool, StanzaError> {
         let rows = all_there(rows)?;
         if rows.is_empty() {
@@ -364,8 +363,8 @@ impl Bounds {
         self.after.into_iter().chain(self.before).flatten()
     }
 
-    /// Has the filter leave out what the form does, for rows that are counted. The number may be approximate (XEP-0059 §2.7): what
-    /// came in the same millisecond as the bound is left out, too.
+    /// Narrows a count's time filter to the form's id bounds. This also excludes rows from the same millisecond as
+    /// a bound, which is allowed because a count may be approximate (XEP-0059 §2.7).
     fn narrow(self, filter: &mut Filter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
@@ -374,7 +373,7 @@ impl Bounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether the log finds out by itself if one of them is not in the archive.
+    /// Whether the page read itself checks that all bounds exist.
     fn are_covered_by(self, page: &PageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

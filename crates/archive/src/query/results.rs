@@ -1,4 +1,4 @@
-//! What a client gets that has asked (XEP-0313 §4.2, §4.3, §5).
+//! Result messages and metadata of an archive query (XEP-0313 §4.2, §4.3, §5).
 
 use std::vec;
 
@@ -9,19 +9,20 @@ use rookery_stanza::payload::result_set::{Ends, PagePosition, SetResult};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::message_log::{Row, RowId, Span};
 
-use super::Context;
+use super::QueryParties;
 
-/// The results of a query: an iterator of the messages to send, in their order. They are made one by one, so that
-/// they can wait for a client that reads slowly. When all are sent, [`finish`](Self::finish) is the payload of
-/// the answer.
+/// Iterator over the result messages of a query, in order.
+///
+/// Messages are built lazily, so that sending can wait for a slow client. After the last one,
+/// [`finish`](Self::finish) gives the payload of the IQ result.
 #[derive(Debug)]
 pub struct Results {
     archive: BareJid,
     asker: Jid,
     query_id: Option<Box<str>>,
-    /// From the end to the beginning (§4.3.4).
+    /// Send the page in reverse order (§4.3.4).
     flip: bool,
-    /// It is a page by its index, which can be the first only.
+    /// The page was requested by index, which must be 0.
     is_by_index: bool,
     rows: vec::IntoIter<Row>,
     finish: Finish,
@@ -30,8 +31,8 @@ pub struct Results {
 // === impl Results ===
 
 impl Results {
-    /// Results that are not known yet.
-    pub(super) fn new(query: Query, context: Context<'_>) -> Self {
+    /// Creates empty results for a query.
+    pub(super) fn new(query: Query, context: QueryParties<'_>) -> Self {
         Self {
             archive: context.archive.clone(),
             asker: context.asker.clone(),
@@ -43,11 +44,11 @@ impl Results {
         }
     }
 
-    /// With a page of rows, oldest first. The ends of a page are the same in whichever order it is sent (§4.3.4).
+    /// Sets the page of rows, oldest first. Its first and last ids do not depend on the sending order (§4.3.4).
     pub(super) fn with_page(self, rows: Vec<Row>, complete: bool) -> Self {
         let ends = rows.first().zip(rows.last()).map(|(first, last)| Ends {
             first: first.id.to_string().into(),
-            // A page by its index says it (XEP-0059 §2.6); others are not counted.
+            // Only a page requested by index reports its index (XEP-0059 §2.6).
             index: self.is_by_index.then_some(0),
             last: last.id.to_string().into(),
         });
@@ -62,7 +63,7 @@ impl Results {
         }
     }
 
-    /// With a number alone; one that reached the limit of counting is not told.
+    /// Sets only the count. A count that reached the limit is omitted.
     pub(super) fn with_count(self, count: usize, limit: usize, complete: bool) -> Self {
         Self {
             finish: Finish {
@@ -77,7 +78,7 @@ impl Results {
         }
     }
 
-    /// The payload of the answer, which follows the last result (§4).
+    /// The payload of the IQ result, which follows the last result message (§4).
     pub fn finish(&self) -> &Finish {
         &self.finish
     }
@@ -122,7 +123,7 @@ impl Iterator for Results {
 
 impl ExactSizeIterator for Results {}
 
-/// What there is to say about an archive with these ends (§5).
+/// Builds the metadata of an archive from its first and last ids (§5).
 pub fn metadata(span: Option<Span>) -> Metadata {
     let mark = |id: RowId| Mark {
         id: id.to_string().into(),

@@ -1,4 +1,4 @@
-//! Queries of XEP-0313, asked of a log in memory.
+//! XEP-0313 queries against an in-memory log.
 
 mod model;
 
@@ -43,10 +43,10 @@ struct Archive {
     runtime: Runtime,
 }
 
-/// What a client got.
+/// The results that a client received.
 #[derive(Debug, PartialEq)]
 struct Got {
-    /// The places of the messages in the archive, in the order in which they came.
+    /// The archive positions of the messages, in the order received.
     places: Vec<usize>,
     finish: Finish,
 }
@@ -98,10 +98,10 @@ impl Archive {
         self.ids[place].to_string().into()
     }
 
-    /// Plays the part of whoever asks the log.
+    /// Drives a query by performing its log reads.
     fn results(&self, query: Query) -> Result<Results, StanzaError> {
         let asker = jid("juliet@capulet.lit/chamber");
-        let context = Context {
+        let context = QueryParties {
             archive: &juliet(),
             asker: &asker,
         };
@@ -109,18 +109,18 @@ impl Archive {
         loop {
             let answer = self.runtime.block_on(self.answer(question));
             match query.answered(answer)? {
-                Next::Send(results) => return Ok(results),
-                Next::Ask(next, another) => (query, question) = (next, another),
+                QueryStep::Send(results) => return Ok(results),
+                QueryStep::Ask(next, another) => (query, question) = (next, another),
             }
         }
     }
 
-    async fn answer(&self, question: Question) -> Answer {
+    async fn answer(&self, question: LogRead) -> LogReadResult {
         match question {
-            Question::Rows(ids) => Answer::Rows(self.log.rows(&juliet(), ids).await.unwrap()),
-            Question::Page(page) => Answer::Page(self.log.page(&juliet(), page).await.unwrap()),
-            Question::Count(filter, limit) => {
-                Answer::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
+            LogRead::Rows(ids) => LogReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap()),
+            LogRead::Page(page) => LogReadResult::Page(self.log.page(&juliet(), page).await.unwrap()),
+            LogRead::Count(filter, limit) => {
+                LogReadResult::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
             }
         }
     }
@@ -140,7 +140,7 @@ impl Archive {
         Ok(Got { places, finish })
     }
 
-    /// Asks: the places, and whether nothing is left.
+    /// Runs a query, and returns the positions and whether the page is complete.
     fn places(&self, query: Query) -> (Vec<usize>, bool) {
         let got = self.ask(query).unwrap();
         let ends = got.finish.page.ends;
@@ -434,7 +434,7 @@ fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
                 ids: vec![known.clone(), id.clone()],
                 ..Query::default()
             },
-            // The bound that matters less has to be there too.
+            // The looser bound must exist too.
             Query {
                 after_id: Some(id.clone()),
                 ..page(1, PagePosition::After(known.clone()))
@@ -492,7 +492,7 @@ fn number_of_messages_is_told_without_them_xep0059_s2_7() {
         ..since(0)
     };
     assert_eq!(count(until), (Some(1), false));
-    // It is the number of all that match, wherever the page begins.
+    // The count covers all matches, wherever the page begins.
     let place = PagePosition::After(archive.id(1).to_string().into());
     assert_eq!(count(page(0, place)), (Some(3), false));
     let many = Archive::with(&[ROMEO; 10])
@@ -526,7 +526,7 @@ fn what_cannot_be_answered_is_refused() {
 #[test]
 fn nobody_reads_the_archive_of_somebody_else_s8_1() {
     let asker = jid("romeo@montague.lit/orchard");
-    let context = Context {
+    let context = QueryParties {
         archive: &juliet(),
         asker: &asker,
     };
@@ -537,12 +537,12 @@ fn nobody_reads_the_archive_of_somebody_else_s8_1() {
 #[test]
 fn an_answer_to_another_question_is_an_internal_error() {
     let asker = jid("juliet@capulet.lit/chamber");
-    let context = Context {
+    let context = QueryParties {
         archive: &juliet(),
         asker: &asker,
     };
     let (query, _) = ArchiveQuery::new(Query::default(), context, &LIMITS).unwrap();
-    let refused = query.answered(Answer::Count(1)).unwrap_err();
+    let refused = query.answered(LogReadResult::Count(1)).unwrap_err();
     assert_eq!(refused.condition, Condition::InternalServerError);
 }
 

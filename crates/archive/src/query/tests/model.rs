@@ -1,11 +1,11 @@
-//! Every query beside a model of the standard.
+//! Compares queries with a reference model of the standard.
 
 use proptest::prelude::*;
 use rookery_stanza::payload::result_set::SetRequest;
 
 use super::*;
 
-/// What the standard says, without any cleverness.
+/// A naive implementation of the standard.
 fn model(archive: &Archive, correspondents: &[&str], query: &Query) -> (Vec<usize>, bool) {
     let place_of = |id: &str| {
         archive
