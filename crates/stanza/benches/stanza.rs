@@ -1,4 +1,4 @@
-//! What one stanza costs: reading, writing, answering, changing.
+//! Per-stanza cost of parsing, writing, replying and changing.
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};

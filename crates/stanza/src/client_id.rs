@@ -1,25 +1,25 @@
-//! The name of a client of an account: one installation, whatever sessions it has (XEP-0388 §"Initiation").
+//! Id of one client installation of an account, stable across its sessions (XEP-0388 §"Initiation").
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Length of the text of an id.
-const TEXT: usize = 32;
+/// Length of an id in hexadecimal digits.
+const HEX_LEN: usize = 32;
 
-/// Names a client among those of its account. It is made from the id that the client gives itself, which nobody
-/// else may learn, and tells nothing about that.
+/// Identifies a client among those of its account. It is derived from the client's own id, which is secret, and
+/// does not reveal that id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientId([u8; 16]);
 
-/// A text that is not the id of a client.
+/// Error for a string that is not a valid client id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not the id of a client")]
+#[error("invalid client id")]
 pub struct NotAClientId;
 
 // === impl ClientId ===
 
 impl ClientId {
-    /// The id of these bytes.
+    /// Creates an id from its bytes.
     pub fn new(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
@@ -47,7 +47,7 @@ impl FromStr for ClientId {
 
     fn from_str(text: &str) -> Result<Self, NotAClientId> {
         let canonical = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != TEXT || !text.bytes().all(canonical) {
+        if text.len() != HEX_LEN || !text.bytes().all(canonical) {
             return Err(NotAClientId);
         }
         u128::from_str_radix(text, 16)

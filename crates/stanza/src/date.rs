@@ -1,7 +1,7 @@
 //! XEP-0082: XMPP Date and Time Profiles.
 //!
 //! Times are unix milliseconds: milliseconds since 1970-01-01T00:00:00Z, leap seconds not counted, negative
-//! before it. Only the years 0000 to 9999 can be written.
+//! before it. Only the years 0000 to 9999 can be formatted.
 
 /// Milliseconds in one day.
 const DAY: i64 = 86_400_000;
@@ -10,8 +10,9 @@ const FIRST: i64 = -719_528 * DAY;
 /// 9999-12-31T23:59:59.999Z.
 const LAST: i64 = 2_932_897 * DAY - 1;
 
-/// Writes a time by the DateTime profile (XEP-0082 §3.2), in UTC: `1969-07-21T02:56:15Z`, with three digits
-/// of fraction when there is one. Times before the year 0000 or after 9999 are moved to the nearest in range.
+/// Formats a time in the DateTime profile (XEP-0082 §3.2), in UTC: `1969-07-21T02:56:15Z`.
+///
+/// A non-zero fraction has three digits. Times outside the years 0000 to 9999 are clamped.
 pub fn format(unix_ms: i64) -> String {
     let unix_ms = unix_ms.clamp(FIRST, LAST);
     let (year, month, day) = civil_from_days(unix_ms.div_euclid(DAY));
@@ -25,8 +26,8 @@ pub fn format(unix_ms: i64) -> String {
     }
 }
 
-/// Reads a time written by the DateTime profile (XEP-0082 §3.2), of any offset from UTC. Digits of the
-/// fraction beyond milliseconds are dropped. `None` when the text is anything else.
+/// Parses a time in the DateTime profile (XEP-0082 §3.2), with any UTC offset. Digits beyond milliseconds are
+/// dropped. Returns `None` for invalid text.
 pub fn parse(text: &str) -> Option<i64> {
     let (date, time) = text.split_once('T')?;
     let days = parse_date(date)?;
@@ -43,7 +44,7 @@ fn parse_date(text: &str) -> Option<i64> {
     let month = digits(parts.next()?, 2)?;
     let day = digits(parts.next()?, 2)?;
     let days = days_from_civil(year, month, day);
-    // A day that the calendar does not have (2023-02-29, month 13) comes back as another one.
+    // An invalid date (2023-02-29, month 13) does not survive the round trip.
     (civil_from_days(days) == (year, month, day)).then_some(days)
 }
 
@@ -56,7 +57,7 @@ fn parse_clock(text: &str) -> Option<i64> {
     (hour < 24 && minute < 60 && second < 60).then_some((hour * 60 + minute) * 60 + second)
 }
 
-/// The optional `.sss`, any number of digits, to milliseconds; and what follows it.
+/// Parses the optional `.sss`, of any length, to milliseconds, and returns the rest of the text.
 fn parse_fraction(text: &str) -> Option<(i64, &str)> {
     let Some(fraction) = text.strip_prefix('.') else {
         return Some((0, text));

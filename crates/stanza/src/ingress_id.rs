@@ -1,42 +1,42 @@
-//! What a repeat of a stanza is recognised by.
+//! Deduplication key of a stanza.
 
-/// What a stanza is recognised by when it comes a second time: after a crash, by another route, or because a command
-/// to the store timed out and was carried out all the same.
+/// Identifies a stanza that arrives a second time: after a crash, by another route, or because a store command
+/// timed out but still took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct IngressId {
-    /// The stream or session that the stanza came in by; never used again by another one.
+    /// The stream or session that received the stanza. The value is never reused.
     pub session: u64,
-    /// Its number among the stanzas of that session, counted up.
+    /// The stanza's sequence number within that session.
     pub count: u64,
 }
 
-/// Marks the `count` of an id that was made from what a message says.
-const OF_CONTENT: u64 = 1 << 63;
+/// Flag in `count` for an id derived from the message's content.
+const CONTENT_FLAG: u64 = 1 << 63;
 
-/// For how many milliseconds such an id means the same message.
-const SAME: u64 = 60_000;
+/// How long equal content-derived ids count as duplicates, in milliseconds.
+const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
 // === impl IngressId ===
 
 impl IngressId {
-    /// The id of a message of another server, which is the same on every node: `hash` stands for what it says, `count` for how often the
-    /// server has said that before.
+    /// Derives the id of a message from another server, the same on every node. `hash` is the hash of its content,
+    /// and `count` is how often that server has sent the same content before.
     pub fn of_content(hash: u64, count: u64) -> Self {
         Self {
             session: hash,
-            count: count | OF_CONTENT,
+            count: count | CONTENT_FLAG,
         }
     }
 
-    /// Whether it was made so.
+    /// Whether the id was made by [`of_content`](Self::of_content).
     pub fn is_of_content(self) -> bool {
-        self.count & OF_CONTENT != 0
+        self.count & CONTENT_FLAG != 0
     }
 
-    /// Whether a stanza with this id repeats one that came so many milliseconds before. Who says the same on another server much later means
-    /// it.
+    /// Whether a stanza with this id duplicates one received `milliseconds` earlier. If another server sends the
+    /// same content much later, it is a new message.
     pub fn is_repeat_after(self, milliseconds: u64) -> bool {
-        !self.is_of_content() || milliseconds <= SAME
+        !self.is_of_content() || milliseconds <= DUPLICATE_WINDOW_MS
     }
 }
 

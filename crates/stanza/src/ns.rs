@@ -1,4 +1,4 @@
-//! The names of namespaces in use, one list. What only one feature knows stands in its own file.
+//! Shared XML namespaces. A namespace that only one feature uses is defined in that feature's file.
 
 /// Content of client streams (RFC 6120 §4.8.2).
 pub const CLIENT: &str = "jabber:client";
@@ -20,7 +20,7 @@ pub const BIND2: &str = "urn:xmpp:bind:0";
 pub const FAST: &str = "urn:xmpp:fast:0";
 /// XEP-0480: SASL Upgrade Tasks.
 pub const SASL_UPGRADE: &str = "urn:xmpp:sasl:upgrade:0";
-/// XEP-0480: what the upgrade tasks for SCRAM say.
+/// XEP-0480: payloads of the SCRAM upgrade tasks.
 pub const SCRAM_UPGRADE: &str = "urn:xmpp:scram-upgrade:0";
 /// Resource binding (RFC 6120 §7).
 pub const BIND: &str = "urn:ietf:params:xml:ns:xmpp-bind";
@@ -46,7 +46,7 @@ pub const DISCO_ITEMS: &str = "http://jabber.org/protocol/disco#items";
 pub const SERVER_INFO: &str = "http://jabber.org/network/serverinfo";
 /// XEP-0115: Entity Capabilities.
 pub const CAPS: &str = "http://jabber.org/protocol/caps";
-/// XEP-0060: Publish-Subscribe, what subscribers are told.
+/// XEP-0060: Publish-Subscribe, event notifications.
 pub const PUBSUB_EVENT: &str = "http://jabber.org/protocol/pubsub#event";
 /// XEP-0050: ad-hoc commands.
 pub const COMMANDS: &str = "http://jabber.org/protocol/commands";
@@ -56,7 +56,7 @@ pub const VERSION: &str = "jabber:iq:version";
 pub const PING: &str = "urn:xmpp:ping";
 /// XEP-0203: Delayed Delivery.
 pub const DELAY: &str = "urn:xmpp:delay";
-/// Offline messages that clients take by themselves (XEP-0013).
+/// XEP-0013: Flexible Offline Message Retrieval.
 pub const FLEXIBLE_OFFLINE: &str = "http://jabber.org/protocol/offline";
 /// XEP-0160: Best Practices for Handling Offline Messages, the disco feature.
 pub const OFFLINE: &str = "msgoffline";
@@ -93,8 +93,8 @@ pub const CLIENT_STATE: &str = "urn:xmpp:csi:0";
 /// XEP-0424: Message Retraction.
 pub const RETRACTION: &str = "urn:xmpp:message-retract:1";
 
-/// The namespaces of payloads that stanzas carry, most frequent first: their names are kept without
-/// allocation while a stanza is on its way.
+/// Common payload namespaces, most frequent first. They are interned, so that parsing a stanza does not allocate
+/// for them.
 pub(crate) const OF_PAYLOADS: &[&str] = &[
     CLIENT,
     CHAT_STATES,

@@ -1,54 +1,54 @@
-//! The id of a row: it sorts by time, is never given twice, and cannot be guessed.
+//! Ids of message log rows: ordered by time, unique and unguessable.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// How many rows may follow each other within one millisecond before their ids run ahead of the clock.
-const ROWS_IN_A_MILLISECOND: u32 = 20;
-/// The latest time that an id takes from a clock, in milliseconds since 1970: in the year 2109. A clock that is
-/// further off cannot use up the ids that are left.
-const LATEST: u64 = 1 << 42;
-/// Length of the text of an id.
-const TEXT: usize = 32;
+/// Number of low bits of the order that count the rows within one millisecond. Beyond that, ids run ahead of the
+/// clock.
+const SEQUENCE_BITS: u32 = 20;
+/// The latest clock time that an id uses, in unix milliseconds (the year 2109). The cap keeps a wrong clock from
+/// exhausting the remaining ids.
+const MAX_TIME_MS: u64 = 1 << 42;
+/// Length of an id in hexadecimal digits.
+const HEX_LEN: usize = 32;
 
 /// The id of a row of an account's log, which is also the stanza id of its message (XEP-0359 §3).
 ///
-/// Its first half is the order of the account's rows: the time of the append, or just above the row before when the
-/// clock has not moved on, or has moved back. Its second half is random, so that nobody names a row that he was not
-/// told of.
+/// The first half orders the account's rows. It is the time of the append, or just above the previous row if the
+/// clock stood still or went back. The second half is random, so that ids cannot be guessed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId {
     order: u64,
     salt: u64,
 }
 
-/// A text that is not the id of a row.
+/// Error for a string that is not a valid row id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not the id of a row")]
+#[error("invalid row id")]
 pub struct NotARowId;
 
 // === impl RowId ===
 
 impl RowId {
-    /// The id of the row after `last`, appended at `now` (milliseconds since 1970-01-01T00:00:00Z). The salt has to
-    /// come from a source that nobody can predict.
+    /// Returns the id of the row after `last`, appended at `now` (unix milliseconds). The salt must be
+    /// unpredictable.
     pub fn next(last: Option<Self>, now: u64, salt: u64) -> Self {
         let by_time = Self::order_at(now);
         let order = last.map_or(by_time, |last| by_time.max(last.order + 1));
         Self { order, salt }
     }
 
-    /// The id of these halves, as a store has kept them.
+    /// Rebuilds an id from its stored halves.
     pub fn from_halves(order: u64, salt: u64) -> Self {
         Self { order, salt }
     }
 
     /// The lowest order that a row of this time can have (milliseconds since 1970).
     pub fn order_at(time: u64) -> u64 {
-        time.min(LATEST) << ROWS_IN_A_MILLISECOND
+        time.min(MAX_TIME_MS) << SEQUENCE_BITS
     }
 
-    /// The place among the account's rows; below 2^63.
+    /// The sort key among the account's rows; below 2^63.
     pub fn order(self) -> u64 {
         self.order
     }
@@ -58,10 +58,9 @@ impl RowId {
         self.salt
     }
 
-    /// When the row was appended as the log counts time, which never goes back: milliseconds since
-    /// 1970-01-01T00:00:00Z.
+    /// The time of the append, in unix milliseconds. It never decreases within a log.
     pub fn time(self) -> u64 {
-        self.order >> ROWS_IN_A_MILLISECOND
+        self.order >> SEQUENCE_BITS
     }
 }
 
@@ -82,7 +81,7 @@ impl FromStr for RowId {
 
     fn from_str(text: &str) -> Result<Self, NotARowId> {
         let digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
-        if text.len() != TEXT || !text.bytes().all(digit) {
+        if text.len() != HEX_LEN || !text.bytes().all(digit) {
             return Err(NotARowId);
         }
         let both = u128::from_str_radix(text, 16).map_err(|_| NotARowId)?;
@@ -124,7 +123,7 @@ mod tests {
                 let id = RowId::next(last, now, salt);
                 prop_assert!(last < Some(id));
                 prop_assert!(id.order() < 1 << 63);
-                prop_assert!(id.time() >= now.min(LATEST));
+                prop_assert!(id.time() >= now.min(MAX_TIME_MS));
                 last = Some(id);
             }
         }

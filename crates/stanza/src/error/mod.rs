@@ -1,4 +1,4 @@
-//! Errors on the wire: of stanzas (RFC 6120 §8.3) and of streams (RFC 6120 §4.9).
+//! Stanza errors (RFC 6120 §8.3) and stream errors (RFC 6120 §4.9).
 
 mod stanza;
 mod stream;

@@ -33,7 +33,7 @@ impl ErrorType {
         }
     }
 
-    /// The type of this name on the wire.
+    /// Parses the name on the wire.
     pub fn from_name(name: &str) -> Option<Self> {
         [
             Self::Auth,
@@ -91,8 +91,8 @@ conditions! {
     Gone = "gone", Cancel;
     /// §8.3.3.6: the server has an internal error.
     InternalServerError = "internal-server-error", Cancel;
-    /// §8.3.3.7: the addressed JID or the item requested cannot be found. Not to be used where it would
-    /// tell of presence that the sender may not see.
+    /// §8.3.3.7: the addressed JID or the requested item cannot be found. Must not be used where it would leak
+    /// presence to the sender.
     ItemNotFound = "item-not-found", Cancel;
     /// §8.3.3.8: an address violates the rules of RFC 7622.
     JidMalformed = "jid-malformed", Modify;
@@ -104,10 +104,10 @@ conditions! {
     NotAuthorized = "not-authorized", Auth;
     /// §8.3.3.12: a policy of the service is violated.
     PolicyViolation = "policy-violation", Modify;
-    /// §8.3.3.13: the recipient is temporarily unavailable. Not to be used where it would tell of presence
-    /// that the sender may not see.
+    /// §8.3.3.13: the recipient is temporarily unavailable. Must not be used where it would leak presence to the
+    /// sender.
     RecipientUnavailable = "recipient-unavailable", Wait;
-    /// §8.3.3.14: requests for this go to another address, for the time being.
+    /// §8.3.3.14: requests are temporarily redirected to another address.
     Redirect = "redirect", Modify;
     /// §8.3.3.15: registration is necessary first.
     RegistrationRequired = "registration-required", Auth;
@@ -128,8 +128,7 @@ conditions! {
 }
 
 impl Condition {
-    /// The condition of this name. One that is not known is treated as `undefined-condition` (RFC 6120
-    /// §8.3.2).
+    /// Parses a condition name. An unknown one becomes `undefined-condition` (RFC 6120 §8.3.2).
     pub fn from_name(name: &str) -> Self {
         let known = Self::ALL
             .iter()
@@ -139,25 +138,25 @@ impl Condition {
     }
 }
 
-/// A stanza error: what an `<error/>` element says (RFC 6120 §8.3.2).
+/// A stanza error: the contents of an `<error/>` element (RFC 6120 §8.3.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StanzaError {
-    /// What the sender can do about it.
+    /// The error type, which tells the sender whether and how to retry.
     pub error_type: ErrorType,
-    /// What is wrong.
+    /// The defined condition.
     pub condition: Condition,
     /// The new address, as a URI, with `gone` and `redirect` (RFC 6120 §8.3.3.5, §8.3.3.14).
     pub address: Option<Box<str>>,
-    /// More detail for a person who looks for the cause; never interpreted.
+    /// Human-readable diagnostic text; never interpreted.
     pub text: Option<Cow<'static, str>>,
-    /// Who found the error (RFC 6120 §8.3.1, rule 5).
+    /// The entity that generated the error (RFC 6120 §8.3.1, rule 5).
     pub by: Option<Jid>,
     /// The application-specific condition (RFC 6120 §8.3.4).
     pub application: Option<Box<Element>>,
 }
 
 impl StanzaError {
-    /// An error of this condition, with its usual type.
+    /// Creates an error with the condition's default type.
     pub fn new(condition: Condition) -> Self {
         Self {
             error_type: condition.default_type(),
@@ -169,25 +168,25 @@ impl StanzaError {
         }
     }
 
-    /// With another type than the usual one.
+    /// Overrides the default type.
     pub fn with_type(mut self, error_type: ErrorType) -> Self {
         self.error_type = error_type;
         self
     }
 
-    /// With a text in English.
+    /// Sets the diagnostic text, in English.
     pub fn with_text(mut self, text: impl Into<Cow<'static, str>>) -> Self {
         self.text = Some(text.into());
         self
     }
 
-    /// With the address of who found the error.
+    /// Sets the entity that generated the error.
     pub fn with_by(mut self, by: impl Into<Jid>) -> Self {
         self.by = Some(by.into());
         self
     }
 
-    /// With an application-specific condition, which is in a namespace of its own.
+    /// Sets an application-specific condition, which has its own namespace.
     pub fn with_application(mut self, application: Element) -> Self {
         self.application = Some(Box::new(application));
         self
@@ -214,8 +213,8 @@ impl StanzaError {
         error
     }
 
-    /// Reads an `<error/>` element. What is missing or unknown is taken for `undefined-condition` and the
-    /// condition's usual type.
+    /// Parses an `<error/>` element. A missing or unknown condition becomes `undefined-condition`, and a missing or
+    /// unknown type becomes the condition's default.
     pub fn parse(error: &Element) -> Self {
         let defined = error
             .children()

@@ -31,11 +31,11 @@ macro_rules! conditions {
 }
 
 conditions! {
-    /// §4.9.3.1: XML that cannot be processed, where no condition about XML says more.
+    /// §4.9.3.1: XML that cannot be processed, if no more specific condition applies.
     BadFormat = "bad-format";
     /// §4.9.3.2: a namespace prefix that is not supported, or none where one is needed.
     BadNamespacePrefix = "bad-namespace-prefix";
-    /// §4.9.3.3: a new stream, or a new claim of the same resource, takes this one's place.
+    /// §4.9.3.3: a new stream, or a new binding of the same resource, replaces this one.
     Conflict = "conflict";
     /// §4.9.3.4: the peer has been silent for too long.
     ConnectionTimeout = "connection-timeout";
@@ -61,13 +61,13 @@ conditions! {
     PolicyViolation = "policy-violation";
     /// §4.9.3.15: another host that is needed could not be reached.
     RemoteConnectionFailed = "remote-connection-failed";
-    /// §4.9.3.16: the stream has to be opened anew, for instance after its keys were exhausted.
+    /// §4.9.3.16: the stream must be reopened, for example after its keys were exhausted.
     Reset = "reset";
     /// §4.9.3.17: the server lacks the resources for this stream.
     ResourceConstraint = "resource-constraint";
     /// §4.9.3.18: XML that §11.1 forbids: comments, processing instructions, DTDs, entities.
     RestrictedXml = "restricted-xml";
-    /// §4.9.3.19: the service is to be found at another host.
+    /// §4.9.3.19: the peer is redirected to another host.
     SeeOtherHost = "see-other-host";
     /// §4.9.3.20: the server is shutting down.
     SystemShutdown = "system-shutdown";
@@ -84,8 +84,7 @@ conditions! {
 }
 
 impl StreamCondition {
-    /// The condition of this name. One that is not known is treated as `undefined-condition` (RFC 6120
-    /// §4.9.2).
+    /// Parses a condition name. An unknown one becomes `undefined-condition` (RFC 6120 §4.9.2).
     pub fn from_name(name: &str) -> Self {
         let known = Self::ALL
             .iter()
@@ -100,17 +99,17 @@ impl StreamCondition {
 pub struct StreamError {
     /// Why the stream ends.
     pub condition: StreamCondition,
-    /// Where to go instead, with `see-other-host`: a domain or an address, with or without a port (RFC 6120
+    /// The redirect target of `see-other-host`: a domain or an IP address, with an optional port (RFC 6120
     /// §4.9.3.19).
     pub host: Option<Box<str>>,
-    /// More detail for a person who looks for the cause; never interpreted.
+    /// Human-readable diagnostic text; never interpreted.
     pub text: Option<Cow<'static, str>>,
     /// The application-specific condition (RFC 6120 §4.9.4).
     pub application: Option<Box<Element>>,
 }
 
 impl StreamError {
-    /// An error of this condition.
+    /// Creates an error with this condition.
     pub fn new(condition: StreamCondition) -> Self {
         Self {
             condition,
@@ -120,8 +119,7 @@ impl StreamError {
         }
     }
 
-    /// `see-other-host` with the place to go to (RFC 6120 §4.9.3.19). The caller sends it only where the
-    /// stream is protected by TLS.
+    /// Creates a `see-other-host` redirect (RFC 6120 §4.9.3.19). The caller must send it only over TLS.
     pub fn see_other_host(host: impl Into<Box<str>>) -> Self {
         Self {
             host: Some(host.into()),
@@ -129,13 +127,13 @@ impl StreamError {
         }
     }
 
-    /// With a text in English.
+    /// Sets the diagnostic text, in English.
     pub fn with_text(mut self, text: impl Into<Cow<'static, str>>) -> Self {
         self.text = Some(text.into());
         self
     }
 
-    /// With an application-specific condition, which is in a namespace of its own.
+    /// Sets an application-specific condition, which has its own namespace.
     pub fn with_application(mut self, application: Element) -> Self {
         self.application = Some(Box::new(application));
         self
@@ -157,8 +155,7 @@ impl StreamError {
         error
     }
 
-    /// Reads an `<error/>` element. A condition that is missing or unknown is taken for
-    /// `undefined-condition`.
+    /// Parses an `<error/>` element. A missing or unknown condition becomes `undefined-condition`.
     pub fn parse(error: &Element) -> Self {
         let defined = error
             .children()
@@ -181,7 +178,7 @@ impl StreamError {
         }
     }
 
-    /// The bytes of the error on a stream whose header bound the prefix `stream` (RFC 6120 §4.8.5).
+    /// Serialises the error for a stream whose header bound the prefix `stream` (RFC 6120 §4.8.5).
     pub fn to_bytes(&self) -> Bytes {
         let mut out = b"<stream:error>".to_vec();
         for child in self.to_element().children() {

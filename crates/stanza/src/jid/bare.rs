@@ -5,13 +5,13 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
-/// An address that has no resourcepart: `local@domain` or `domain`. Prepared, cheap to clone, ordered and
-/// hashed as its text.
+/// A JID without a resourcepart: `local@domain` or `domain`. It is prepared (normalised), cheap to clone, and
+/// ordered and hashed by its text.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BareJid(Jid);
 
 impl BareJid {
-    /// The bare address of any address; shares its text.
+    /// Returns the bare part of a JID, sharing its text.
     pub(super) fn of(jid: &Jid) -> Self {
         Self(Jid {
             text: jid.text.clone(),
@@ -21,7 +21,7 @@ impl BareJid {
         })
     }
 
-    /// Reads and prepares an address that has no resourcepart.
+    /// Parses and prepares an address that has no resourcepart.
     ///
     /// # Errors
     /// As for [`Jid::parse`]; and when there is a resourcepart.
@@ -29,7 +29,7 @@ impl BareJid {
         Self::try_from(Jid::parse(text)?)
     }
 
-    /// Makes an address of its parts, each prepared.
+    /// Prepares the parts and builds an address from them.
     ///
     /// # Errors
     /// As for [`Jid::parse`].
@@ -37,7 +37,7 @@ impl BareJid {
         Jid::from_parts(local, domain, None).map(Self)
     }
 
-    /// The address of a text that is prepared: one that [`as_str`](Self::as_str) gave. It is not looked at again.
+    /// Wraps text that is already prepared, such as that from [`as_str`](Self::as_str), without validating it.
     pub fn from_prepared(text: &str) -> Self {
         let at = |offset: usize| u16::try_from(offset).unwrap_or(u16::MAX);
         let bare = at(text.len());
@@ -59,7 +59,7 @@ impl BareJid {
         self.0.domain()
     }
 
-    /// The full address of this resource.
+    /// Builds the full JID with this resource.
     ///
     /// # Errors
     /// When the resourcepart breaks the rules of RFC 7622 §3.4.
@@ -72,12 +72,12 @@ impl BareJid {
         self.0.as_str()
     }
 
-    /// The same address where any address is wanted; shares the text.
+    /// Converts to a [`Jid`] that shares the text.
     pub fn to_jid(&self) -> Jid {
         self.0.clone()
     }
 
-    /// The same address where a reference to any address is wanted.
+    /// Borrows the address as a [`Jid`].
     pub fn as_jid(&self) -> &Jid {
         &self.0
     }

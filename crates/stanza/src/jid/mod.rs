@@ -1,9 +1,9 @@
 //! Addresses (RFC 7622): parsed, prepared and compared.
 //!
 //! A [`Jid`] is always in its prepared form, so comparing two of them compares octets (RFC 7622 §3.2.3).
-//! Preparation follows RFC 7622 and, where that refuses, RFC 6122 (`prepare.rs` says how): addresses of
-//! other servers may still be made by the older rules. For addresses that this server is responsible for
-//! there are [`Jid::enforce`], [`enforce_localpart`] and [`enforce_resourcepart`], which know RFC 7622 only.
+//! Preparation (normalisation) follows RFC 7622 and falls back to RFC 6122 (see `prepare.rs`), because other
+//! servers may still use the older rules. For local addresses, [`Jid::enforce`], [`enforce_localpart`] and
+//! [`enforce_resourcepart`] apply RFC 7622 only.
 
 mod bare;
 mod prepare;
@@ -23,11 +23,11 @@ pub use prepare::{enforce_localpart, enforce_resourcepart};
 /// A part of an address (RFC 7622 §3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JidPart {
-    /// What stands before the `@`: an account or a room.
+    /// The part before the `@`: an account or a room.
     Local,
     /// The host or service.
     Domain,
-    /// What follows the first `/`: a session or an occupant.
+    /// The part after the first `/`: a session or an occupant.
     Resource,
 }
 
@@ -38,19 +38,19 @@ pub enum JidFault {
     Empty,
     /// It has more octets than its limit: 1023 (RFC 7622 §3), for domains also those of RFC 1034 §3.1.
     TooLong,
-    /// It has characters that are not allowed there, or not in this order.
+    /// It has characters that are not allowed in this part or in this order.
     NotAllowed,
     /// A resourcepart in an address that may not have one.
     Unexpected,
 }
 
-/// Why a text is not an address.
+/// Why a string is not a valid JID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {part} {fault}")]
 pub struct JidError {
-    /// The part at fault.
+    /// The invalid part.
     pub part: JidPart,
-    /// What is wrong with it.
+    /// The problem with that part.
     pub fault: JidFault,
 }
 
@@ -83,11 +83,11 @@ impl JidPart {
 
 /// An address, bare (`local@domain` or `domain`) or full (with a resourcepart), prepared.
 ///
-/// Cloning, and [`bare`](Self::bare), share the text. Ordering and hashing are those of the text, so a map
-/// keyed by addresses can be asked with a `&str` that is known to be prepared.
+/// Clones and [`bare`](Self::bare) share the text. Ordering and hashing use the text, so a map keyed by addresses
+/// can be queried with a prepared `&str`.
 #[derive(Clone)]
 pub struct Jid {
-    /// The address; it may go on after `end`, when a bare address shares the text of a full one.
+    /// The address text. It may continue past `end` when a bare address shares the text of a full one.
     text: Arc<str>,
     /// Where the domainpart begins; 0 when there is no localpart.
     domain: u16,
@@ -98,7 +98,7 @@ pub struct Jid {
 }
 
 impl Jid {
-    /// Reads and prepares an address.
+    /// Parses and prepares an address.
     ///
     /// # Errors
     /// The first part, in the order local, domain, resource, that breaks the rules. A bad address in a
@@ -119,14 +119,14 @@ impl Jid {
         Self::of(text.into(), domain_at, bare.len())
     }
 
-    /// Reads the address of an `xmpp:` URI (RFC 5122 §2.2).
+    /// Parses the address in an `xmpp:` URI (RFC 5122 §2.2).
     pub fn from_uri(uri: &str) -> Option<Self> {
         let path = uri.strip_prefix("xmpp:")?.split(['?', '#']).next()?;
         let path = percent_encoding::percent_decode_str(path).decode_utf8();
         Self::parse(&path.ok()?).ok()
     }
 
-    /// Makes an address of its parts, each prepared.
+    /// Prepares the parts and builds an address from them.
     ///
     /// # Errors
     /// As for [`parse`](Self::parse).
@@ -150,7 +150,7 @@ impl Jid {
         )
     }
 
-    /// An address that is prepared, with the places where its domainpart begins and ends.
+    /// Wraps prepared text, given the offsets at which its domainpart begins and ends.
     fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
         // Three parts of at most 1023 octets each fit.
         let at = |offset: usize| {
@@ -182,12 +182,12 @@ impl Jid {
             .get(usize::from(self.bare) + 1..usize::from(self.end))
     }
 
-    /// True without a resourcepart.
+    /// Whether the address has no resourcepart.
     pub fn is_bare(&self) -> bool {
         self.bare == self.end
     }
 
-    /// True with a resourcepart.
+    /// Whether the address has a resourcepart.
     pub fn is_full(&self) -> bool {
         !self.is_bare()
     }
@@ -228,9 +228,10 @@ impl Jid {
         self.text.get(..usize::from(self.bare)).unwrap_or_default()
     }
 
-    /// Checks the address by RFC 7622 alone, without the tolerance that [`parse`](Self::parse) has for
-    /// addresses made by RFC 6122. It is for addresses at hosts that this server serves: enforcement is the
-    /// duty of the service at which an entity is located (RFC 6120 §8.3.3.8, note).
+    /// Checks the address against RFC 7622 only, without the RFC 6122 fallback of [`parse`](Self::parse).
+    ///
+    /// Use it for addresses at local hosts: the service that hosts an entity must enforce the rules (RFC 6120
+    /// §8.3.3.8, note).
     ///
     /// # Errors
     /// The part that RFC 7622 does not allow.
@@ -245,8 +246,8 @@ impl Jid {
     }
 }
 
-/// What is before and after the first `separator`, which is ASCII. Addresses are short: byte by byte is faster than
-/// any search that has to be prepared.
+/// Splits at the first `separator`, which is ASCII. Addresses are short, so a plain byte loop is faster than a
+/// search with setup cost.
 fn split_at(text: &str, separator: u8) -> Option<(&str, &str)> {
     let at = text.bytes().position(|byte| byte == separator)?;
     Some((text.get(..at)?, text.get(at + 1..)?))

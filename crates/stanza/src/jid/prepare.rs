@@ -1,9 +1,9 @@
 //! Preparation of the three parts of an address (RFC 7622 §3.2 to §3.4, RFC 6122 §2).
 //!
-//! Each part is prepared by RFC 7622: the domain by IDNA, the localpart by UsernameCaseMapped, the
-//! resourcepart by OpaqueString (RFC 8265). Where PRECIS refuses a localpart or a resourcepart, Nodeprep or
-//! Resourceprep of RFC 6122 is tried instead: an address that another server lives with is better carried
-//! than lost. What nearly all addresses are made of is recognised first, and takes no preparation.
+//! Each part is prepared by RFC 7622: the domain by IDNA, the localpart by UsernameCaseMapped, the resourcepart by
+//! OpaqueString (RFC 8265). If PRECIS rejects a localpart or a resourcepart, Nodeprep or Resourceprep of RFC 6122
+//! is tried instead, so that addresses which other servers accept stay routable. A fast path skips preparation for
+//! common ASCII addresses.
 
 use super::{JidError, JidFault, JidPart};
 use idna::AsciiDenyList;
@@ -16,15 +16,15 @@ use stringprep::tables;
 use unicode_normalization::UnicodeNormalization;
 use unicode_properties::{GeneralCategory, UnicodeGeneralCategory};
 
-/// The most octets that any part may have (RFC 7622 §3.2 to §3.4).
+/// Maximum length of any part, in octets (RFC 7622 §3.2 to §3.4).
 const MAX_PART: usize = 1023;
-/// The most octets that a domain name may have as text (RFC 1034 §3.1: 255 as lengths and labels).
+/// Maximum length of a domain name as text, in octets (RFC 1034 §3.1: 255 in wire format).
 const MAX_DOMAIN: usize = 253;
-/// The most octets that a label of a domain name may have (RFC 1034 §3.1).
+/// Maximum length of a domain label, in octets (RFC 1034 §3.1).
 const MAX_LABEL: usize = 63;
 
-/// True for parts that are prepared as they stand, as nearly all are that a server meets: ASCII, before the
-/// resourcepart in lower case. False says nothing.
+/// Fast path: true if the parts are already prepared, being ASCII and, except for the resourcepart, lower case.
+/// False means that full preparation is needed, not that they are invalid.
 pub(super) fn is_plain(local: Option<&str>, domain: &str, resource: Option<&str>) -> bool {
     let has_length = |part: &str| matches!(part.len(), 1..=MAX_PART);
     let is_local = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_' | b'+' | b'=' | b'%' | b'\\');
@@ -98,7 +98,7 @@ pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
         Hyphens::CheckFirstLast,
     );
     valid.map_err(|_| not_allowed)?;
-    // The limits of RFC 1034 hold for the name as DNS sees it.
+    // The limits of RFC 1034 apply to the ASCII form of the name.
     idna.to_ascii(
         unicode.as_bytes(),
         AsciiDenyList::STD3,
@@ -110,7 +110,7 @@ pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
 }
 
 /// Checks and maps a localpart by RFC 7622 §3.3 alone: UsernameCaseMapped, and the characters excluded in
-/// §3.3.1. This is what a new account's name has to pass.
+/// §3.3.1. The name of a new account must pass this check.
 ///
 /// # Errors
 /// When it is empty, too long, or has characters that are not allowed.
@@ -123,7 +123,7 @@ pub fn enforce_localpart(text: &str) -> Result<String, JidError> {
 }
 
 /// Checks and maps a resourcepart by RFC 7622 §3.4 alone: OpaqueString, and no space at its beginning
-/// (§3.5, example 18). This is what a resource that a client asks for has to pass.
+/// (§3.5, example 18). A resource that a client requests must pass this check.
 ///
 /// # Errors
 /// When it is empty, too long, or has characters that are not allowed.
@@ -136,8 +136,8 @@ pub fn enforce_resourcepart(text: &str) -> Result<String, JidError> {
     Ok(enforced)
 }
 
-/// Applies a PRECIS profile until its result is stable. A text that is not after three more rounds is
-/// refused (RFC 8264 §7).
+/// Applies a PRECIS profile until the result is stable. Rejects text that still changes after three more rounds
+/// (RFC 8264 §7).
 fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     let mut current = Profile::enforce(text).ok()?;
     for _ in 0..3 {
@@ -150,14 +150,14 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// A text prepared by an older profile, again by the newer one if that accepts it: what is prepared stays as it
-/// is when prepared once more.
+/// Runs the output of an older profile through the newer one, if that accepts it, so that preparation is
+/// idempotent.
 fn older<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
 
-/// Nodeprep (RFC 6122 Appendix A). Code points that are newer than its tables are refused before they are
-/// mapped, too: what they are mapped to today, the tables do not fold to lower case.
+/// Nodeprep (RFC 6122 Appendix A). Code points newer than its tables are rejected before mapping, because the
+/// tables do not case-fold what they map to today.
 fn nodeprep(text: &str) -> Option<String> {
     let known = !text.contains(tables::unassigned_code_point);
     if known {
@@ -167,8 +167,8 @@ fn nodeprep(text: &str) -> Option<String> {
     }
 }
 
-/// Resourceprep (RFC 6122 Appendix B) as for a query (RFC 3454 §7): code points that are newer than its
-/// tables are let through, if Unicode has them today. It is what lets new emoji into nicknames.
+/// Resourceprep (RFC 6122 Appendix B) with the rules for queries (RFC 3454 §7): code points newer than its tables
+/// pass if current Unicode assigns them. This allows new emoji in nicknames.
 fn resourceprep(text: &str) -> Option<String> {
     let prepared: String = text
         .chars()
@@ -181,8 +181,7 @@ fn resourceprep(text: &str) -> Option<String> {
     (allowed && is_bidi_ordered(&prepared)).then_some(prepared)
 }
 
-/// What Resourceprep prohibits (RFC 6122 §B.5): tables C.1.2 and C.2.1 to C.9 of RFC
-/// 3454.
+/// Whether Resourceprep prohibits a character (RFC 6122 §B.5): tables C.1.2 and C.2.1 to C.9 of RFC 3454.
 fn is_prohibited(c: char) -> bool {
     tables::non_ascii_space_character(c)
         || tables::ascii_control_character(c)
@@ -196,7 +195,7 @@ fn is_prohibited(c: char) -> bool {
         || tables::tagging_character(c)
 }
 
-/// The rule for text in both directions (RFC 3454 §6).
+/// Checks the rule for bidirectional text (RFC 3454 §6).
 fn is_bidi_ordered(text: &str) -> bool {
     !text.contains(tables::bidi_r_or_al)
         || (!text.contains(tables::bidi_l)
@@ -204,7 +203,7 @@ fn is_bidi_ordered(text: &str) -> bool {
             && text.ends_with(tables::bidi_r_or_al))
 }
 
-/// Checks what holds for a prepared localpart in addition to its profile.
+/// Checks the rules for a prepared localpart beyond its profile.
 fn check_localpart(prepared: &str) -> Result<(), JidError> {
     check_length(prepared, JidPart::Local)?;
     // RFC 7622 §3.3.1.
@@ -256,7 +255,7 @@ fn ipv6(text: &str) -> Result<Cow<'_, str>, JidError> {
         .ok_or(JidPart::Domain.fault(JidFault::NotAllowed))
 }
 
-/// ASCII in lower case, without allocation when it is already.
+/// Converts ASCII to lower case, allocating only if something changes.
 fn lowercase(text: &str) -> Cow<'_, str> {
     if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
         Cow::Owned(text.to_ascii_lowercase())

@@ -4,7 +4,7 @@ use super::forwarded::{Forwarded, ForwardedError};
 use crate::{BareJid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
-/// What a client asks for (§4, §5).
+/// A client's request to enable or disable carbons (§4, §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Switch {
     /// `<enable/>`.
@@ -13,7 +13,7 @@ pub enum Switch {
     Disable,
 }
 
-/// Which way the message went that is copied.
+/// Whether the copied message was sent or received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
     /// Another client of the account sent it (§8).
@@ -25,22 +25,22 @@ pub enum Direction {
 /// A copy of a message for another client of the same account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carbon {
-    /// Which way it went.
+    /// Whether the message was sent or received.
     pub direction: Direction,
     /// The message.
     pub message: Forwarded,
 }
 
-/// An element that is no copy.
+/// Why a carbon element is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum CarbonError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
-    /// It forwards nothing.
-    #[error("there is nothing forwarded in it")]
+    /// It has no `<forwarded/>` child.
+    #[error("the forwarded element is missing")]
     NothingForwarded,
-    /// What it forwards cannot be read.
+    /// Its `<forwarded/>` child is invalid.
     #[error(transparent)]
     Forwarded(#[from] ForwardedError),
 }
@@ -62,7 +62,7 @@ impl Switch {
         Element::new(self.as_str(), ns::CARBONS)
     }
 
-    /// Reads an element. `None` when it is none of these.
+    /// Parses an element. Returns `None` for any other element.
     pub fn parse(element: &Element) -> Option<Self> {
         [Self::Enable, Self::Disable]
             .into_iter()
@@ -109,7 +109,7 @@ impl Carbon {
         out.extend_from_slice(b">");
     }
 
-    /// Reads a `<sent/>` or `<received/>` element. Whether it may be believed depends on who sent it (§11).
+    /// Parses a `<sent/>` or `<received/>` element. The caller must check the sender before trusting it (§11).
     ///
     /// # Errors
     /// See [`CarbonError`].

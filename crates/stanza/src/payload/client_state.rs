@@ -3,13 +3,13 @@
 use crate::ns;
 use rookery_xml::Element;
 
-/// Whether somebody looks at a client. It has nothing to do with presence (§5).
+/// Whether the user is interacting with a client. It is independent of presence (§5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ClientState {
-    /// Somebody does: what each stream begins with, also one that is resumed (§4.2, §5.2).
+    /// The client is in use. Every stream starts in this state, including a resumed one (§4.2, §5.2).
     #[default]
     Active,
-    /// Nobody does: what is not important can wait.
+    /// The client is not in use, so unimportant stanzas can wait.
     Inactive,
 }
 
@@ -27,12 +27,12 @@ impl ClientState {
         Element::new("csi", ns::CLIENT_STATE)
     }
 
-    /// The element (§4.2), which is no stanza and has no answer.
+    /// Builds the element (§4.2), which is not a stanza and gets no reply.
     pub fn to_element(self) -> Element {
         Element::new(self.as_str(), ns::CLIENT_STATE)
     }
 
-    /// Reads an element. `None` when it is none of these.
+    /// Parses an element. Returns `None` for any other element.
     pub fn parse(element: &Element) -> Option<Self> {
         [Self::Active, Self::Inactive]
             .into_iter()

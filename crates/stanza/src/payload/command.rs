@@ -1,6 +1,6 @@
 //! XEP-0050: Ad-Hoc Commands.
 //!
-//! A command here has at most one form. So it takes no memory between its stages, and each session id that comes back is good.
+//! A command here has at most one form. It therefore keeps no state between stages, and any session id is accepted.
 
 use rookery_xml::Element;
 
@@ -8,37 +8,37 @@ use crate::ns;
 use crate::payload::data_form::Form;
 use crate::{Condition, StanzaError};
 
-/// What somebody wants to have done (§2.4).
+/// A request to execute a command (§2.4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// Which command.
+    /// The node that identifies the command.
     pub node: Box<str>,
     /// The session that it belongs to; the first request of a session has none.
     pub session: Option<Box<str>>,
-    /// Whether it is not to go on.
+    /// Whether the requester cancels the command.
     pub is_canceled: bool,
-    /// The form that was filled in.
+    /// The submitted form.
     pub form: Option<Form>,
 }
 
-/// What became of a command (§3.1).
+/// The status of a command (§3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandStatus {
-    /// A form is to be filled in.
+    /// The requester must submit a form.
     Executing,
-    /// It is done.
+    /// The command has finished.
     Completed,
-    /// It was not to go on.
+    /// The requester cancelled the command.
     Canceled,
 }
 
-/// Why a request cannot be understood (§3.4).
+/// Why a command request is invalid (§3.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// It names no command.
     #[error("the command has no node")]
     NoNode,
-    /// Nobody knows this action.
+    /// The action is unknown.
     #[error("the action is unknown")]
     MalformedAction,
     /// There is no stage to go back to.
@@ -47,8 +47,8 @@ pub enum CommandError {
     /// The id of the session is empty.
     #[error("the id of the session is empty")]
     BadSession,
-    /// The form cannot be taken like this.
-    #[error("the form lacks something, or has a value that it cannot have")]
+    /// The submitted form is invalid.
+    #[error("the form is incomplete or has an invalid value")]
     BadPayload,
 }
 
@@ -56,7 +56,7 @@ impl Command {
     /// The name of the element.
     pub const NAME: &'static str = "command";
 
-    /// Reads a `<command/>`.
+    /// Parses a `<command/>`.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -80,7 +80,7 @@ impl Command {
         })
     }
 
-    /// The answer, with what belongs to it. The session gets this id if it has none.
+    /// Builds the reply with this payload. Uses `new_session` as the session id if the request had none.
     pub fn answer(
         &self,
         status: CommandStatus,
@@ -101,7 +101,7 @@ impl Command {
         payload.fold(answer, Element::with_child)
     }
 
-    /// `<note/>` (§3.3): what people are told of the outcome.
+    /// Builds a `<note/>` (§3.3) that tells the user the outcome.
     pub fn note(text: impl Into<String>) -> Element {
         let note = Element::new("note", ns::COMMANDS).with_attribute("type", "info");
         note.with_text(text.into())

@@ -6,11 +6,11 @@ use rookery_xml::Element;
 /// A note that a stanza was not delivered when it was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delay {
-    /// Who delayed it.
+    /// The entity that delayed the stanza.
     pub from: Option<Jid>,
     /// When it was first sent, in unix milliseconds.
     pub stamp: i64,
-    /// Why it was delayed, for people.
+    /// Human-readable reason for the delay.
     pub reason: Option<Box<str>>,
 }
 
@@ -18,7 +18,7 @@ impl Delay {
     /// The name of the element.
     pub const NAME: &'static str = "delay";
 
-    /// A delay by `from` of something that was sent at `stamp`, in unix milliseconds.
+    /// Creates a delay by `from` for a stanza that was sent at `stamp`, in unix milliseconds.
     pub fn new(from: impl Into<Jid>, stamp: i64) -> Self {
         Self {
             from: Some(from.into()),
@@ -27,7 +27,7 @@ impl Delay {
         }
     }
 
-    /// With a reason for people to read.
+    /// Sets a human-readable reason.
     pub fn with_reason(mut self, reason: impl Into<Box<str>>) -> Self {
         self.reason = Some(reason.into());
         self
@@ -46,8 +46,8 @@ impl Delay {
         element
     }
 
-    /// Reads a `<delay/>` element. `None` when it is another element or has no valid stamp; a `from` that
-    /// is no address is left out.
+    /// Parses a `<delay/>` element. Returns `None` for another element or an invalid stamp. An invalid `from` is
+    /// ignored.
     pub fn parse(element: &Element) -> Option<Self> {
         if !element.is(Self::NAME, ns::DELAY) {
             return None;

@@ -8,23 +8,23 @@ use rookery_xml::Element;
 /// A stanza inside another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// When whoever forwards it received it.
+    /// When the forwarding entity received the stanza.
     pub delay: Option<Delay>,
-    /// The stanza as [`Stanza::write`] writes it: it is copied, not read. Nothing if it was removed from an archive
-    /// (XEP-0313 §3.2).
+    /// The stanza as serialised by [`Stanza::write`]; it is copied without parsing. Empty if it was removed from an
+    /// archive (XEP-0313 §3.2).
     pub stanza: Bytes,
 }
 
-/// A `<forwarded/>` that holds no stanza.
+/// Why a `<forwarded/>` element is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardedError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
     /// It does not hold exactly one stanza.
-    #[error("there is not one stanza in it")]
+    #[error("expected exactly one forwarded stanza")]
     NotOneStanza,
-    /// What it holds is no stanza of `jabber:client`.
+    /// Its child is not a valid `jabber:client` stanza.
     #[error(transparent)]
     Stanza(#[from] ParseError),
 }
@@ -43,13 +43,13 @@ impl Forwarded {
         }
     }
 
-    /// With the time when it was received (§3.2, rule 2).
+    /// Sets the time at which the stanza was received (§3.2, rule 2).
     pub fn with_delay(mut self, delay: Delay) -> Self {
         self.delay = Some(delay);
         self
     }
 
-    /// The stanza, read.
+    /// Parses the forwarded stanza.
     ///
     /// # Errors
     /// See [`ParseError`].
@@ -57,13 +57,12 @@ impl Forwarded {
         Stanza::parse_again(self.stanza.clone())
     }
 
-    /// Appends the `<forwarded/>` element. The stanza in it says that its namespace is `jabber:client` (§3.2,
-    /// rule 3).
+    /// Appends the `<forwarded/>` element. The inner stanza declares the namespace `jabber:client` (§3.2, rule 3).
     pub fn write(&self, out: &mut Vec<u8>) {
         self.write_around(&self.stanza, out);
     }
 
-    /// The same for a stanza of an archive, where an earlier version may have put what not every client can read.
+    /// Like `write`, but first normalises an archived stanza: older versions stored XML that some clients reject.
     pub(crate) fn write_archived(&self, out: &mut Vec<u8>) {
         self.write_around(&Stanza::renewed(&self.stanza), out);
     }
@@ -84,7 +83,7 @@ impl Forwarded {
         out.extend_from_slice(b"</forwarded>");
     }
 
-    /// Reads a `<forwarded/>` element.
+    /// Parses a `<forwarded/>` element.
     ///
     /// # Errors
     /// See [`ForwardedError`].

@@ -3,16 +3,16 @@
 use crate::ns;
 use rookery_xml::Element;
 
-/// What the sender of a message suggests to whoever handles it. In an error, it is no suggestion (§5).
+/// A sender's hint on how to process a message. Hints in an error are ignored (§5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Hint {
-    /// Not to be kept in an archive (§4.1).
+    /// Do not archive the message (§4.1).
     NoPermanentStore,
-    /// Not to be kept at all, not even for later delivery (§4.2).
+    /// Do not store the message, not even for offline delivery (§4.2).
     NoStore,
-    /// Not to be copied to other addresses (§4.3).
+    /// Do not copy the message to other addresses (§4.3).
     NoCopy,
-    /// Worth keeping, whatever it is (§4.4).
+    /// Store the message regardless of its content (§4.4).
     Store,
 }
 
@@ -35,7 +35,7 @@ impl Hint {
         }
     }
 
-    /// The hint that a payload of this name is.
+    /// Returns the hint with this element name, if any.
     pub fn of(namespace: &str, name: &str) -> Option<Self> {
         if namespace != ns::HINTS {
             return None;
@@ -48,7 +48,7 @@ impl Hint {
         Element::new(self.as_str(), ns::HINTS)
     }
 
-    /// Reads an element. `None` when it is no hint.
+    /// Parses an element. Returns `None` if it is not a hint.
     pub fn parse(element: &Element) -> Option<Self> {
         Self::of(element.namespace(), element.name())
     }

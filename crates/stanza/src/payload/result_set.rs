@@ -7,70 +7,70 @@ use std::ops::Range;
 /// The name of the element, in a request and in a result.
 const NAME: &str = "set";
 
-/// What part of a result set is asked for (§2).
+/// A request for one page of a result set (§2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetRequest {
-    /// How many items at most; 0 asks for their number alone (§2.7).
+    /// Maximum number of items; 0 requests only the count (§2.7).
     pub max: Option<u32>,
-    /// Which of them.
+    /// The position of the page.
     pub place: PagePosition,
 }
 
-/// Where in a result set a page lies.
+/// The position of a page in a result set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PagePosition {
     /// At the beginning (§2.1).
     #[default]
     First,
-    /// Right behind the item of this id (§2.2).
+    /// Directly after the item with this id (§2.2).
     After(Box<str>),
-    /// Right before the item of this id (§2.3).
+    /// Directly before the item with this id (§2.3).
     Before(Box<str>),
     /// At the end (§2.5).
     Last,
-    /// From the item at this index on (§2.6).
+    /// Starting at this index (§2.6).
     Index(u32),
 }
 
-/// What part of a result set an answer holds (§2.2).
+/// Describes the page of a result set that a reply holds (§2.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SetResult {
     /// The ids of the first and the last item; `None` for an empty page.
     pub ends: Option<Ends>,
-    /// How many items there are in all.
+    /// The total number of items.
     pub count: Option<u64>,
 }
 
-/// The ends of a page.
+/// The first and last item of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ends {
     /// The id of the first item.
     pub first: Box<str>,
-    /// The index of the first item among all.
+    /// The index of the first item in the whole set.
     pub index: Option<u64>,
     /// The id of the last item.
     pub last: Box<str>,
 }
 
-/// A `<set/>` that says nothing that can be understood: a request with one is answered with `bad-request`.
+/// Why a `<set/>` element is invalid. A request with such an element gets `bad-request`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    /// A number is none, or is negative.
+    /// A value is not a non-negative number.
     #[error("{0} is not a number")]
     NotANumber(&'static str),
-    /// An element is there twice.
+    /// An element occurs twice.
     #[error("{0} is given twice")]
     Repeated(&'static str),
-    /// More than one of `after`, `before` and `index`: what that means is not defined.
-    #[error("only one of after, before and index says where a page is")]
+    /// More than one of `after`, `before` and `index`, which is undefined.
+    #[error("only one of after, before and index is allowed")]
     SeveralPlaces,
-    /// One end of a page without the other.
-    #[error("first and last go together")]
+    /// Only one of `<first/>` and `<last/>` is present.
+    #[error("first and last must both be present")]
     OneEnd,
 }
 
 impl SetRequest {
-    /// Reads the `<set/>` among the children of a request; without one, everything is asked for.
+    /// Parses the `<set/>` child of a request. Without one, the request is for all items.
     ///
     /// # Errors
     /// See [`SetError`].
@@ -81,12 +81,12 @@ impl SetRequest {
         }
     }
 
-    /// Reads a `<set/>`.
+    /// Parses a `<set/>`.
     ///
     /// # Errors
     /// See [`SetError`].
     pub fn parse(set: &Element) -> Result<Self, SetError> {
-        // An empty `<after/>` is behind no item at all (§2.2), an empty `<before/>` before none (§2.5).
+        // An empty `<after/>` means the first page (§2.2), and an empty `<before/>` the last (§2.5).
         let after = text(set, "after")?.map(|id| {
             if id.is_empty() {
                 PagePosition::First
@@ -113,7 +113,8 @@ impl SetRequest {
         })
     }
 
-    /// Which of all ids are on the page, of which none has more than `most`. `None`: the id that says where it is is none of them.
+    /// Returns the range of `ids` on the page, at most `most` items. `None` if the `after` or `before` id is
+    /// unknown.
     pub fn select(&self, ids: &[impl AsRef<str>], most: usize) -> Option<Range<usize>> {
         let max = self.max.map_or(most, |max| most.min(max as usize));
         let place = |id: &str| ids.iter().position(|other| other.as_ref() == id);
@@ -148,7 +149,7 @@ impl SetRequest {
 }
 
 impl SetResult {
-    /// Reads a `<set/>`.
+    /// Parses a `<set/>`.
     ///
     /// # Errors
     /// See [`SetError`].
@@ -206,7 +207,7 @@ fn text(set: &Element, name: &'static str) -> Result<Option<Box<str>>, SetError>
     Ok(first.map(|child| child.text().trim().into()))
 }
 
-/// The number in the only child of this name; one that is too large is the largest that there is.
+/// Parses the number in the only child of this name, saturating on overflow.
 fn number(set: &Element, name: &'static str) -> Result<Option<u32>, SetError> {
     let Some(text) = text(set, name)? else {
         return Ok(None);
@@ -215,7 +216,7 @@ fn number(set: &Element, name: &'static str) -> Result<Option<u32>, SetError> {
     Ok(Some(u32::try_from(number).unwrap_or(u32::MAX)))
 }
 
-/// A number that is not negative.
+/// Parses a non-negative number.
 fn digits(text: &str, name: &'static str) -> Result<u64, SetError> {
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(SetError::NotANumber(name));

@@ -3,38 +3,38 @@
 use crate::{Jid, date, ns};
 use rookery_xml::Element;
 
-/// `<retract/>`: an earlier message is taken back (§3).
+/// `<retract/>`: retracts an earlier message (§3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retract {
-    /// The `id` of the message; in a room, the id that the room has given to it (§5.1).
+    /// The `id` of the message; in a room, the id that the room assigned to it (§5.1).
     pub id: Box<str>,
 }
 
-/// `<retracted/>`: what stands in an archive in the place of a message that was taken back (§4).
+/// `<retracted/>`: the tombstone of a retracted message in an archive (§4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retracted {
-    /// The `id` of the message that took it back.
+    /// The `id` of the retraction.
     pub id: Box<str>,
-    /// Who took it back, if not its sender.
+    /// Who retracted the message, if not its sender.
     pub by: Option<Jid>,
-    /// When, in unix milliseconds.
+    /// The time of the retraction, in unix milliseconds.
     pub stamp: Option<i64>,
 }
 
-/// An element that takes nothing back.
+/// Why a `<retract/>` or `<retracted/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RetractionError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
     /// It has no `id`.
     #[error("id is missing")]
     NoId,
-    /// `by` is no address.
-    #[error("by is no address")]
+    /// `by` is not a valid JID.
+    #[error("the attribute 'by' is not a valid JID")]
     BadBy,
-    /// `stamp` is no time.
-    #[error("stamp is no time")]
+    /// `stamp` is not a valid timestamp.
+    #[error("the attribute 'stamp' is not a valid timestamp")]
     BadStamp,
 }
 
@@ -47,7 +47,7 @@ impl Retract {
         Element::new(Self::NAME, ns::RETRACTION).with_attribute("id", self.id.to_string())
     }
 
-    /// Reads a `<retract/>` element.
+    /// Parses a `<retract/>` element.
     ///
     /// # Errors
     /// See [`RetractionError`].
@@ -74,7 +74,7 @@ impl Retracted {
         retracted.with_attribute("id", self.id.to_string())
     }
 
-    /// Reads a `<retracted/>` element.
+    /// Parses a `<retracted/>` element.
     ///
     /// # Errors
     /// See [`RetractionError`].

@@ -5,34 +5,34 @@ use std::io::Write as _;
 use crate::{BareJid, Jid, Kind, MessageType, RowId, Stanza, ns};
 use rookery_xml::Element;
 
-/// The id that an account or a room has given to a stanza (§2.1).
+/// The id that an account or a room has assigned to a stanza (§2.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StanzaId {
     /// The id, unique among those of `by`.
     pub id: Box<str>,
-    /// Who has given it.
+    /// The entity that assigned the id.
     pub by: Jid,
 }
 
-/// The id that the sender has given to a stanza (§2.2). Anybody can claim any, so that it says nothing about
-/// who the sender is (§6).
+/// The id that the sender has assigned to a stanza (§2.2). It can be forged, so it does not identify the sender
+/// (§6).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OriginId(pub Box<str>);
 
-/// An element that is not as §3 demands.
+/// Why an id element violates §3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StanzaIdError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
     /// It has no `id`.
     #[error("id is missing")]
     NoId,
-    /// It has no `by`, or one that is no address.
-    #[error("by is no address")]
+    /// `by` is missing or not a valid JID.
+    #[error("the attribute 'by' is missing or not a valid JID")]
     BadBy,
     /// It has children or text.
-    #[error("it is not empty")]
+    #[error("the element must be empty")]
     NotEmpty,
 }
 
@@ -50,8 +50,8 @@ impl StanzaId {
     /// Adds the element to a stanza: the id of its row in the log of the account `by`.
     pub fn add(stanza: &mut Stanza, row: RowId, by: &BareJid) {
         stanza.add_written(ns::STANZA_ID, Self::NAME, |out| {
-            // Neither an id nor an account's address has anything in it to be escaped (RFC 7622 §3.3.1); and
-            // there is room for all that is written to a vector.
+            // Neither a row id nor an account's address needs escaping (RFC 7622 §3.3.1), and writing to a `Vec`
+            // cannot fail.
             let by = by.as_str();
             drop(write!(
                 out,
@@ -60,8 +60,8 @@ impl StanzaId {
         });
     }
 
-    /// The element that a room has put behind everything else in a message. Earlier messages for somebody who enters have a delay
-    /// behind it, and none of these.
+    /// Returns the `<stanza-id/>` that a room appended as the last child of a message. History messages end in a
+    /// `<delay/>` instead, and yield `None`.
     pub fn of_room(stanza: &Stanza) -> Option<&[u8]> {
         if stanza.kind != Kind::Message(MessageType::Groupchat) {
             return None;
@@ -71,7 +71,7 @@ impl StanzaId {
         stanza.payload().get(id)
     }
 
-    /// The row in that element, if it is written as by [`add`](Self::add).
+    /// Parses the row id in the room's `<stanza-id/>`, if it has the format of [`add`](Self::add).
     pub fn row_of_room(stanza: &Stanza) -> Option<RowId> {
         let rest =
             Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
@@ -79,7 +79,7 @@ impl StanzaId {
         std::str::from_utf8(id).ok()?.parse().ok()
     }
 
-    /// Reads a `<stanza-id/>` element.
+    /// Parses a `<stanza-id/>` element.
     ///
     /// # Errors
     /// See [`StanzaIdError`].
@@ -90,8 +90,8 @@ impl StanzaId {
         })
     }
 
-    /// Takes out each `<stanza-id/>` that claims to be by `owner`, which alone may say so (§3, rule 2). All
-    /// others stay (rule 3). A stanza without any is not looked into.
+    /// Removes each `<stanza-id/>` that claims to be by `owner`, since only `owner` may add those (§3, rule 2). All
+    /// others stay (rule 3). A stanza without any is not parsed.
     pub fn remove_forged(stanza: &mut Stanza, owner: &BareJid) {
         if !stanza.has(Self::NAME, ns::STANZA_ID) {
             return;
@@ -114,7 +114,7 @@ impl OriginId {
         Element::new(Self::NAME, ns::STANZA_ID).with_attribute("id", self.0.to_string())
     }
 
-    /// Reads an `<origin-id/>` element.
+    /// Parses an `<origin-id/>` element.
     ///
     /// # Errors
     /// See [`StanzaIdError`].
@@ -135,7 +135,7 @@ fn id(element: &Element, name: &str) -> Result<Box<str>, StanzaIdError> {
     Ok(id.into())
 }
 
-/// Who has given an id, with the address prepared: two ways to write it are one address (§3, rule 7).
+/// Returns the `by` address, prepared so that different spellings compare equal (§3, rule 7).
 fn given_by(element: &Element) -> Option<Jid> {
     Jid::parse(element.attribute("by")?).ok()
 }
@@ -156,7 +156,7 @@ mod tests {
         let xml = format!("<message>{payload}</message>");
         let mut stanza = Stanza::parse_again(xml.into()).unwrap();
         StanzaId::remove_forged(&mut stanza, &juliet());
-        // What is left can still be read child by child.
+        // The remaining children can still be parsed one by one.
         assert_eq!(stanza.children().unwrap().len(), stanza.names().len());
         String::from_utf8(stanza.payload().to_vec()).unwrap()
     }

@@ -1,4 +1,4 @@
-//! Whatever element comes, each payload is refused, or says the same when it is written and read again.
+//! Property tests: each payload parser either rejects an element or round-trips it.
 
 use proptest::prelude::*;
 use rookery_xml::Element;
@@ -14,7 +14,7 @@ use super::retraction::{Retract, Retracted};
 use super::stanza_id::{OriginId, StanzaId};
 use crate::{BareJid, MessageType, Stanza, ns};
 
-/// The elements that payloads are made of, each with what may stand in it.
+/// The elements of payloads, each with its possible contents.
 const ELEMENTS: &[(&str, &str)] = &[
     ("query", ns::ARCHIVE),
     ("fin", ns::ARCHIVE),
@@ -146,7 +146,7 @@ fn element() -> impl Strategy<Value = Element> {
     })
 }
 
-/// What can be read is written, and read again as the same.
+/// Checks that a parsed value survives writing and parsing again.
 fn holds<T: PartialEq + Debug, E: Debug>(
     element: &Element,
     parse: impl Fn(&Element) -> Result<T, E>,
@@ -159,7 +159,7 @@ fn holds<T: PartialEq + Debug, E: Debug>(
     }
 }
 
-/// The same for what has no reason to be refused but that it is something else.
+/// The same check for parsers that reject only other elements.
 fn holds_if<T: PartialEq + Debug>(
     element: &Element,
     parse: impl Fn(&Element) -> Option<T>,

@@ -1,4 +1,4 @@
-//! What a stanza has besides what routing reads of it: shared between its copies.
+//! The parts of a stanza that routing does not read, shared between its clones.
 
 use std::sync::Arc;
 
@@ -10,23 +10,23 @@ use super::PayloadName;
 /// The names of the first-level children. Most stanzas have few.
 pub(super) type Names = SmallVec<[PayloadName; 3]>;
 
-/// The content of a stanza; one that is empty takes no memory. It never changes: a stanza gets another.
+/// The immutable content of a stanza; a change replaces it. Empty content needs no allocation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Content(Option<Arc<Parts>>);
+pub(super) struct Content(Option<Arc<SharedContent>>);
 
 #[derive(Debug)]
-struct Parts {
-    /// Attributes beyond those that a stanza knows and namespace declarations of the stanza's own tag, as
-    /// received, each with a space before it.
+struct SharedContent {
+    /// Non-standard attributes and namespace declarations of the stanza's own tag, as received, each preceded by a
+    /// space.
     attributes: Bytes,
-    /// What is between the tags, right under `xmlns='jabber:client'` and the declarations in `attributes`.
+    /// The bytes between the tags, valid under `xmlns='jabber:client'` and the declarations in `attributes`.
     payload: Bytes,
     /// The first-level children of the payload.
     names: Names,
 }
 
-/// No bytes, where a reference to some is wanted.
-static NOTHING: Bytes = Bytes::new();
+/// Empty bytes to borrow when there is no content.
+static EMPTY: Bytes = Bytes::new();
 
 // === impl Content ===
 
@@ -35,24 +35,24 @@ impl Content {
         if attributes.is_empty() && payload.is_empty() {
             return Self(None);
         }
-        Self(Some(Arc::new(Parts {
+        Self(Some(Arc::new(SharedContent {
             attributes,
             payload,
             names,
         })))
     }
 
-    /// The same attributes around another payload.
+    /// Returns content with the same attributes and another payload.
     pub(super) fn with_payload(&self, payload: Bytes, names: Names) -> Self {
         Self::new(self.attributes().clone(), payload, names)
     }
 
     pub(super) fn attributes(&self) -> &Bytes {
-        self.0.as_ref().map_or(&NOTHING, |parts| &parts.attributes)
+        self.0.as_ref().map_or(&EMPTY, |parts| &parts.attributes)
     }
 
     pub(super) fn payload(&self) -> &Bytes {
-        self.0.as_ref().map_or(&NOTHING, |parts| &parts.payload)
+        self.0.as_ref().map_or(&EMPTY, |parts| &parts.payload)
     }
 
     pub(super) fn names(&self) -> &[PayloadName] {

@@ -1,8 +1,8 @@
-//! Stanzas (RFC 6120 §8): what routing needs, parsed; the payload, as the bytes that were received.
+//! Stanzas (RFC 6120 §8), with parsed routing attributes and the payload kept as raw bytes.
 //!
-//! A stanza is read once ([`Stanza::parse`]). Its own tag becomes fields; everything inside it stays bytes,
-//! is shared between copies, and goes out again unchanged ([`Stanza::write`]). Of the payload only the names
-//! of the first-level children are known; a handler that wants more asks for the tree of a child.
+//! A stanza is parsed once ([`Stanza::parse`]). Its own tag becomes fields. The payload stays as bytes, is shared
+//! between clones, and is written out unchanged ([`Stanza::write`]). Only the names of the first-level children are
+//! recorded; a handler that needs more parses a child into a tree on demand.
 
 mod content;
 mod name;
@@ -28,7 +28,7 @@ pub enum MessageType {
     /// Outside a conversation; also what a missing or unknown type means.
     #[default]
     Normal,
-    /// In a conversation of two.
+    /// In a one-to-one conversation.
     Chat,
     /// In a room.
     Groupchat,
@@ -76,16 +76,15 @@ pub enum IqType {
 /// The kind of a stanza with its type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// `<message/>`: pushed to somebody.
+    /// `<message/>`: pushed to a recipient.
     Message(MessageType),
-    /// `<presence/>`: broadcast to those who subscribed, or directed.
+    /// `<presence/>`: broadcast to subscribers, or directed.
     Presence(PresenceType),
     /// `<iq/>`: a request or its answer.
     Iq(IqType),
 }
 
-/// One stanza. It is small, and so are its clones, which share all texts and the payload: it is moved and copied
-/// often on its way.
+/// One stanza. Routing moves and clones it often, so it is small and its clones share all strings and the payload.
 #[derive(Clone, Debug)]
 pub struct Stanza {
     /// Kind and type.
@@ -96,10 +95,10 @@ pub struct Stanza {
     pub from: Option<Jid>,
     /// The `id` attribute, unescaped.
     pub id: Option<Arc<str>>,
-    /// The `xml:lang` attribute: the language of the text inside. A stanza that comes without one gets that
-    /// of its stream from whoever reads the stream (RFC 6120 §8.1.5).
+    /// The `xml:lang` attribute. If it is missing, the stream's reader sets it to the stream's language (RFC 6120
+    /// §8.1.5).
     pub lang: Option<Arc<str>>,
-    /// What is read of it only when it is asked for.
+    /// The payload and other attributes, parsed on demand.
     content: Content,
 }
 
@@ -177,14 +176,14 @@ impl IqType {
         }
     }
 
-    /// True for `get` and `set`, which want an answer.
+    /// True for `get` and `set`, which require a reply.
     pub fn is_request(self) -> bool {
         matches!(self, Self::Get | Self::Set)
     }
 }
 
 impl Kind {
-    /// All of them. Nodes tell each other their places here: new ones go to the end.
+    /// All kinds. The node protocol sends the index in this list, so only append to it.
     pub const ALL: [Self; 17] = [
         Self::Message(MessageType::Normal),
         Self::Message(MessageType::Chat),
@@ -234,7 +233,7 @@ impl Kind {
         )
     }
 
-    /// True for an IQ that wants an answer.
+    /// True for an IQ that requires a reply.
     pub fn is_request(self) -> bool {
         matches!(self, Self::Iq(iq_type) if iq_type.is_request())
     }
@@ -244,7 +243,7 @@ impl Kind {
         self.is_error() || self == Self::Iq(IqType::Result)
     }
 
-    /// Whether its sender is told, by an error, when it cannot be passed on.
+    /// Whether the sender gets an error if the stanza cannot be delivered.
     pub fn is_answerable(self) -> bool {
         match self {
             Self::Message(_) => !self.is_error(),
@@ -255,7 +254,7 @@ impl Kind {
 }
 
 impl Stanza {
-    /// A stanza that has nothing but its kind.
+    /// Creates an empty stanza of this kind.
     fn new(kind: Kind) -> Self {
         Self {
             kind,
@@ -267,8 +266,8 @@ impl Stanza {
         }
     }
 
-    /// Puts a stanza together again that was read elsewhere: its further [attributes](Self::attributes), its
-    /// [payload](Self::payload), and the [names](Self::names) in that.
+    /// Reassembles a stanza that was parsed elsewhere from its extra [attributes](Self::attributes), its
+    /// [payload](Self::payload) and the [names](Self::names) of its children.
     pub fn of_parts(
         kind: Kind,
         attributes: Bytes,
@@ -296,31 +295,31 @@ impl Stanza {
         Self::new(Kind::Iq(iq_type)).with_id(id)
     }
 
-    /// With a recipient.
+    /// Sets the recipient.
     pub fn with_to(mut self, to: impl Into<Jid>) -> Self {
         self.to = Some(to.into());
         self
     }
 
-    /// With a sender.
+    /// Sets the sender.
     pub fn with_from(mut self, from: impl Into<Jid>) -> Self {
         self.from = Some(from.into());
         self
     }
 
-    /// With an identifier. It has to be text that XML allows.
+    /// Sets the id, which must be valid XML text.
     pub fn with_id(mut self, id: impl Into<Arc<str>>) -> Self {
         self.id = Some(id.into());
         self
     }
 
-    /// With one more child.
+    /// Appends a child.
     pub fn with_payload(mut self, child: Element) -> Self {
         self.add(&child);
         self
     }
 
-    /// With more children.
+    /// Appends several children.
     pub fn with_payloads(mut self, children: &[Element]) -> Self {
         for child in children {
             self.add(child);
@@ -328,8 +327,8 @@ impl Stanza {
         self
     }
 
-    /// Attributes of its tag beyond those that all stanzas may have, and declarations of namespaces there: as they were
-    /// received, each with a space before it.
+    /// The non-standard attributes and namespace declarations of the stanza's tag, as received, each preceded by a
+    /// space.
     pub fn attributes(&self) -> &Bytes {
         self.content.attributes()
     }
@@ -356,7 +355,7 @@ impl Stanza {
         self.kind.is_error()
     }
 
-    /// True for an IQ that wants an answer.
+    /// True for an IQ that requires a reply.
     pub fn is_request(&self) -> bool {
         self.kind.is_request()
     }

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::fmt;
 use std::ops::Range;
 
-/// Names of children met all the time, kept without allocation.
+/// Common child names, interned to avoid allocation.
 const KNOWN_NAMES: &[&str] = &[
     "body",
     "query",
@@ -46,7 +46,7 @@ pub struct PayloadName {
 }
 
 impl PayloadName {
-    /// The name of the child that takes this range of the payload.
+    /// Creates the name of the child that occupies this range of the payload.
     pub fn new(namespace: &str, name: &str, range: Range<usize>) -> Self {
         Self {
             namespace: intern(namespace, ns::OF_PAYLOADS),
@@ -71,7 +71,7 @@ impl PayloadName {
         self.name == name && self.namespace == namespace
     }
 
-    /// Namespace and name as bytes; of those that are met all the time nothing is copied.
+    /// Returns namespace and name as bytes. Interned ones are not copied.
     pub fn to_bytes(&self) -> [Bytes; 2] {
         [&self.namespace, &self.name].map(|text| match text {
             Cow::Borrowed(text) => Bytes::from_static(text.as_bytes()),
@@ -84,7 +84,7 @@ impl PayloadName {
         self.start as usize..self.end as usize
     }
 
-    /// The same child, after `removed` bytes before it are gone.
+    /// Returns the name with its range shifted, after `removed` bytes before it were deleted.
     pub(super) fn moved_back(&self, removed: usize) -> Self {
         let removed = u32::try_from(removed).unwrap_or(u32::MAX);
         Self {
@@ -101,7 +101,7 @@ impl fmt::Debug for PayloadName {
     }
 }
 
-/// The entry of `known` that equals `text`, or a copy.
+/// Returns the entry of `known` that equals `text`, or else a copy.
 fn intern(text: &str, known: &'static [&'static str]) -> Cow<'static, str> {
     match known.iter().find(|entry| **entry == text) {
         Some(entry) => Cow::Borrowed(entry),

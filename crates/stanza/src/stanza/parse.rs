@@ -1,4 +1,4 @@
-//! Reading a stanza from the bytes of a stream.
+//! Parses a stanza from the bytes of a stream.
 
 use super::content::Content;
 use super::payload::TRUSTED;
@@ -14,48 +14,48 @@ use std::ops::Range;
 /// Why bytes are not a stanza. All but [`Stanza`](Self::Stanza) end the stream.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
-    /// Not XML as XMPP allows it.
+    /// The XML is not well-formed, or is restricted in XMPP.
     #[error(transparent)]
     Xml(#[from] XmlError),
     /// A message, presence or iq of another namespace than `jabber:client` (RFC 6120 §4.9.3.10).
     #[error("the stanza is not in the namespace jabber:client")]
     InvalidNamespace,
-    /// Neither message nor presence nor iq (RFC 6120 §4.9.3.24).
+    /// The element is not a message, presence or iq (RFC 6120 §4.9.3.24).
     #[error("the element is not a stanza")]
     UnsupportedStanzaType,
-    /// The sender's own address is none (RFC 6120 §8.1.2.1, §4.9.3.9).
+    /// The sender's address is not a valid JID (RFC 6120 §8.1.2.1, §4.9.3.9).
     #[error("the sender's address is malformed")]
     InvalidFrom,
-    /// A stanza with a fault of its own: the sender gets a stanza error, and the stream goes on.
-    #[error("the stanza is faulty: {}", .0.error)]
+    /// The stanza is invalid. The sender gets a stanza error, and the stream continues.
+    #[error("invalid stanza: {}", .0.error)]
     Stanza(Box<StanzaFault>),
 }
 
-/// A stanza that cannot be processed, as far as it could be read.
+/// An invalid stanza, as far as it could be parsed, and its error.
 #[derive(Debug)]
 pub struct StanzaFault {
-    /// Kind, id and good addresses; without payload. Where the type is none that the standard knows, it is
-    /// one that may be answered with an error.
+    /// The kind, id and valid addresses, without payload. An unknown type is replaced by one that may be answered
+    /// with an error.
     pub stanza: Stanza,
-    /// What is wrong.
+    /// The error to reply with.
     pub error: StanzaError,
 }
 
 impl StanzaFault {
-    /// The stanza error to send back; `None` when there is nothing to answer (RFC 6120 §8.3.1, rule 8). A
-    /// recipient's address that was malformed is not given back as the sender's (rule 2): `from` is left to
-    /// the caller.
+    /// Builds the error reply, or `None` if the stanza must not be answered (RFC 6120 §8.3.1, rule 8).
+    ///
+    /// A malformed recipient address is not echoed as the sender (rule 2); the caller then sets `from`.
     pub fn reply(&self) -> Option<Stanza> {
         self.stanza.error_reply(&self.error)
     }
 }
 
 impl Stanza {
-    /// Reads one complete stanza of a stream, as it stands between two others.
+    /// Parses one complete stanza of a stream.
     ///
-    /// The payload keeps the bytes of `frame`, unless they need the stream's header to be understood: then
-    /// they are written anew, with the namespaces declared where they are used. What few clients write is written
-    /// as most do: see [`write_plainly`].
+    /// The payload keeps the bytes of `frame`, unless they depend on namespaces from the stream header. In that
+    /// case they are rewritten with the namespaces declared where they are used. Unusual XML syntax is normalised:
+    /// see [`write_plainly`].
     ///
     /// # Errors
     /// See [`ParseError`].
@@ -73,13 +73,14 @@ impl Stanza {
             // Each use of a prefix of the header has become a declaration.
             return Err(XmlError::TooLarge.into());
         }
-        // What was added are declarations; the rest has passed the limits of its stream.
+        // Only declarations were added; the rest has already passed the stream's limits.
         Self::parse_again(written)
     }
 
-    /// Reads what [`write`](Self::write) wrote. It has passed the limits of the stream that it came from; what
-    /// the server added since, such as the sender, shall not make it unreadable. Nor shall names that an earlier
-    /// version accepted: they are replaced by others.
+    /// Parses the output of [`write`](Self::write), without limits.
+    ///
+    /// The stanza has passed the limits of its original stream, and the server's additions, such as the sender,
+    /// must not make it unreadable. Names that only an earlier version accepted are replaced.
     ///
     /// # Errors
     /// See [`ParseError`].
@@ -98,8 +99,8 @@ impl Stanza {
         }
     }
 
-    /// What [`write`](Self::write) wrote, maybe in an earlier version, as it would be written today; nothing if it
-    /// cannot be read.
+    /// Rewrites the output of [`write`](Self::write), possibly from an earlier version, in the current form.
+    /// Returns empty bytes if it cannot be parsed.
     pub(crate) fn renewed(written: &Bytes) -> Bytes {
         let namespaces = StreamNamespaces::with_default(ns::CLIENT);
         if read_top(written, &namespaces, &TRUSTED).is_ok_and(|top| !top.is_unusual) {
@@ -113,7 +114,7 @@ impl Stanza {
     }
 }
 
-/// The attributes of a stanza, not yet understood.
+/// The raw attributes of a stanza.
 #[derive(Default)]
 struct Attributes<'a> {
     to: Option<&'a str>,
@@ -144,7 +145,7 @@ impl<'a> Attributes<'a> {
         all
     }
 
-    /// Where an attribute that is defined for all stanzas goes (RFC 6120 §8.1).
+    /// Returns the field for an attribute that is common to all stanzas (RFC 6120 §8.1).
     fn field(&mut self, attribute: &TopAttribute<'_>) -> Option<&mut Option<&'a str>> {
         match (&*attribute.namespace, attribute.name) {
             ("", "to") => Some(&mut self.to),
@@ -157,7 +158,7 @@ impl<'a> Attributes<'a> {
     }
 }
 
-/// Makes a stanza of a top element whose content stands for itself. What is written unusually is written again first.
+/// Builds a stanza from a self-contained top element, after normalising any unusual syntax.
 fn read_plainly(
     frame: &Bytes,
     top: &Top<'_>,
@@ -170,7 +171,7 @@ fn read_plainly(
     read(&again, &read_top(&again, namespaces, &TRUSTED)?)
 }
 
-/// Makes a stanza of a top element whose content stands for itself.
+/// Builds a stanza from a self-contained top element.
 fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
     let attributes = Attributes::of(top);
     let (kind, known_type) = kind(top, attributes.type_name)?;
@@ -178,7 +179,7 @@ fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
     stanza.id = attributes.id.map(Into::into);
     let lacks_id = matches!(kind, Kind::Iq(_)) && stanza.id.is_none();
     if lacks_id {
-        // RFC 6120 §8.2.3, rule 3: whatever is wrong with it, the answer has an id, which is empty then.
+        // RFC 6120 §8.2.3, rule 3: the error reply needs an id, so use an empty one.
         stanza.id = Some("".into());
     }
     stanza.lang = attributes.lang.map(Into::into);
@@ -216,7 +217,7 @@ fn read(frame: &Bytes, top: &Top<'_>) -> Result<Stanza, ParseError> {
     Ok(stanza)
 }
 
-/// The kind of a stanza by its name and type; and whether the type is one that the standard knows.
+/// Returns the kind for a stanza's name and type, and whether the type is a standard one.
 fn kind(top: &Top<'_>, type_name: Option<&str>) -> Result<(Kind, bool), ParseError> {
     let kind = match top.name {
         "message" => Some(Kind::Message(
@@ -248,9 +249,9 @@ fn check_iq(
     top: &Top<'_>,
 ) -> Result<(), ParseError> {
     let text = if lacks_id {
-        "an iq has an id"
+        "an iq must have an id"
     } else if iq_type.is_request() && top.children.len() != 1 {
-        "a request has exactly one child element"
+        "a request must have exactly one child element"
     } else {
         return Ok(());
     };
@@ -261,7 +262,7 @@ fn check_iq(
     ))
 }
 
-/// These ranges of a frame, each with a space before it.
+/// Concatenates these ranges of a frame, each preceded by a space.
 fn verbatim(frame: &Bytes, ranges: &[Range<usize>]) -> Bytes {
     let mut out = Vec::new();
     for range in ranges {

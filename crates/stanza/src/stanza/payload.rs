@@ -1,4 +1,4 @@
-//! The payload of a stanza: read as trees, children added and removed.
+//! Access to a stanza's payload: parsing, adding and removing children.
 
 use super::content::Names;
 use super::{PayloadName, Stanza};
@@ -15,15 +15,15 @@ pub(super) const TRUSTED: Limits = Limits {
 };
 
 impl Stanza {
-    /// The first-level children as trees, parsed now.
+    /// Parses the first-level children into trees.
     ///
     /// # Errors
-    /// None for a stanza that was parsed: its payload has been checked then.
+    /// Never fails for a parsed stanza, whose payload has already been checked.
     pub fn children(&self) -> Result<Vec<Element>, XmlError> {
         Ok(self.to_element()?.into_children().collect())
     }
 
-    /// The first child of this name as a tree, parsed now.
+    /// Parses the first child of this name into a tree.
     ///
     /// # Errors
     /// As for [`children`](Self::children).
@@ -43,7 +43,7 @@ impl Stanza {
         Ok(children.find(|child| child.is(name, namespace)))
     }
 
-    /// All children of this name as trees, each in its place among the names. Others are not parsed.
+    /// Parses the children of this name. The result is parallel to `names()`, with `None` for other children.
     ///
     /// # Errors
     /// As for [`children`](Self::children).
@@ -63,7 +63,7 @@ impl Stanza {
             .collect())
     }
 
-    /// A child that needs nothing of the stanza's own tag.
+    /// Parses a child that uses no declarations from the stanza's own tag.
     fn read(&self, child: &PayloadName) -> Result<Element, XmlError> {
         let bytes = self.payload().get(child.range()).unwrap_or_default();
         Element::parse(bytes, &content_namespaces(), &TRUSTED)
@@ -91,8 +91,7 @@ impl Stanza {
         });
     }
 
-    /// Adds a child at the end: an element of this name, which `write` appends as it stands where the default
-    /// namespace is `jabber:client`.
+    /// Appends a child of this name, which `write` serialises for the default namespace `jabber:client`.
     pub(crate) fn add_written(
         &mut self,
         namespace: &str,
@@ -108,7 +107,7 @@ impl Stanza {
         self.content = self.content.with_payload(payload.into(), names);
     }
 
-    /// Keeps the children that `keep` wants and removes the others. Copies the payload only if one goes.
+    /// Keeps only the children for which `keep` returns true. Copies the payload only if one is removed.
     pub fn retain(&mut self, mut keep: impl FnMut(&PayloadName) -> bool) {
         let mut kept = Names::new();
         let mut payload = Vec::new();
@@ -132,7 +131,7 @@ impl Stanza {
     }
 }
 
-/// What is in scope where a payload without declarations around it stands.
+/// The namespaces in scope for a payload whose stanza declares none.
 fn content_namespaces() -> StreamNamespaces {
     StreamNamespaces::with_default(ns::CLIENT)
 }

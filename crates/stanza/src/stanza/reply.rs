@@ -1,4 +1,4 @@
-//! Answers to a stanza: results and errors.
+//! Replies to a stanza: results and errors.
 
 use super::{IqType, Kind, MessageType, PayloadName, PresenceType, Stanza};
 use crate::payload::delay::Delay;
@@ -6,13 +6,14 @@ use crate::payload::stanza_id::StanzaId;
 use crate::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
-/// The most bytes of a message that its error brings back.
-const ORIGINAL_BYTES: usize = 4096;
+/// Maximum size of a message payload that an error reply echoes.
+const MAX_ECHOED_BYTES: usize = 4096;
 
 impl Stanza {
-    /// The error to send back (RFC 6120 §8.3.1): of the same kind, addresses swapped, the same id. That of a message
-    /// has what the message said before the `<error/>`, so that its sender sees what has not arrived (rule 6). `None`
-    /// when the stanza is an error or a result itself, which are never answered with an error (rule 8; §8.2.3, rule 4).
+    /// Builds the error reply (RFC 6120 §8.3.1): the same kind and id, with the addresses swapped.
+    ///
+    /// For a message, the original payload precedes the `<error/>`, so that the sender sees what was not delivered
+    /// (rule 6). Returns `None` for errors and results, which never get an error reply (rule 8; §8.2.3, rule 4).
     pub fn error_reply(&self, error: &StanzaError) -> Option<Self> {
         let kind = match self.kind {
             kind if kind.is_error() => return None,
@@ -22,26 +23,26 @@ impl Stanza {
             Kind::Presence(_) => Kind::Presence(PresenceType::Error),
         };
         let reply = match kind {
-            Kind::Message(_) if self.is_brought_back(error) => self.with_original(kind),
+            Kind::Message(_) if self.echoes_payload(error) => self.with_original(kind),
             _ => self.reply(kind),
         };
         Some(reply.with_payload(error.to_element()))
     }
 
-    /// Whether an error has the original payload: it is small, and the server does not have too much to do already.
-    fn is_brought_back(&self, error: &StanzaError) -> bool {
+    /// Whether an error reply echoes the payload: only if it is small and the server is not overloaded.
+    fn echoes_payload(&self, error: &StanzaError) -> bool {
         let bytes = self.attributes().len() + self.payload().len();
-        bytes <= ORIGINAL_BYTES && error.condition != Condition::ResourceConstraint
+        bytes <= MAX_ECHOED_BYTES && error.condition != Condition::ResourceConstraint
     }
 
-    /// A stanza of this kind in the other direction, with what the sender of this one has written.
+    /// Builds a reply of this kind that echoes the sender's payload.
     fn with_original(&self, kind: Kind) -> Self {
         let mut reply = Self {
             lang: self.lang.clone(),
             content: self.content.clone(),
             ..self.reply(kind)
         };
-        reply.retain(|child| !is_of_a_server(child) && !child.is("error", ns::CLIENT));
+        reply.retain(|child| !is_added_by_server(child) && !child.is("error", ns::CLIENT));
         reply
     }
 
@@ -52,7 +53,7 @@ impl Stanza {
             .with_payloads(child.as_slice())
     }
 
-    /// An empty stanza of this kind in the other direction.
+    /// Builds an empty reply of this kind.
     fn reply(&self, kind: Kind) -> Self {
         Self {
             to: self.from.clone(),
@@ -63,7 +64,7 @@ impl Stanza {
     }
 }
 
-/// Whether a child may have been added on the way: when and where a message was kept is not for its sender.
-fn is_of_a_server(child: &PayloadName) -> bool {
+/// Whether a server may have added this child. The sender must not learn when and where a message was stored.
+fn is_added_by_server(child: &PayloadName) -> bool {
     child.is(Delay::NAME, ns::DELAY) || child.is(StanzaId::NAME, ns::STANZA_ID)
 }

@@ -4,11 +4,11 @@ use super::Stanza;
 use rookery_xml::escape_attribute;
 use std::sync::Arc;
 
-/// Bytes that a stanza takes besides its addresses, id and payload: tags, names of attributes, type.
-const FRAME: usize = 80;
+/// Approximate bytes of markup in a stanza, besides its addresses, id and payload.
+const MARKUP_BYTES: usize = 80;
 
 impl Stanza {
-    /// Appends the stanza: its tag made anew from the fields, its payload as it is.
+    /// Appends the stanza: a tag built from the fields, and the unchanged payload.
     pub fn write(&self, out: &mut Vec<u8>) {
         let name = self.kind.name().as_bytes();
         out.reserve(self.size());
@@ -42,12 +42,11 @@ impl Stanza {
         out.push(b'>');
     }
 
-    /// About how many bytes the stanza takes when written, and in memory. Does not depend on its length to
-    /// be found.
+    /// Approximate size of the stanza in bytes, serialised or in memory. Takes constant time.
     pub fn size(&self) -> usize {
         let address = |jid: &Option<crate::Jid>| jid.as_ref().map_or(0, |jid| jid.as_str().len());
         let text = |text: &Option<Arc<str>>| text.as_ref().map_or(0, |text| text.len());
-        FRAME
+        MARKUP_BYTES
             + address(&self.to)
             + address(&self.from)
             + text(&self.id)
@@ -57,7 +56,7 @@ impl Stanza {
     }
 }
 
-/// One attribute, given with what stands before its value.
+/// Appends an attribute. `opening` is everything before its value.
 fn attribute(opening: &str, value: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(opening.as_bytes());
     escape_attribute(value, out);

@@ -1,4 +1,4 @@
-//! What each part may have in it, and how much.
+//! Allowed characters and lengths of each JID part.
 
 use super::*;
 
@@ -148,7 +148,7 @@ fn resourceparts_are_as_free_as_opaque_string_and_resourceprep_together() {
     // Composed by both; a space of another kind becomes a space (RFC 8265 §4.2.2).
     assert_eq!(jid("b/e\u{301}").resource(), Some("\u{e9}"));
     assert_eq!(jid("b/a\u{3000}b").resource(), Some("a b"));
-    // Newer than stringprep; only stringprep has what to do with a joiner or a selector.
+    // Newer than stringprep; only stringprep handles a joiner or a selector.
     assert_eq!(jid("b/\u{1f980}").resource(), Some("\u{1f980}"));
     assert_eq!(jid("b/\u{2764}\u{fe0f}").resource(), Some("\u{2764}"));
     assert_eq!(

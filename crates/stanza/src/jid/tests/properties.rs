@@ -1,10 +1,10 @@
-//! What holds for all addresses.
+//! Property tests of JIDs.
 
 use super::*;
 use proptest::prelude::*;
 use std::borrow::Cow;
 
-/// Text in which what matters to addresses is frequent.
+/// Generates text rich in the characters that matter to JIDs.
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
         any::<String>(),

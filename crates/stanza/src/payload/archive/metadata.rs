@@ -1,16 +1,16 @@
-//! What an archive holds (XEP-0313 §5).
+//! Archive metadata (XEP-0313 §5).
 
 use crate::{date, ns};
 use rookery_xml::Element;
 
-/// The answer to a question for the metadata of an archive.
+/// The reply to an archive metadata request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
-    /// From where to where it goes; `None` when it is empty.
+    /// The first and last message; `None` if the archive is empty.
     pub extent: Option<Extent>,
 }
 
-/// The ends of an archive.
+/// The first and last message of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// The oldest message.
@@ -19,7 +19,7 @@ pub struct Extent {
     pub end: Mark,
 }
 
-/// One message of an archive.
+/// The id and time of an archived message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// Its id.
@@ -28,16 +28,16 @@ pub struct Mark {
     pub timestamp: i64,
 }
 
-/// A `<metadata/>` that cannot be understood.
+/// Why a `<metadata/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
-    /// One end without the other.
-    #[error("start and end go together")]
+    /// Only one of `<start/>` and `<end/>` is present.
+    #[error("start and end must both be present")]
     OneEnd,
-    /// An end has no id, or no time.
+    /// `<start/>` or `<end/>` lacks a valid id or timestamp.
     #[error("{0} needs an id and a timestamp")]
     BadEnd(&'static str),
 }
@@ -57,7 +57,7 @@ impl Metadata {
         }
     }
 
-    /// Reads a `<metadata/>` element.
+    /// Parses a `<metadata/>` element.
     ///
     /// # Errors
     /// See [`MetadataError`].

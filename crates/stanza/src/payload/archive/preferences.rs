@@ -3,42 +3,42 @@
 use crate::{Condition, Jid, ns};
 use rookery_xml::Element;
 
-/// With whom an account's messages are archived (§2.1).
+/// Which of an account's conversations are archived (§2.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preferences {
-    /// Whether those with anybody else are.
+    /// The policy for addresses in neither list.
     pub default: Policy,
-    /// Messages exchanged with these are.
+    /// Addresses whose messages are always archived.
     pub always: Vec<Jid>,
-    /// Messages exchanged with these are not.
+    /// Addresses whose messages are never archived.
     pub never: Vec<Jid>,
 }
 
-/// Whether messages are archived that no list speaks about (§2.1.1).
+/// The archiving policy for addresses in neither list (§2.1.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Policy {
-    /// All are.
+    /// Archive all messages.
     Always,
-    /// None is.
+    /// Archive no messages.
     Never,
-    /// Those are that are exchanged with somebody in the roster.
+    /// Archive messages exchanged with roster contacts.
     Roster,
 }
 
-/// A `<prefs/>` that cannot be understood.
+/// Why a `<prefs/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PreferencesError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
-    /// `default` is missing, or none of the three.
-    #[error("default is neither always nor never nor roster")]
+    /// `default` is missing or unknown.
+    #[error("default must be always, never or roster")]
     BadDefault,
-    /// A list is there twice.
+    /// A list occurs twice.
     #[error("{0} is given twice")]
     Repeated(&'static str),
-    /// An entry of a list is no address.
-    #[error("an entry of {0} is no address")]
+    /// A list entry is not a valid JID.
+    #[error("an entry of {0} is not a valid JID")]
     BadJid(&'static str),
 }
 
@@ -63,7 +63,7 @@ impl Preferences {
     /// The name of the element, in a request and in a result.
     pub const NAME: &'static str = "prefs";
 
-    /// Preferences without exceptions.
+    /// Creates preferences with empty lists.
     pub fn new(default: Policy) -> Self {
         Self {
             default,
@@ -72,7 +72,7 @@ impl Preferences {
         }
     }
 
-    /// The `<prefs/>` element; both lists are there, even if they are empty (§2.1).
+    /// Builds the `<prefs/>` element. It has both lists, even if they are empty (§2.1).
     pub fn to_element(&self) -> Element {
         Element::new(Self::NAME, ns::ARCHIVE)
             .with_attribute("default", self.default.as_str())
@@ -80,7 +80,7 @@ impl Preferences {
             .with_child(list("never", &self.never))
     }
 
-    /// Reads a `<prefs/>` element; a list that is missing is empty (§2.1.2, §2.1.3).
+    /// Parses a `<prefs/>` element; a list that is missing is empty (§2.1.2, §2.1.3).
     ///
     /// # Errors
     /// See [`PreferencesError`].
@@ -98,7 +98,7 @@ impl Preferences {
 }
 
 impl PreferencesError {
-    /// The condition of the answer (RFC 6120 §8.3.3).
+    /// The stanza error condition for the reply (RFC 6120 §8.3.3).
     pub fn condition(self) -> Condition {
         match self {
             Self::BadJid(_) => Condition::JidMalformed,

@@ -5,10 +5,10 @@ use crate::payload::result_set::{SetError, SetRequest};
 use crate::{Condition, Jid, date, ns};
 use rookery_xml::Element;
 
-/// A `<query/>` of type `set`: which messages of an archive are wanted.
+/// A `<query/>` of type `set`, which selects messages from an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// What the client recognises the results by (§4).
+    /// The client's id for matching results to this query (§4).
     pub query_id: Option<Box<str>>,
     /// A node of a pubsub service (§6.1.3).
     pub node: Option<Box<str>>,
@@ -26,37 +26,37 @@ pub struct Query {
     pub ids: Vec<Box<str>>,
     /// Whether messages of type `groupchat` are wanted (§4.1.4).
     pub include_groupchat: Option<bool>,
-    /// Which page of them (§4.3).
+    /// The requested page (§4.3).
     pub page: SetRequest,
-    /// Whether the page is sent from its end to its beginning (§4.3.4).
+    /// Whether the page is sent in reverse order (§4.3.4).
     pub flip: bool,
 }
 
 /// Why a query cannot be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
-    /// The form is not one that was filled in for this protocol (§4.1).
+    /// The form is not a submitted form of this protocol (§4.1).
     #[error("the form is not of type urn:xmpp:mam:2")]
     OtherForm,
-    /// The form has a field that nobody here knows (§4.1.5).
+    /// The form has an unknown field (§4.1.5).
     #[error("the field {0} is not known")]
     UnknownField(Box<str>),
-    /// A field is there twice, or has several values.
+    /// A field occurs twice, or has several values.
     #[error("the field {0} has more than one value")]
     Several(&'static str),
-    /// `with` is no address (§4.1.1).
-    #[error("the field with is no address")]
+    /// `with` is not a valid JID (§4.1.1).
+    #[error("the field 'with' is not a valid JID")]
     BadJid,
-    /// A time is not as XEP-0082 demands (§4.1.2).
-    #[error("the field {0} is no time")]
+    /// A time does not follow XEP-0082 (§4.1.2).
+    #[error("the field {0} is not a valid timestamp")]
     BadTime(&'static str),
     /// `include-groupchat` is neither true nor false.
-    #[error("the field include-groupchat is no boolean")]
+    #[error("the field include-groupchat is not a boolean")]
     BadBoolean,
-    /// The page that is asked for makes no sense.
+    /// The page request is invalid.
     #[error(transparent)]
     Page(#[from] SetError),
 }
@@ -73,7 +73,7 @@ impl Query {
     /// The name of the element.
     pub const NAME: &'static str = "query";
 
-    /// Reads a `<query/>` element.
+    /// Parses a `<query/>` element.
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -109,7 +109,7 @@ impl Query {
         Ok(())
     }
 
-    /// Reads a field: its name. One without a value was not filled in.
+    /// Parses a field and returns its name. A field without a value is treated as unset.
     fn read_field(&mut self, field: &Field) -> Result<&'static str, QueryError> {
         let time = |name| match single(field, name)? {
             Some(text) => date::parse(text).map(Some).ok_or(QueryError::BadTime(name)),
@@ -201,7 +201,7 @@ impl Query {
     }
 }
 
-/// The value of a field that has one at most; an empty one is none.
+/// Returns the value of a single-valued field. An empty value counts as none.
 fn single<'a>(field: &'a Field, name: &'static str) -> Result<Option<&'a str>, QueryError> {
     if field.values.len() > 1 {
         return Err(QueryError::Several(name));
@@ -209,7 +209,7 @@ fn single<'a>(field: &'a Field, name: &'static str) -> Result<Option<&'a str>, Q
     Ok(field.value().filter(|value| !value.is_empty()))
 }
 
-/// The answer to a `<query/>` of type `get`: a form with all fields that are known here (§4.1.5).
+/// Builds the reply to a `<query/>` of type `get`: a form with all supported fields (§4.1.5).
 pub fn form() -> Element {
     let field = |name, field_type| Field::new(name).with_type(field_type);
     let mut form = Form::of_kind(FormType::Form, ns::ARCHIVE)
@@ -220,7 +220,7 @@ pub fn form() -> Element {
         .with_field(field(AFTER_ID, FieldType::TextSingle))
         .with_field(field(INCLUDE_GROUPCHAT, FieldType::Boolean))
         .to_element();
-    // Any id may be named, although it is a list to choose from (XEP-0122 §3.2).
+    // An open list: any id is allowed, not only listed options (XEP-0122 §3.2).
     let open = Element::new("validate", ns::DATA_VALIDATION)
         .with_attribute("datatype", "xs:string")
         .with_child(Element::new("open", ns::DATA_VALIDATION));
@@ -234,7 +234,7 @@ pub fn form() -> Element {
 }
 
 impl QueryError {
-    /// The condition of the answer (§4.1.5; RFC 6120 §8.3.3).
+    /// The stanza error condition for the reply (§4.1.5; RFC 6120 §8.3.3).
     pub fn condition(&self) -> Condition {
         match self {
             Self::UnknownField(_) => Condition::FeatureNotImplemented,

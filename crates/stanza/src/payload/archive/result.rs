@@ -1,14 +1,14 @@
-//! Results of a query of an archive, and their end (XEP-0313 §4.2, §4.3).
+//! The `<result/>` and `<fin/>` elements of an archive query (XEP-0313 §4.2, §4.3).
 
 use crate::payload::forwarded::{Forwarded, ForwardedError};
 use crate::payload::result_set::{SetError, SetResult};
 use crate::{MessageType, Stanza, ns};
 use rookery_xml::{Element, escape_attribute};
 
-/// One message of an archive, as the client that asked for it gets it (§4.2).
+/// An archived message as sent to the querying client (§4.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryResult {
-    /// What the client gave as `queryid`.
+    /// The `queryid` of the client's query.
     pub query_id: Option<Box<str>>,
     /// The id of the message in the archive.
     pub id: Box<str>,
@@ -16,47 +16,47 @@ pub struct QueryResult {
     pub message: Forwarded,
 }
 
-/// The end of a query: the payload of its result (§4.3).
+/// The `<fin/>` element: the payload of a query's IQ result (§4.3).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Finish {
-    /// Nothing that matches is left beyond the page (§4.3.2).
+    /// There are no more matches beyond this page (§4.3.2).
     pub complete: bool,
-    /// What was sent may still change its order or content (§4.3.2).
+    /// The results may still change in order or content (§4.3.2).
     pub unstable: bool,
-    /// Which page it was.
+    /// The page that was sent.
     pub page: SetResult,
 }
 
-/// An element that is no result.
+/// Why a `<result/>` element is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum ResultError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
     /// It has no `id`.
     #[error("id is missing")]
     NoId,
-    /// It forwards nothing.
-    #[error("there is nothing forwarded in it")]
+    /// It has no `<forwarded/>` child.
+    #[error("the forwarded element is missing")]
     NothingForwarded,
-    /// What it forwards cannot be read.
+    /// Its `<forwarded/>` child is invalid.
     #[error(transparent)]
     Forwarded(#[from] ForwardedError),
 }
 
-/// An element that is no end of a query.
+/// Why a `<fin/>` element is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FinishError {
-    /// It is another element.
-    #[error("another element")]
+    /// The element has the wrong name or namespace.
+    #[error("unexpected element")]
     OtherElement,
-    /// It does not say which page it was.
+    /// It has no `<set/>` child.
     #[error("the set is missing")]
     NoSet,
     /// `complete` or `stable` is neither true nor false.
-    #[error("{0} is no boolean")]
+    #[error("{0} is not a boolean")]
     NotABoolean(&'static str),
-    /// What it says of its page cannot be read.
+    /// Its `<set/>` child is invalid.
     #[error(transparent)]
     Set(#[from] SetError),
 }
@@ -65,7 +65,7 @@ impl QueryResult {
     /// The name of the element.
     pub const NAME: &'static str = "result";
 
-    /// The message that carries it to the client; without addresses, which are for the caller.
+    /// Wraps the result in a message. The caller sets the addresses.
     pub fn to_message(&self) -> Stanza {
         let mut carrier = Stanza::message(MessageType::Normal);
         carrier.add_written(ns::ARCHIVE, Self::NAME, |out| self.write(out));
@@ -86,7 +86,7 @@ impl QueryResult {
         out.extend_from_slice(b"</result>");
     }
 
-    /// Reads a `<result/>` element.
+    /// Parses a `<result/>` element.
     ///
     /// # Errors
     /// See [`ResultError`].
@@ -121,7 +121,7 @@ impl Finish {
         fin.with_child(self.page.to_element())
     }
 
-    /// Reads a `<fin/>` element.
+    /// Parses a `<fin/>` element.
     ///
     /// # Errors
     /// See [`FinishError`].

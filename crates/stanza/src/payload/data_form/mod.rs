@@ -1,15 +1,15 @@
 //! XEP-0004: Data Forms, with the form types of XEP-0068.
 //!
-//! Tables of results (`<reported/>`, `<item/>`; XEP-0004 §3.4) are written, and not read.
+//! Result tables (`<reported/>`, `<item/>`; XEP-0004 §3.4) can be written but not parsed.
 
 use crate::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 use std::borrow::Cow;
 
-/// The field that says what kind of form this is (XEP-0068).
+/// The field that identifies a form's kind (XEP-0068).
 const FORM_TYPE: &str = "FORM_TYPE";
 
-/// A request has a data form that cannot be read.
+/// Error for a request with an invalid data form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected one data form with a valid type")]
 pub struct MalformedForm;
@@ -20,27 +20,27 @@ impl From<MalformedForm> for StanzaError {
     }
 }
 
-/// What a form is for (XEP-0004 §3.1).
+/// The type of a form (XEP-0004 §3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FormType {
-    /// To be filled in.
+    /// A form to fill in.
     Form,
-    /// Filled in.
+    /// A submitted form.
     Submit,
-    /// Not going to be filled in.
+    /// A cancelled form.
     Cancel,
-    /// Data given back, or just data.
+    /// A result, or generic data.
     Result,
 }
 
 /// The type of a field's data (XEP-0004 §3.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum FieldType {
-    /// One of two.
+    /// True or false.
     Boolean,
     /// Text to show, not to fill in.
     Fixed,
-    /// Not shown, given back as it is.
+    /// Not shown, and submitted unchanged.
     Hidden,
     /// Any number of addresses.
     JidMulti,
@@ -62,11 +62,11 @@ pub enum FieldType {
 /// A form (XEP-0004 §3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
-    /// What it is for.
+    /// The type of the form.
     pub form_type: FormType,
-    /// The name of the whole.
+    /// The form's title.
     pub title: Option<Cow<'static, str>>,
-    /// How to fill it in, by paragraphs.
+    /// Instructions for the user, one entry per paragraph.
     pub instructions: Vec<Cow<'static, str>>,
     /// The fields, in the order in which to show them.
     pub fields: Vec<Field>,
@@ -77,24 +77,24 @@ pub struct Form {
 pub struct Field {
     /// Its name in the form; only `fixed` fields may lack one.
     pub var: Option<Cow<'static, str>>,
-    /// The type of its data; `None` when not said, as is usual in forms that were filled in.
+    /// The type of its data; `None` if omitted, as is usual in submitted forms.
     pub field_type: Option<FieldType>,
-    /// Its name for people.
+    /// Human-readable name.
     pub label: Option<Cow<'static, str>>,
-    /// More about it for people.
+    /// Human-readable description.
     pub description: Option<Cow<'static, str>>,
     /// Whether it must be filled in.
     pub required: bool,
     /// Its values.
     pub values: Vec<Cow<'static, str>>,
-    /// What there is to choose from.
+    /// The options of a list field.
     pub options: Vec<FieldOption>,
 }
 
-/// One thing to choose in a list (XEP-0004 §3.2).
+/// An option of a list field (XEP-0004 §3.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldOption {
-    /// Its name for people.
+    /// Human-readable name.
     pub label: Option<Cow<'static, str>>,
     /// The value to send.
     pub value: Cow<'static, str>,
@@ -177,26 +177,26 @@ impl Form {
         Self::new(form_type).with_field(kind)
     }
 
-    /// With a title.
+    /// Sets the title.
     pub fn with_title(mut self, title: impl Into<Cow<'static, str>>) -> Self {
         self.title = Some(title.into());
         self
     }
 
-    /// With one more paragraph of instructions.
+    /// Adds a paragraph of instructions.
     pub fn with_instructions(mut self, instructions: impl Into<Cow<'static, str>>) -> Self {
         self.instructions.push(instructions.into());
         self
     }
 
-    /// With one more field.
+    /// Adds a field.
     pub fn with_field(mut self, field: Field) -> Self {
         self.fields.push(field);
         self
     }
 
-    /// The kind of the form: its `FORM_TYPE`. It counts only where it is hidden, except in a form that was
-    /// filled in (XEP-0068 §4.1, §4.3).
+    /// Returns the form's `FORM_TYPE`. The field counts only if it is hidden or the form is submitted (XEP-0068
+    /// §4.1, §4.3).
     pub fn kind(&self) -> Option<&str> {
         let field = self.field(FORM_TYPE)?;
         let counts =
@@ -232,8 +232,8 @@ impl Form {
         form
     }
 
-    /// Reads the form of a request, if it has one. A form that cannot be read must not pass for an absent one, since the request
-    /// would then run with defaults that its sender did not ask for.
+    /// Parses the form in a request, if it has one. An invalid form is an error, because ignoring it would run the
+    /// request with defaults that its sender did not ask for.
     ///
     /// # Errors
     /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
@@ -252,7 +252,7 @@ impl Form {
         }
     }
 
-    /// Reads an `<x/>` element. `None` when it is another element, or of no known type.
+    /// Parses an `<x/>` element. `None` when it is another element, or of no known type.
     pub fn parse(form: &Element) -> Option<Self> {
         if !form.is("x", ns::DATA_FORMS) {
             return None;
@@ -266,7 +266,7 @@ impl Form {
     }
 }
 
-/// A table of results (XEP-0004 §3.4) of a registered kind: the names of its columns with their labels, and the rows.
+/// Builds a result table (XEP-0004 §3.4) of a registered kind. `columns` holds the name and label of each column.
 pub fn table(
     kind: &'static str,
     title: &'static str,
@@ -297,25 +297,25 @@ impl Field {
         }
     }
 
-    /// With a type.
+    /// Sets the type.
     pub fn with_type(mut self, field_type: FieldType) -> Self {
         self.field_type = Some(field_type);
         self
     }
 
-    /// With a name for people.
+    /// Sets the human-readable name.
     pub fn with_label(mut self, label: impl Into<Cow<'static, str>>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// With one more value.
+    /// Adds a value.
     pub fn with_value(mut self, value: impl Into<Cow<'static, str>>) -> Self {
         self.values.push(value.into());
         self
     }
 
-    /// With more values.
+    /// Adds several values.
     pub fn with_values<Value: Into<Cow<'static, str>>>(
         mut self,
         values: impl IntoIterator<Item = Value>,
@@ -324,7 +324,7 @@ impl Field {
         self
     }
 
-    /// With one more thing to choose.
+    /// Adds an option.
     pub fn with_option(
         mut self,
         label: impl Into<Cow<'static, str>>,
@@ -337,7 +337,7 @@ impl Field {
         self
     }
 
-    /// As one that must be filled in.
+    /// Marks the field as required.
     pub fn required(mut self) -> Self {
         self.required = true;
         self

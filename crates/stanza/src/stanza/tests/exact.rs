@@ -1,14 +1,14 @@
-//! Payloads go out as they came in, byte for byte, unless they are written as few write.
+//! Payloads are forwarded byte for byte, unless they have unusual syntax.
 
 use super::*;
 
-/// Payloads that a careless hand would change.
+/// Payloads that careless reserialisation would change.
 const PAYLOADS: &[&str] = &[
     // White space, references, quotes, empty elements written both ways.
     "\n  <body>  a\t&amp;&quot;&apos;&gt;&#13; > \"' </body>\n  <a x=\"1\" y='2&#10;3'/><b></b><c/>\n",
     // Prefixes declared, used and redeclared inside.
     "<x:a xmlns:x='urn:1'><x:b xmlns:x='urn:2' x:c='d'><e xmlns=''/></x:b></x:a><f xmlns='urn:3'><g xml:lang='de'/></f>",
-    // An element that says again what its namespace is.
+    // An element that redeclares its namespace.
     "<body xmlns='jabber:client'>b</body>",
     // Beyond the first plane, combining characters, not in any normal form.
     "<body>\u{1f469}\u{200d}\u{1f4bb} e\u{301} \u{e9} \u{fb01} \u{5e9}\u{5c1}</body>",
@@ -28,7 +28,7 @@ fn payload_bytes_go_out_as_they_came_in() {
     }
 }
 
-/// What few write, and what most servers would make of it.
+/// Unusual syntax and its normalised form.
 const RARE: &[(&str, &str)] = &[
     ("<body>Gr&#252;&#xDF;e</body>", "<body>Grüße</body>"),
     (
@@ -46,7 +46,7 @@ const RARE: &[(&str, &str)] = &[
         "<e2e xmlns='urn:ietf:params:xml:ns:xmpp-e2e'>\n\nContent-type: Message/CPIM\n\n\
          From: Juliet Capulet &lt;im:juliet@example.com&gt;\n--next--\n\n</e2e>",
     ),
-    // Prefixes and declarations stay where they were: signatures count them.
+    // Prefixes and declarations stay in place, because signatures cover them.
     (
         "<x:a xmlns:x='urn:1' ><x:b xmlns:x='urn:2' x:c=\"d\"/><x:b/></x:a>",
         "<x:a xmlns:x='urn:1'><x:b xmlns:x='urn:2' x:c='d'/><x:b/></x:a>",

@@ -25,7 +25,7 @@ fn stanza_under(xml: &str, namespaces: &StreamNamespaces) -> Stanza {
     Stanza::parse(frame, namespaces, &Limits::default()).unwrap()
 }
 
-/// Why this is no stanza of an ordinary stream.
+/// The parse error for this input on an ordinary stream.
 fn refused(xml: &str) -> ParseError {
     let frame = Bytes::copy_from_slice(xml.as_bytes());
     Stanza::parse(frame, &ordinary(), &Limits::default()).unwrap_err()

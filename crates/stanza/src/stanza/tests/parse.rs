@@ -1,4 +1,4 @@
-//! What is read, and what is refused.
+//! Tests of accepted and rejected stanzas.
 
 use super::*;
 use crate::Condition;

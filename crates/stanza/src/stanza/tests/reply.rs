@@ -1,4 +1,4 @@
-//! Answers.
+//! Tests of result and error replies.
 
 use super::*;
 use crate::{Condition, StanzaError};
