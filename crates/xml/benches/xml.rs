@@ -1,4 +1,4 @@
-//! What the XML layer costs per stanza: boundaries, the strict check, the tree, and writing it.
+//! Per-stanza cost of the XML layer: framing, validation, tree building and writing.
 
 use std::hint::black_box;
 

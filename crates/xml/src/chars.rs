@@ -1,16 +1,16 @@
 //! Which characters XML 1.0 allows in text, and which begin markup.
 
-/// Whether every character of `text` may stand in an XML document (Char, production 2).
+/// Whether every character of `text` is allowed in an XML document (Char, production 2).
 ///
-/// [`Element`](crate::Element) replaces what may not; whoever writes text by other ways asks here.
+/// [`Element`](crate::Element) replaces illegal characters. Code that writes text directly must check it here.
 pub fn is_xml_text(text: &str) -> bool {
     has_controls_in_xml(text).is_some()
 }
 
-/// Whether there are control characters in `text`, which are tabs and line ends then; `None` if any
-/// character may not stand in an XML document.
+/// Whether `text` has control characters, which can only be tabs and line ends. `None` if it has a character that
+/// XML does not allow.
 pub(crate) fn has_controls_in_xml(text: &str) -> Option<bool> {
-    // No early exit: this way the compiler looks at many bytes at once.
+    // No early exit, so that the compiler can vectorise the loop.
     let (lowest, highest) = text
         .bytes()
         .fold((u8::MAX, 0), |(low, high), b| (b.min(low), b.max(high)));
@@ -45,14 +45,14 @@ pub(crate) fn trim_start(text: &str) -> &str {
     split_before(text, |b| !is_space(b)).1
 }
 
-/// What stands before the first byte that `stops` and what begins with it. All bytes that stop
-/// here are ASCII, or nothing else is passed over.
+/// Splits `text` before the first byte for which `stops` is true. To split at a character boundary, `stops` must
+/// match only ASCII bytes, or else all non-ASCII bytes.
 pub(crate) fn split_before(text: &str, stops: impl Fn(u8) -> bool) -> (&str, &str) {
     let at = text.bytes().position(stops).unwrap_or(text.len());
     text.split_at_checked(at).unwrap_or((text, ""))
 }
 
-/// Whether behind `<!` it begins `DOCTYPE`, `ENTITY`, `ELEMENT`, `ATTLIST` or `NOTATION`.
+/// Whether this byte after `<!` starts `DOCTYPE`, `ENTITY`, `ELEMENT`, `ATTLIST` or `NOTATION`.
 pub(crate) fn begins_declaration(b: u8) -> bool {
     matches!(b, b'D' | b'E' | b'A' | b'N')
 }

@@ -8,9 +8,9 @@ use crate::namespaces::{XMLNS_NAMESPACE, is_uri, no_uri_has};
 
 /// An element with its attributes, text and children.
 ///
-/// It always is something that can be written as well-formed XML: what XML forbids is replaced
-/// when it is put in (U+FFFD in text and values, `_` in names), and namespace declarations are no
-/// attributes; they are made when the element is written.
+/// It always serialises to well-formed XML. Illegal characters are replaced on insertion (U+FFFD in text and
+/// values, `_` in names). Namespace declarations are not attributes; they are generated when the element is
+/// written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Element {
     pub(crate) name: Cow<'static, str>,
@@ -27,7 +27,7 @@ pub(crate) struct Attribute {
     pub(crate) value: Cow<'static, str>,
 }
 
-/// What an element contains; texts are never empty and never side by side.
+/// A child of an element. Text nodes are never empty and never adjacent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Node {
     Element(Element),
@@ -68,7 +68,7 @@ impl Element {
         self.name == name && self.namespace == namespace
     }
 
-    /// The value of an attribute that has no namespace, as nearly all have none.
+    /// The value of an attribute without a namespace, which is the usual case.
     pub fn attribute(&self, name: &str) -> Option<&str> {
         self.attribute_ns(name, "")
     }
@@ -129,7 +129,7 @@ impl Element {
         Some(self.attributes.remove(at).value.into_owned())
     }
 
-    /// With an attribute that has no namespace.
+    /// Sets an attribute without a namespace.
     pub fn with_attribute(
         mut self,
         name: impl Into<Cow<'static, str>>,
@@ -139,7 +139,7 @@ impl Element {
         self
     }
 
-    /// With an attribute in a namespace.
+    /// Sets an attribute in a namespace.
     pub fn with_attribute_ns(
         mut self,
         name: impl Into<Cow<'static, str>>,
@@ -171,7 +171,7 @@ impl Element {
         })
     }
 
-    /// Keeps only the child elements that `keep` wants; text stays.
+    /// Keeps only the child elements for which `keep` returns true, and all text.
     pub fn retain_children(&mut self, mut keep: impl FnMut(&Element) -> bool) {
         let nodes = std::mem::take(&mut self.nodes);
         for node in nodes {
@@ -202,8 +202,7 @@ impl Element {
             .any(|n| matches!(n, Node::Text(text) if !crate::chars::is_blank(text)))
     }
 
-    /// With one namespace in place of another, at every element in it: what names the content namespace of
-    /// one kind of stream, for another kind.
+    /// Replaces a namespace throughout the tree, to convert between the content namespaces of two kinds of stream.
     #[must_use]
     pub fn with_namespace_replaced(mut self, before: &str, after: &'static str) -> Self {
         if self.namespace == before {
@@ -218,7 +217,7 @@ impl Element {
         self
     }
 
-    /// With text at its end.
+    /// Appends text and returns the element.
     pub fn with_text(mut self, text: impl AsRef<str>) -> Self {
         self.push_text(text);
         self
@@ -229,7 +228,7 @@ impl Element {
         self.push_legal_text(legal_text(Cow::Borrowed(text.as_ref())));
     }
 
-    /// With a child at its end.
+    /// Appends a child and returns the element.
     pub fn with_child(mut self, child: Element) -> Self {
         self.push(child);
         self
@@ -250,7 +249,7 @@ impl Element {
     }
 }
 
-/// `name`, or with everything replaced that cannot stand in a name.
+/// Replaces the characters that are illegal in a name.
 fn legal_name(name: Cow<'static, str>) -> Cow<'static, str> {
     if is_ncname(&name) {
         return name;
@@ -263,17 +262,17 @@ fn legal_name(name: Cow<'static, str>) -> Cow<'static, str> {
     Cow::Owned(replaced)
 }
 
-/// `namespace`, unless it is the one that nothing can have, and as a URI.
+/// Escapes a namespace as a URI. The reserved `xmlns` namespace becomes the empty one.
 fn legal_namespace(namespace: Cow<'static, str>) -> Cow<'static, str> {
     match namespace {
         _ if namespace == XMLNS_NAMESPACE => Cow::Borrowed(""),
-        // Constants of the program are URIs.
+        // Static strings are trusted to be URIs.
         Cow::Borrowed(_) => legal_text(namespace),
         Cow::Owned(_) => legal_uri(namespace),
     }
 }
 
-/// `uri`, or with everything escaped that cannot stand in one.
+/// Percent-encodes the characters that are illegal in a URI.
 pub(crate) fn legal_uri(uri: Cow<'_, str>) -> Cow<'_, str> {
     let uri = legal_text(uri);
     if is_uri(&uri) {
@@ -289,7 +288,7 @@ pub(crate) fn legal_uri(uri: Cow<'_, str>) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
-/// `text`, or with everything replaced that cannot stand in XML.
+/// Replaces the characters that are illegal in XML.
 fn legal_text(text: Cow<'_, str>) -> Cow<'_, str> {
     if is_xml_text(&text) {
         return text;

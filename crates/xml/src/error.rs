@@ -8,7 +8,7 @@ pub enum XmlError {
     /// Not well-formed XML 1.0 (RFC 6120 §11.3).
     #[error("not well-formed: {0}")]
     NotWellFormed(&'static str),
-    /// A comment, processing instruction, document type or entity of one's own (RFC 6120 §11.1).
+    /// A comment, processing instruction, document type or custom entity (RFC 6120 §11.1).
     #[error("restricted XML: {0}")]
     Restricted(&'static str),
     /// Bytes that are not UTF-8 (RFC 6120 §11.6).
@@ -23,7 +23,7 @@ pub enum XmlError {
     /// A declaration or use that Namespaces in XML forbids.
     #[error("bad namespace: {0}")]
     BadNamespace(&'static str),
-    /// A stream header that ends the stream at once: an empty-element tag.
+    /// The stream header is an empty-element tag, which would end the stream at once.
     #[error("an empty element in place of a stream header")]
     EmptyStream,
     /// Text other than white space between the first-level elements of a stream.

@@ -1,4 +1,4 @@
-//! Text and attribute values: escaping on the way out, references and normalisation on the way in.
+//! Text and attribute values: escaping for output, reference resolution and normalisation for input.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::error::XmlError;
 /// Appends `text` as character data. `>` is escaped too, so that `]]>` cannot arise, and a carriage
 /// return, which a receiver would turn into a line feed (XML 1.0 §2.11).
 ///
-/// Characters that XML does not allow are the caller's duty: [`is_xml_text`](crate::is_xml_text).
+/// The caller must check for illegal characters with [`is_xml_text`](crate::is_xml_text).
 pub fn escape_text(text: &str, out: &mut Vec<u8>) {
     escape(text, out, *b"&<>\r");
 }
@@ -18,15 +18,15 @@ pub fn escape_text(text: &str, out: &mut Vec<u8>) {
 /// Appends `value` as the inside of an attribute value in single quotes. White space other than
 /// the space is written as references, so that it survives normalisation (XML 1.0 §3.3.3).
 ///
-/// Characters that XML does not allow are the caller's duty: [`is_xml_text`](crate::is_xml_text).
+/// The caller must check for illegal characters with [`is_xml_text`](crate::is_xml_text).
 pub fn escape_attribute(value: &str, out: &mut Vec<u8>) {
     escape(value, out, *b"&<>'\t\n\r");
 }
 
-/// Copies `text`, in runs as long as possible, and replaces what is special.
+/// Copies `text` in runs that are as long as possible, and escapes the `special` bytes.
 fn escape<const N: usize>(text: &str, out: &mut Vec<u8>, special: [u8; N]) {
     let mut rest = text.as_bytes();
-    // Mostly nothing is. No early exit: this way the compiler looks at many bytes at once.
+    // Most text needs no escaping. No early exit, so that the compiler can vectorise the check.
     let is_special = |b| special.iter().fold(0, |found, s| found | u8::from(b == *s));
     if text.bytes().fold(0, |found, b| found | is_special(b)) != 0 {
         while let Some(at) = rest.iter().position(|b| special.contains(b)) {
@@ -41,7 +41,7 @@ fn escape<const N: usize>(text: &str, out: &mut Vec<u8>, special: [u8; N]) {
     out.extend_from_slice(rest);
 }
 
-/// What stands for a special character.
+/// The reference that escapes a special character.
 fn reference(special: u8) -> &'static [u8] {
     match special {
         b'&' => b"&amp;",
@@ -55,13 +55,13 @@ fn reference(special: u8) -> &'static [u8] {
     }
 }
 
-/// The character that the reference at the start of `text` stands for, and what follows it.
+/// Resolves the reference at the start of `text`, and returns its character and the remaining text.
 pub(crate) fn split_reference(text: &str) -> Result<(char, &str), XmlError> {
     let (name, after) = text
         .strip_prefix('&')
         .and_then(|text| text.split_once(';'))
         .ok_or(XmlError::NotWellFormed(
-            "ampersand that begins no reference",
+            "'&' that does not start a reference",
         ))?;
     Ok((resolve_reference(name)?, after))
 }
@@ -93,11 +93,11 @@ fn resolve_reference(name: &str) -> Result<char, XmlError> {
         .and_then(|digits| u32::from_str_radix(digits, radix).ok())
         .and_then(char::from_u32)
         .filter(|&c| is_xml_char(c))
-        .ok_or(XmlError::NotWellFormed("reference to no character"))
+        .ok_or(XmlError::NotWellFormed("invalid character reference"))
 }
 
-/// The value of an attribute as an application sees it (XML 1.0 §3.3.3): references resolved,
-/// literal white space turned into spaces. `raw` is what stands between the quotes.
+/// Normalises an attribute value (XML 1.0 §3.3.3): resolves references and turns literal white space into spaces.
+/// `raw` is the text between the quotes.
 pub(crate) fn attribute_value(raw: &str) -> Result<Cow<'_, str>, XmlError> {
     let special = |b| matches!(b, b'<' | b'&' | 0..0x20);
     if raw.bytes().fold(0, |found, b| found | u8::from(special(b))) == 0 {
@@ -114,7 +114,7 @@ pub(crate) fn attribute_value(raw: &str) -> Result<Cow<'_, str>, XmlError> {
             .strip_prefix('&')
             .and_then(|after| after.split_once(';'))
             .ok_or(XmlError::NotWellFormed(
-                "ampersand that begins no reference",
+                "'&' that does not start a reference",
             ))?;
         value.push(resolve_reference(name)?);
         rest = after;
@@ -138,7 +138,8 @@ fn push_literal(raw: &str, value: &mut String) -> Result<(), XmlError> {
     Ok(())
 }
 
-/// Whether `raw`, the inside of an attribute value, has no tabs and line ends, and no numeric references but for those.
+/// Whether a raw attribute value has no literal tabs or line ends, and numeric references only for those
+/// characters.
 pub(crate) fn is_usual_value(raw: &str) -> bool {
     let is_needed = |after: &str| ["9;", "10;", "13;"].iter().any(|it| after.starts_with(it));
     !raw.contains(['\t', '\n', '\r']) && raw.split("&#").skip(1).all(is_needed)
@@ -149,7 +150,7 @@ pub(crate) fn is_usual_reference(reference: &str) -> bool {
     !reference.starts_with("&#") || reference == "&#13;"
 }
 
-/// Character data with its line ends as an application sees them (XML 1.0 §2.11).
+/// Normalises the line ends in character data (XML 1.0 §2.11).
 pub(crate) fn line_ends(raw: &str) -> Cow<'_, str> {
     if memchr(b'\r', raw.as_bytes()).is_none() {
         return Cow::Borrowed(raw);
@@ -201,7 +202,7 @@ mod tests {
     fn references_name_one_xml_character() {
         assert_eq!(resolve_reference("#65"), Ok('A'));
         assert_eq!(resolve_reference("#x1F600"), Ok('\u{1F600}'));
-        let none = Err(XmlError::NotWellFormed("reference to no character"));
+        let none = Err(XmlError::NotWellFormed("invalid character reference"));
         for bad in [
             "#",
             "#x",

@@ -7,10 +7,9 @@ use crate::error::XmlError;
 use crate::limits::Limits;
 use crate::namespaces::StreamNamespaces;
 use crate::reader::{Reader, checked_text};
-use crate::tag::{Attributes, Tag, Written};
+use crate::tag::{Attributes, Tag, RawAttribute};
 
-/// The start tag of a stream's root element. Whether it is a good one is for others to judge
-/// (RFC 6120 §4.7, §4.8); here it is well-formed.
+/// The well-formed start tag of a stream's root element. The caller validates it against RFC 6120 §4.7 and §4.8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// Prefix of the root's name; empty for none.
@@ -21,18 +20,18 @@ pub struct Header {
     pub namespace: String,
     /// Attributes, without namespace declarations.
     pub attributes: Vec<HeaderAttribute>,
-    /// The declarations, which hold for every stanza of the stream.
+    /// The namespace declarations, which apply to every stanza of the stream.
     pub namespaces: StreamNamespaces,
 }
 
 /// An attribute of the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderAttribute {
-    /// Empty for none.
+    /// Namespace; empty for none.
     pub namespace: String,
     /// Local name.
     pub name: String,
-    /// References resolved, white space normalised.
+    /// The value, with references resolved and white space normalised.
     pub value: String,
 }
 
@@ -55,7 +54,7 @@ impl Header {
 /// to the `>` of the start tag.
 ///
 /// # Errors
-/// What is not well-formed, not UTF-8 (declared encodings count) or beyond the limits.
+/// Fails if the header is not well-formed, is not UTF-8, declares another encoding, or exceeds the limits.
 pub fn read_header(bytes: &[u8], limits: &Limits) -> Result<Header, XmlError> {
     let (text, has_controls) = checked_text(bytes, limits)?;
     let tag_text = match text
@@ -65,7 +64,7 @@ pub fn read_header(bytes: &[u8], limits: &Limits) -> Result<Header, XmlError> {
         Some(rest) => {
             let (declaration, rest) = rest
                 .split_once("?>")
-                .ok_or(XmlError::NotWellFormed("XML declaration without an end"))?;
+                .ok_or(XmlError::NotWellFormed("unterminated XML declaration"))?;
             check_declaration(declaration)?;
             trim_start(rest)
         }
@@ -79,7 +78,7 @@ pub fn read_header(bytes: &[u8], limits: &Limits) -> Result<Header, XmlError> {
     let mut tag = Tag::default();
     reader.advance(&mut tag)?;
     if reader.position() != tag_text.len() || tag_text.ends_with("/>") {
-        return Err(XmlError::NotWellFormed("stream header is no start tag"));
+        return Err(XmlError::NotWellFormed("stream header is not a start tag"));
     }
     Ok(Header {
         prefix: tag.prefix.to_owned(),
@@ -109,7 +108,7 @@ fn check_declaration(declaration: &str) -> Result<(), XmlError> {
     let mut expected = ["version", "encoding", "standalone"].into_iter();
     let mut has_version = false;
     for pseudo_attribute in Attributes::new(declaration, declaration.len(), true) {
-        let Written {
+        let RawAttribute {
             key,
             value: Cow::Borrowed(value),
             ..

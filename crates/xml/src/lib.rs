@@ -1,20 +1,19 @@
 //! XML for streams: resumable boundary scanner, strict reader, element tree and writer.
 //!
-//! XMPP speaks a restricted XML 1.0 (RFC 6120 §11) over a document that never ends. The work is
-//! split so that every byte is looked at as few times as possible:
+//! An XMPP stream is one endless document in a restricted XML 1.0 (RFC 6120 §11). The work is split so that every
+//! byte is read as few times as possible:
 //!
-//! 1. [`Scanner`] finds where the stream header, each stanza and the closing tag end, whatever
-//!    pieces the network delivers, and bounds what may be buffered while waiting for the end.
+//! 1. [`Scanner`] finds where the stream header, each stanza and the closing tag end, however the
+//!    network splits them, and limits the buffered bytes.
 //! 2. [`read_header`] reads the stream header; [`read_top`] checks one whole stanza strictly and
-//!    returns what routing needs, without building a tree; [`Element::parse`] checks just the same
+//!    returns what routing needs, without building a tree; [`Element::parse`] makes the same checks
 //!    and builds the tree.
 //! 3. [`Element::write`] writes a tree; it cannot write anything that is not well-formed.
 //!
-//! The crate does not know JIDs, stanzas or stream errors. Only well-formed and
-//! namespace-well-formed XML passes (RFC 6120 §11.3), by the rules that the parsers of clients know:
-//! bytes that pass are handed on, and a receiver would have to close its own stream over what is not.
-//! What is legal but rare is told by [`Top::is_unusual`], and written again by [`write_plainly`];
-//! what was stored when more names were allowed becomes readable by [`mend_names`].
+//! The crate does not know JIDs, stanzas or stream errors. It accepts only well-formed and namespace-well-formed
+//! XML (RFC 6120 §11.3), by the rules that client parsers apply: accepted bytes are forwarded, and anything else
+//! would make the recipient close its own stream. [`Top::is_unusual`] flags legal but rare syntax, and
+//! [`write_plainly`] normalises it. [`mend_names`] repairs XML that was stored when more names were allowed.
 
 mod chars;
 mod element;

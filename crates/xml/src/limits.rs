@@ -1,24 +1,25 @@
-//! What one stream may make the server hold and look at.
+//! Limits on the memory and parsing work that one stream can cause.
 
-/// The deepest nesting that is ever accepted: trees are written and dropped recursively.
-const DEEPEST: usize = 1024;
+/// Hard limit on nesting, because trees are written and dropped recursively.
+const MAX_DEPTH: usize = 1024;
 
-/// Limits on one stream's XML. Everything beyond is refused with an error of its own.
+/// Limits on one stream's XML. Each has its own error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(
     clippy::struct_field_names,
     reason = "each field is read far from this type"
 )]
 pub struct Limits {
-    /// Bytes of one stanza, and of the stream header. RFC 6120 §13.12 wants at least 10 000.
+    /// Maximum bytes of one stanza, and of the stream header. RFC 6120 §13.12 requires at least 10 000.
     pub max_stanza_bytes: usize,
-    /// Nested elements of one stanza, the stanza itself counted; 1024 is the most that has effect.
+    /// Maximum nesting depth, including the stanza itself. Values above 1024 act as 1024.
     pub max_depth: usize,
-    /// Attributes of one element, namespace declarations among them.
+    /// Maximum attributes of one element, including namespace declarations.
     pub max_attributes: usize,
-    /// Namespace bindings in scope at one place, those of the stream header among them.
+    /// Maximum namespace bindings in scope at once, including those of the stream header.
     pub max_namespaces: usize,
-    /// Bytes of one element or attribute name with its prefix; `usize::MAX` for what was accepted before, and stored.
+    /// Maximum bytes of an element or attribute name with its prefix. `usize::MAX` marks stored XML that was
+    /// already accepted.
     pub max_name_bytes: usize,
 }
 
@@ -35,8 +36,8 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// The nesting that is accepted: `max_depth`, but never more than recursion can bear.
+    /// The effective nesting limit: `max_depth`, capped to keep recursion safe.
     pub(crate) fn depth(&self) -> usize {
-        self.max_depth.min(DEEPEST)
+        self.max_depth.min(MAX_DEPTH)
     }
 }

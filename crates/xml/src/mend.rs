@@ -1,13 +1,14 @@
-//! XML that was accepted once and is refused today, for it is stored, and waits for somebody.
+//! Repairs stored XML that an earlier version accepted but the current rules reject.
 
 use crate::chars::{is_space, split_before};
 use crate::element::legal_uri;
 use crate::escape::escape_attribute;
 use crate::names::{is_name_char, is_name_start};
-use crate::tag::{Attributes, Written};
+use crate::tag::{Attributes, RawAttribute};
 
-/// `xml` with other names in the place of those that clients refuse: `<x😀/>` becomes `<x_x1F600_/>`. Namespaces become
-/// URIs. `None` if its tags cannot be told apart; everything else is for the readers to judge.
+/// Replaces names that clients reject (`<x😀/>` becomes `<x_x1F600_/>`) and escapes namespaces as URIs.
+///
+/// Returns `None` if the tags cannot be delimited. All other checks are left to the readers.
 pub fn mend_names(xml: &[u8]) -> Option<Vec<u8>> {
     let mut rest = std::str::from_utf8(xml).ok()?;
     let mut out = Vec::with_capacity(xml.len() + 64);
@@ -28,7 +29,7 @@ pub fn mend_names(xml: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Where the bracket is that ends the tag which begins here.
+/// Finds the `>` that ends the tag at the start of `markup`.
 fn end_of_tag(markup: &str) -> Option<usize> {
     let mut quote = None;
     markup.bytes().position(|b| {
@@ -41,7 +42,7 @@ fn end_of_tag(markup: &str) -> Option<usize> {
     })
 }
 
-/// Writes a tag without its closing bracket, which comes with the text behind it.
+/// Writes a tag without its closing `>`, which is copied with the following text.
 fn write_tag(tag: &str, out: &mut Vec<u8>) -> Option<()> {
     let (end, tag) = tag.strip_prefix('/').map_or(("", tag), |tag| ("/", tag));
     let (tag, empty) = tag.strip_suffix('/').map_or((tag, ""), |tag| (tag, "/"));
@@ -56,8 +57,8 @@ fn write_tag(tag: &str, out: &mut Vec<u8>) -> Option<()> {
     Some(())
 }
 
-fn write_attribute(attribute: Written<'_>, out: &mut Vec<u8>) {
-    let Written { key, value, .. } = attribute;
+fn write_attribute(attribute: RawAttribute<'_>, out: &mut Vec<u8>) {
+    let RawAttribute { key, value, .. } = attribute;
     let is_declaration = key == "xmlns" || key.starts_with("xmlns:");
     let value = if is_declaration {
         legal_uri(value)
@@ -71,7 +72,7 @@ fn write_attribute(attribute: Written<'_>, out: &mut Vec<u8>) {
     out.push(b'\'');
 }
 
-/// Each character beyond ASCII that may not stand where it does is written as its number.
+/// Writes a name, replacing each illegal non-ASCII character by its code point.
 fn write_name(name: &str, out: &mut Vec<u8>) {
     let mut begins = true;
     for c in name.chars() {

@@ -1,7 +1,7 @@
-//! What may be a name: what the fourth and the fifth edition of XML 1.0 both allow.
+//! XML name rules: the names that both the fourth and the fifth edition of XML 1.0 allow.
 //!
-//! The fifth edition allows nearly every character in a name. The parsers of many clients know the fourth one, and end
-//! the stream over anything else: a name that only the fifth allows would lock out whoever receives it.
+//! The fifth edition allows nearly every character in a name. Many client parsers implement the fourth and close
+//! the stream on anything else, so a name that only the fifth allows would lock its recipient out.
 
 /// Whether `name` is an NCName: a name without a colon (Namespaces in XML 1.0, production 4).
 pub(crate) fn is_ncname(name: &str) -> bool {
@@ -16,7 +16,7 @@ pub(crate) fn is_ncname(name: &str) -> bool {
     !name.is_ascii() && chars.next().is_some_and(is_name_start) && chars.all(is_name_char)
 }
 
-/// Splits a QName into its prefix (empty if it has none) and its local part; `None` if it is none.
+/// Splits a QName into its prefix (empty if it has none) and its local part; `None` if it is invalid.
 pub(crate) fn split_qname(name: &str) -> Option<(&str, &str)> {
     if is_ncname(name) {
         return Some(("", name));
@@ -35,7 +35,7 @@ const fn is_ascii_name_start(b: u8) -> bool {
 }
 
 fn is_ascii_name(b: u8) -> bool {
-    // Looked up: names are in every tag, and this is faster than comparing.
+    // Every tag has names, and a lookup table is faster than comparisons.
     #[expect(clippy::indexing_slicing, reason = "happens when this is compiled")]
     const IN_NAMES: [bool; 256] = {
         let mut table = [false; 256];
@@ -50,12 +50,12 @@ fn is_ascii_name(b: u8) -> bool {
     IN_NAMES.get(usize::from(b)).copied().unwrap_or_default()
 }
 
-/// What may begin an NCName: a letter or an underscore (fourth edition, production 5).
+/// Whether a character may begin an NCName: a letter or an underscore (fourth edition, production 5).
 pub(crate) fn is_name_start(c: char) -> bool {
     u8::try_from(c).is_ok_and(is_ascii_name_start) || is_in(&LETTERS, c)
 }
 
-/// What an NCName may have behind that (fourth edition, production 4).
+/// Whether a character may follow the first in an NCName (fourth edition, production 4).
 pub(crate) fn is_name_char(c: char) -> bool {
     u8::try_from(c).is_ok_and(is_ascii_name) || is_in(&LETTERS, c) || is_in(&OTHERS, c)
 }
@@ -139,8 +139,7 @@ mod tests {
     use super::*;
     use crate::Element;
 
-    /// Reads documents that a NUL ends each, and says `1` for each that is read whatever character the parser joins
-    /// namespaces and names with.
+    /// Reads NUL-terminated documents, and prints `1` for each that parses with every namespace separator.
     const EXPAT: &str = r#"
 import sys
 from xml.parsers.expat import ExpatError, ParserCreate

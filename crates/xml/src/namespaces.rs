@@ -1,4 +1,4 @@
-//! Namespaces in XML 1.0: which prefix means what at which place.
+//! Namespaces in XML 1.0: prefix bindings and their scopes.
 
 use std::borrow::Cow;
 
@@ -7,14 +7,13 @@ use smallvec::SmallVec;
 use crate::error::XmlError;
 use crate::limits::Limits;
 
-/// What the prefix `xml` always means.
+/// The namespace that is always bound to the prefix `xml`.
 pub const XML_NAMESPACE: &str = "http://www.w3.org/XML/1998/namespace";
 
-/// What the prefix `xmlns` always means.
+/// The namespace that is always bound to the prefix `xmlns`.
 pub(crate) const XMLNS_NAMESPACE: &str = "http://www.w3.org/2000/xmlns/";
 
-/// The namespaces that a stream header declared, kept for the life of the stream: the start of
-/// every stanza's scope. `default()` has none.
+/// The namespaces that a stream header declared, which are in scope for every stanza. `default()` has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StreamNamespaces {
     default: Box<str>,
@@ -26,10 +25,9 @@ pub struct StreamNamespaces {
 pub(crate) struct Scope<'a> {
     outer: &'a StreamNamespaces,
     bindings: SmallVec<[Binding<'a>; 4]>,
-    /// Prefixes that were used so far and are bound by the stream header, each once.
+    /// The distinct prefixes used so far that the stream header binds.
     pub(crate) borrowed: SmallVec<[&'a str; 2]>,
-    /// Whether an element inside the stanza took its default namespace from outside of itself and
-    /// its parents below the stanza's own element.
+    /// Whether a descendant inherits its default namespace from the stanza's own tag or from the stream header.
     pub(crate) inherits_default: bool,
 }
 
@@ -39,7 +37,7 @@ struct Binding<'a> {
     /// Empty for the default namespace.
     prefix: &'a str,
     namespace: Cow<'a, str>,
-    /// Of the element that declares it; 1 is the stanza itself.
+    /// Depth of the declaring element; 1 is the stanza itself.
     depth: usize,
 }
 
@@ -54,8 +52,7 @@ impl StreamNamespaces {
         }
     }
 
-    /// Binds a prefix beside what is bound already. For streams that have no header of their own;
-    /// the prefix is not checked.
+    /// Binds another prefix, without checking it. Used for streams that have no header.
     #[must_use]
     pub fn and_prefix(mut self, prefix: &str, namespace: &str) -> Self {
         let mut prefixes = self.prefixes.into_vec();
@@ -69,7 +66,7 @@ impl StreamNamespaces {
         &self.default
     }
 
-    /// What the header bound `prefix` to.
+    /// Returns the namespace that the header bound to `prefix`.
     pub fn namespace_of(&self, prefix: &str) -> Option<&str> {
         self.prefixes
             .iter()
@@ -85,7 +82,7 @@ impl StreamNamespaces {
     }
 }
 
-/// However short names have to be, a namespace may have so many bytes.
+/// Namespaces may have this many bytes even if `max_name_bytes` is lower.
 const NAMESPACE_BYTES: usize = 256;
 
 // === impl Scope ===
@@ -100,8 +97,8 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Adds a declaration made at `depth`; an empty prefix is the default namespace. That an element
-    /// declares a prefix once only is checked elsewhere.
+    /// Adds a declaration made at `depth`; an empty prefix is the default namespace. The caller checks for
+    /// duplicate declarations on one element.
     #[inline]
     pub(crate) fn declare(
         &mut self,
@@ -111,7 +108,7 @@ impl<'a> Scope<'a> {
         limits: &Limits,
     ) -> Result<(), XmlError> {
         check_declaration(prefix, &namespace)?;
-        // Each element that uses it has a copy of it.
+        // Limit the length, because each element in the namespace holds a copy.
         if namespace.len() > limits.max_name_bytes.max(NAMESPACE_BYTES) {
             return Err(XmlError::NameTooLong);
         }
@@ -126,7 +123,7 @@ impl<'a> Scope<'a> {
         Ok(())
     }
 
-    /// Forgets what was declared below `depth`.
+    /// Drops the declarations made deeper than `depth`.
     pub(crate) fn leave(&mut self, depth: usize) {
         while self
             .bindings
@@ -137,8 +134,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// What a prefix used at `depth` is bound to; an empty one asks for the default namespace,
-    /// which is always bound, be it to nothing.
+    /// Resolves a prefix used at `depth`. The empty prefix resolves to the default namespace, which may be empty.
     #[inline]
     pub(crate) fn resolve(
         &mut self,
@@ -161,7 +157,7 @@ impl<'a> Scope<'a> {
             "xml" => XML_NAMESPACE,
             "xmlns" => {
                 return Err(XmlError::BadNamespace(
-                    "the prefix xmlns is for declarations",
+                    "the prefix xmlns is only for declarations",
                 ));
             }
             _ => {
@@ -177,7 +173,7 @@ impl<'a> Scope<'a> {
         }))
     }
 
-    /// The default namespace where the scope stands now.
+    /// The current default namespace.
     pub(crate) fn default_namespace(&self) -> &str {
         let inner = self
             .bindings
@@ -189,7 +185,7 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// What is declared now, as the start of every stanza's scope.
+    /// Converts the current declarations into the outer scope for every stanza.
     pub(crate) fn into_stream(self) -> StreamNamespaces {
         let mut default = Box::default();
         let mut prefixes = Vec::new();
@@ -217,15 +213,15 @@ fn check_declaration(prefix: &str, namespace: &str) -> Result<(), XmlError> {
         (_, XML_NAMESPACE) => Err(XmlError::BadNamespace("the xml namespace is reserved")),
         (_, XMLNS_NAMESPACE) => Err(XmlError::BadNamespace("the xmlns namespace is reserved")),
         (_, "") => Err(XmlError::BadNamespace("a prefix cannot be undeclared")),
-        _ if !is_uri(namespace) => Err(XmlError::BadNamespace("a namespace is a URI")),
+        _ if !is_uri(namespace) => Err(XmlError::BadNamespace("a namespace must be a URI")),
         _ => Ok(()),
     }
 }
 
-/// Whether it may be a URI, or an IRI. Parsers that join a namespace and a name with a character that no URI has, as
-/// ElementTree does with `}`, end the stream over a namespace that has it.
+/// Whether a namespace has only characters of a URI or IRI. Some parsers join namespace and name with a non-URI
+/// character (ElementTree uses `}`), and close the stream if a namespace contains it.
 pub(crate) fn is_uri(namespace: &str) -> bool {
-    // Sixteen bytes are looked at at once, the last ones maybe twice.
+    // Check sixteen bytes at a time. The last chunk may overlap the one before.
     let is_part = |some: &[u8; 16]| some.iter().fold(0, |found, &b| found | no_uri_has(b)) == 0;
     let bytes = namespace.as_bytes();
     match bytes.last_chunk() {
@@ -234,8 +230,8 @@ pub(crate) fn is_uri(namespace: &str) -> bool {
     }
 }
 
-/// 1 for a byte that no URI has (RFC 3986 §2), and 0 for others; those beyond ASCII may be of an IRI. It is a number so
-/// that the compiler can look at many bytes at once.
+/// Returns 1 for a byte that is illegal in a URI (RFC 3986 §2), else 0. Non-ASCII bytes pass, as in an IRI. The
+/// result is a number so that callers can be vectorised.
 pub(crate) fn no_uri_has(b: u8) -> u8 {
     let others = b"\"<>\\^`{|}\x7F".iter();
     others.fold(u8::from(b <= b' '), |found, &it| found | u8::from(b == it))

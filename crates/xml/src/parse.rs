@@ -1,4 +1,4 @@
-//! Reading an element tree from XML.
+//! Parses XML into an element tree.
 
 use std::borrow::Cow;
 
@@ -12,8 +12,10 @@ use crate::reader::{Reader, Token};
 use crate::tag::Tag;
 
 impl Element {
-    /// Reads exactly one element. Where the limits have none for names, it was accepted before, maybe by an earlier
-    /// version: names that are refused today are replaced then, as [`mend_names`] does.
+    /// Parses exactly one element.
+    ///
+    /// If names are unlimited, the XML was accepted before, possibly by an earlier version. Names that are now
+    /// illegal are then replaced with [`mend_names`].
     ///
     /// # Errors
     /// As [`read_top`](crate::read_top).
@@ -31,8 +33,7 @@ impl Element {
         }
     }
 
-    /// Reads exactly one element from text that stands alone: no namespace comes from outside,
-    /// and the default limits hold.
+    /// Parses exactly one standalone element, with no outer namespaces and the default limits.
     ///
     /// # Errors
     /// As [`read_top`](crate::read_top).
@@ -89,7 +90,7 @@ fn element(tag: &mut Tag<'_>) -> Element {
     element
 }
 
-/// An empty one costs nothing.
+/// Converts to an owned string, without allocating for an empty one.
 fn owned(text: Cow<'_, str>) -> Cow<'static, str> {
     if text.is_empty() {
         Cow::Borrowed("")

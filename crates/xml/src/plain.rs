@@ -1,4 +1,4 @@
-//! Writing XML again as most servers write it.
+//! Normalises XML to the syntax that most servers write.
 
 use crate::error::XmlError;
 use crate::escape::{escape_attribute, escape_text, line_ends};
@@ -7,9 +7,10 @@ use crate::namespaces::StreamNamespaces;
 use crate::reader::{Reader, Token};
 use crate::tag::Tag;
 
-/// Writes one element again without what is legal but rare, which the parsers of some clients do not understand: CDATA
-/// sections, needless references, carriage returns in text, white space in tags other than a space before each attribute,
-/// and the declaration of the prefix `xml`.
+/// Rewrites one element without the legal but rare syntax that some client parsers reject.
+///
+/// That is: CDATA sections, needless references, carriage returns in text, white space in tags other than a space
+/// before each attribute, and the declaration of the prefix `xml`.
 ///
 /// The canonical form of the element stays the same: names keep their prefixes, and declarations their places.
 ///
@@ -25,7 +26,7 @@ pub fn write_plainly(
     let mut tag = Tag::default();
     // Names of the elements that are open.
     let mut open = Vec::new();
-    // The last start tag still lacks its bracket: nothing has come behind it yet.
+    // The last start tag still lacks its `>`, because it may turn out to be empty.
     let mut is_empty = false;
     loop {
         let token = reader.advance(&mut tag)?;
@@ -56,7 +57,7 @@ pub fn write_plainly(
     }
 }
 
-/// A start tag up to its bracket.
+/// Writes a start tag without its closing `>`.
 fn write_start(tag: &Tag<'_>, out: &mut Vec<u8>) {
     out.push(b'<');
     write_name(tag.prefix, tag.name, out);

@@ -1,11 +1,11 @@
-//! The strict reader: quick-xml finds the pieces, this refuses what it lets through.
+//! The strict reader: quick-xml tokenises, and this module adds the checks that it omits.
 //!
-//! quick-xml checks that end tags match and that references and markup come to an end. It does not check
+//! quick-xml checks that end tags match and that references and markup are terminated. It does not check
 //! characters, names, attributes, `]]>`, what references mean, namespaces, or that the document is
 //! complete: all of that happens here and in [`Tag`].
 
 use memchr::{memchr, memmem};
-use quick_xml::Reader as Pieces;
+use quick_xml::Reader as Tokenizer;
 use quick_xml::errors::{Error, IllFormedError};
 use quick_xml::events::{BytesStart, Event};
 
@@ -19,20 +19,20 @@ use crate::tag::{Attributes, Tag};
 /// Reads exactly one element, token by token.
 pub(crate) struct Reader<'a> {
     text: &'a str,
-    pieces: Pieces<&'a [u8]>,
+    pieces: Tokenizer<&'a [u8]>,
     limits: Limits,
     /// There are tabs or line ends in the text.
     has_controls: bool,
-    /// Elements that are open.
+    /// Number of open elements.
     depth: usize,
     /// Where the last token began, and the next one begins.
     start: usize,
     position: usize,
-    /// The element has come to its end.
+    /// The top-level element has ended.
     complete: bool,
-    /// The last start tag was that of an empty element; its end is still to be told.
+    /// The last start tag was that of an empty element, so the next token is its end.
     ends_at_once: bool,
-    /// Some of what was read is written as few do: see [`write_plainly`](crate::write_plainly).
+    /// The input so far has unusual syntax: see [`write_plainly`](crate::write_plainly).
     pub(crate) is_unusual: bool,
     pub(crate) scope: Scope<'a>,
 }
@@ -46,14 +46,14 @@ pub(crate) enum Token<'a> {
     End,
     /// Character data as written: line ends are not normalised.
     Text(&'a str),
-    /// What a reference stands for.
+    /// The character of a resolved reference.
     Character(char),
-    /// All is read, and it was complete.
+    /// The end of the input, after a complete element.
     Eof,
 }
 
 impl<'a> Reader<'a> {
-    /// Checks size, encoding and characters of the whole, and stands before its first token.
+    /// Checks the size, encoding and characters of the input, and creates a reader at its start.
     #[inline]
     pub(crate) fn new(
         bytes: &'a [u8],
@@ -74,11 +74,11 @@ impl<'a> Reader<'a> {
     ) -> Result<Self, XmlError> {
         // quick-xml would skip a byte order mark, which is text here (RFC 6120 §11.6).
         if !text.starts_with('<') {
-            return Err(XmlError::NotWellFormed("no tag"));
+            return Err(XmlError::NotWellFormed("expected a tag"));
         }
         Ok(Self {
             text,
-            pieces: Pieces::from_str(text),
+            pieces: Tokenizer::from_str(text),
             limits: *limits,
             has_controls,
             depth: 0,
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
                 Ok(self.close())
             }
             Event::Eof if self.complete => Ok(Token::Eof),
-            Event::Eof => Err(XmlError::NotWellFormed("element without an end")),
+            Event::Eof => Err(XmlError::NotWellFormed("unclosed element")),
             Event::Comment(_) => Err(XmlError::Restricted("comment")),
             Event::PI(_) | Event::Decl(_) => Err(XmlError::Restricted("processing instruction")),
             Event::DocType(_) => Err(XmlError::Restricted("document type")),
@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
         if self.depth > self.limits.depth() {
             return Err(XmlError::TooDeep);
         }
-        // What stands between the brackets, taken from the text, which lives longer than the event.
+        // Slice the tag from the input, which outlives the event.
         let begin = self.start + 1;
         let end = begin + found.len();
         let (name, rest) = self
@@ -182,8 +182,7 @@ impl<'a> Reader<'a> {
         Ok(Token::Start)
     }
 
-    /// The end of the innermost element. quick-xml has seen to it that there is one, and that an end tag
-    /// names it.
+    /// Closes the innermost element. quick-xml has checked that one is open and that the end tag matches.
     fn close(&mut self) -> Token<'a> {
         self.depth = self.depth.saturating_sub(1);
         self.scope.leave(self.depth);
@@ -201,7 +200,7 @@ fn text(piece: &str) -> Result<Token<'_>, XmlError> {
     Ok(Token::Text(piece))
 }
 
-/// What quick-xml itself refuses at `rest`: an attempt at what is restricted, or XML that is not well-formed.
+/// Maps a quick-xml error at `rest` to restricted XML or XML that is not well-formed.
 fn refusal(error: &Error, rest: &str) -> XmlError {
     let markup = rest.as_bytes().strip_prefix(b"<!");
     if let Some(&[b'-', b'-', ..]) = markup {
@@ -214,16 +213,16 @@ fn refusal(error: &Error, rest: &str) -> XmlError {
         return XmlError::Restricted("document type");
     }
     XmlError::NotWellFormed(match error {
-        Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => "end tag of another element",
+        Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => "mismatched end tag",
         Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => "end tag without a start tag",
-        Error::IllFormed(IllFormedError::UnclosedReference) => "ampersand that begins no reference",
-        Error::Syntax(_) => "markup without an end",
+        Error::IllFormed(IllFormedError::UnclosedReference) => "'&' that does not start a reference",
+        Error::Syntax(_) => "unterminated markup",
         _ => "illegal markup",
     })
 }
 
-/// Bytes of bearable number which are UTF-8 and hold only characters that XML allows; and whether there
-/// are tabs or line ends among them.
+/// Checks that the input is within the size limit, is UTF-8 and has only legal XML characters. Also returns whether
+/// it has tabs or line ends.
 pub(crate) fn checked_text<'a>(
     bytes: &'a [u8],
     limits: &Limits,

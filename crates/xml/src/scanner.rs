@@ -1,10 +1,9 @@
 //! Finds where the stream header, each stanza and the end of the stream end, without parsing them.
 //!
-//! The scanner sees each byte once, however the network cuts the stream into pieces. It follows
-//! just enough of the grammar (tags, quotes, CDATA) to find boundaries that are right for
-//! well-formed XML. Where its view and the strict readers' differ, the XML is not well-formed, and
-//! they refuse the frame. What is forbidden in every place (comments, processing instructions,
-//! document types) and what would grow without bound is refused here, while it arrives.
+//! The scanner reads each byte once, however the network splits the stream. It follows just enough of the grammar
+//! (tags, quotes, CDATA) to find the boundaries of well-formed XML. If it disagrees with the strict readers, the
+//! XML is not well-formed and they reject the frame. Constructs that are forbidden everywhere (comments, processing
+//! instructions, document types) and input that would grow without bound are rejected here, as they arrive.
 
 use memchr::{memchr, memchr2, memchr3};
 use smallvec::SmallVec;
@@ -14,28 +13,28 @@ use crate::error::XmlError;
 use crate::limits::Limits;
 use crate::names::may_begin_name;
 
-/// What stands, complete, at the start of the buffer.
+/// A complete frame at the start of the buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// The XML declaration, if there is one, and the start tag of the stream. It comes once, unless
-    /// the peer begins a stream inside of the stream.
+    /// The XML declaration, if there is one, and the start tag of the stream. It occurs once, unless the peer opens
+    /// a stream inside the stream.
     Header {
-        /// Its bytes.
+        /// Length in bytes.
         len: usize,
     },
     /// One first-level element.
     Stanza {
-        /// Its bytes.
+        /// Length in bytes.
         len: usize,
     },
     /// White space between first-level elements, or before the header; there may be more to come.
     Whitespace {
-        /// Its bytes.
+        /// Length in bytes.
         len: usize,
     },
     /// The end tag of the stream.
     End {
-        /// Its bytes.
+        /// Length in bytes.
         len: usize,
     },
 }
@@ -46,9 +45,9 @@ pub struct Scanner {
     limits: Limits,
     phase: Phase,
     state: State,
-    /// Bytes of the buffer that were looked at; the frame under construction begins at 0.
+    /// Number of buffer bytes scanned. The current frame begins at 0.
     position: usize,
-    /// The names of the elements that are open inside the frame, as places in the buffer.
+    /// The names of the open elements in the frame, as spans of the buffer.
     open: SmallVec<[Span; 4]>,
     /// Where the tag that is being read begins.
     tag_start: usize,
@@ -56,14 +55,14 @@ pub struct Scanner {
     root: SmallVec<[u8; 24]>,
 }
 
-/// A piece of the frame under construction.
+/// A byte range of the current frame.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     start: usize,
     end: usize,
 }
 
-/// How far the stream is.
+/// The phase of the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Header,
@@ -71,7 +70,7 @@ enum Phase {
     Closed,
 }
 
-/// Where in the grammar the scanner stands.
+/// The scanner's position in the grammar.
 #[derive(Clone, Copy, Debug)]
 enum State {
     /// Outside of markup.
@@ -87,7 +86,7 @@ enum State {
     /// After `<!`, and after `<!-`.
     Bang,
     Dash,
-    /// Still to be spelled: the rest of `<![CDATA[` or of `<?xml `.
+    /// The remaining expected bytes of `<![CDATA[` or of `<?xml `.
     Section(&'static [u8]),
     Declaration(&'static [u8]),
     /// In a CDATA section.
@@ -120,24 +119,22 @@ impl Scanner {
         self.open = SmallVec::new();
     }
 
-    /// The limits that hold at present.
+    /// The current limits.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Other limits from here on, as when a peer has proved who it is.
+    /// Changes the limits, for example after the peer has authenticated.
     pub fn set_limits(&mut self, limits: &Limits) {
         self.limits = *limits;
     }
 
-    /// Looks for the next frame in `buffered`, which is all that has arrived and was not yet
-    /// removed. The caller removes the bytes of a frame before the next call. `None` means that
-    /// more bytes are needed.
+    /// Looks for the next frame in `buffered`, which holds all unconsumed input. The caller removes the bytes of a
+    /// frame before the next call. `None` means that more bytes are needed.
     ///
     /// # Errors
-    /// What no frame can begin with, restricted XML, or a frame beyond the limits. The stream is
-    /// lost then; the scanner is not to be used again before [`restart`](Self::restart) or
-    /// [`abandon_frame`](Self::abandon_frame).
+    /// Fails on an invalid start of a frame, restricted XML, or a frame that exceeds the limits. Do not use the
+    /// scanner again before [`restart`](Self::restart) or [`abandon_frame`](Self::abandon_frame).
     pub fn scan(&mut self, buffered: &[u8]) -> Result<Option<Frame>, XmlError> {
         if self.position == 0 {
             let len = buffered.iter().take_while(|&&b| is_space(b)).count();
@@ -145,8 +142,7 @@ impl Scanner {
                 return Ok(Some(Frame::Whitespace { len }));
             }
         }
-        // Never looking further than a frame may reach makes the outcome independent of how the
-        // bytes were cut.
+        // Never scan past the maximum frame size, so that the outcome does not depend on how the input was split.
         let window = buffered
             .get(..self.limits.max_stanza_bytes)
             .unwrap_or(buffered);
@@ -166,7 +162,7 @@ impl Scanner {
         }
     }
 
-    /// Consumes one meaningful byte, or a run of bytes that mean nothing here.
+    /// Consumes one significant byte, or a run of bytes that do not affect framing.
     fn step(&mut self, next: u8, rest: &[u8], window: &[u8]) -> Result<Option<Frame>, XmlError> {
         match self.state {
             State::Text => self.text(next, rest)?,
@@ -188,7 +184,7 @@ impl Scanner {
             },
             State::Bang => self.bang(next)?,
             State::Dash if next == b'-' => return Err(XmlError::Restricted("comment")),
-            State::Dash => return Err(XmlError::NotWellFormed("'<!-' that begins no comment")),
+            State::Dash => return Err(XmlError::NotWellFormed("'<!-' that does not start a comment")),
             State::Section(expected) => self.section(next, expected)?,
             State::Declaration(expected) => self.declaration(next, expected, rest, window)?,
             State::CData => {
@@ -201,7 +197,7 @@ impl Scanner {
         Ok(None)
     }
 
-    /// Moves behind the byte found, or to the end of what there is, and returns that byte.
+    /// Advances past the byte found and returns it, or advances to the end of the input.
     fn skip_to(&mut self, found: Option<usize>, rest: &[u8]) -> Option<u8> {
         self.position += found.map_or(rest.len(), |at| at + 1);
         found.and_then(|at| rest.get(at)).copied()
@@ -211,7 +207,7 @@ impl Scanner {
         window.get(..self.position).unwrap_or(window)
     }
 
-    /// Outside of markup: anything inside of an element, almost nothing between elements.
+    /// Scans text. Any is allowed inside an element, but only white space between elements.
     fn text(&mut self, next: u8, rest: &[u8]) -> Result<(), XmlError> {
         if !self.open.is_empty() {
             if self.skip_to(memchr(b'<', rest), rest).is_some() {
@@ -225,7 +221,7 @@ impl Scanner {
             // Between the XML declaration and the header.
             _ if is_space(next) => {}
             (0x00 | 0xFE | 0xFF, Phase::Header) => return Err(XmlError::UnsupportedEncoding),
-            // A byte order mark is but a zero-width no-break space (RFC 6120 §11.6), hence text.
+            // A byte order mark counts as a zero-width no-break space (RFC 6120 §11.6), and so as text.
             (_, Phase::Header) => {
                 return Err(XmlError::NotWellFormed("text before the stream header"));
             }
@@ -240,7 +236,7 @@ impl Scanner {
         self.state = State::Markup;
     }
 
-    /// The byte after `<` says which markup it is.
+    /// Dispatches on the byte after `<`.
     fn markup(&mut self, next: u8) -> Result<(), XmlError> {
         self.position += 1;
         self.state = match next {
@@ -253,7 +249,7 @@ impl Scanner {
             b'/' if self.phase == Phase::Open => State::EndTag,
             0x00 if self.phase == Phase::Header => return Err(XmlError::UnsupportedEncoding),
             _ if !may_begin_name(next) => {
-                return Err(XmlError::NotWellFormed("'<' that begins no tag"));
+                return Err(XmlError::NotWellFormed("'<' that does not start a tag"));
             }
             _ if self.open.len() >= self.limits.depth() => return Err(XmlError::TooDeep),
             _ => State::StartTag,
@@ -261,15 +257,15 @@ impl Scanner {
         Ok(())
     }
 
-    /// The byte after `<!`: a comment and what declares something are restricted (RFC 6120 §11.1), a CDATA section
-    /// may follow, and anything else is nothing that XML knows (§11.3).
+    /// Dispatches on the byte after `<!`. Comments and declarations are restricted (RFC 6120 §11.1), CDATA is
+    /// allowed, and anything else is not well-formed (§11.3).
     fn bang(&mut self, next: u8) -> Result<(), XmlError> {
         self.position += 1;
         self.state = match next {
             b'[' => State::Section(b"CDATA["),
             b'-' => State::Dash,
             _ if begins_declaration(next) => return Err(XmlError::Restricted("document type")),
-            _ => return Err(XmlError::NotWellFormed("'<!' that begins nothing")),
+            _ => return Err(XmlError::NotWellFormed("invalid markup after '<!'")),
         };
         Ok(())
     }
@@ -288,7 +284,7 @@ impl Scanner {
             }
             _ => {
                 return Err(XmlError::NotWellFormed(
-                    "'<![' that begins no CDATA section",
+                    "'<![' that does not start a CDATA section",
                 ));
             }
         };
@@ -321,7 +317,7 @@ impl Scanner {
         Ok(())
     }
 
-    /// Behind the `>` of a start tag.
+    /// Handles the `>` of a start tag.
     fn start_tag_end(&mut self, window: &[u8]) -> Result<Option<Frame>, XmlError> {
         let len = self.position;
         let is_empty = self.looked_at(window).ends_with(b"/>");
@@ -336,7 +332,7 @@ impl Scanner {
             return Ok(Some(Frame::Header { len }));
         }
         if !is_empty {
-            // A second header never ends: it would hold up everything that follows.
+            // Report a second header now. Its element never ends, so it would block all that follows.
             if self.open.is_empty() && name.of(window) == self.root.as_slice() {
                 return Ok(Some(Frame::Header { len }));
             }
@@ -345,31 +341,31 @@ impl Scanner {
         Ok(self.open.is_empty().then_some(Frame::Stanza { len }))
     }
 
-    /// Behind the `>` of an end tag, which has to be that of the element that was opened last: seen here,
-    /// and not only once the frame is complete, it is answered while the peer still listens.
+    /// Handles the `>` of an end tag, which must match the innermost open element. Checking here, before the frame
+    /// is complete, reports a mismatch while the peer is still connected.
     fn end_tag_end(&mut self, window: &[u8]) -> Result<Option<Frame>, XmlError> {
         let len = self.position;
         self.state = State::Text;
         let name = self.name_at(window, self.tag_start + 2)?;
         let Some(opened) = self.open.pop() else {
             if name.of(window) != self.root.as_slice() {
-                return Err(XmlError::NotWellFormed("end tag of another element"));
+                return Err(XmlError::NotWellFormed("mismatched end tag"));
             }
             self.phase = Phase::Closed;
             return Ok(Some(Frame::End { len }));
         };
         if name.of(window) != opened.of(window) {
-            return Err(XmlError::NotWellFormed("end tag of another element"));
+            return Err(XmlError::NotWellFormed("mismatched end tag"));
         }
         if self.open.is_empty() {
-            // An unusually deep stanza leaves no memory behind.
+            // Free the memory that an unusually deep stanza allocated.
             self.open = SmallVec::new();
             return Ok(Some(Frame::Stanza { len }));
         }
         Ok(None)
     }
 
-    /// The name that begins at `start`, in the tag that has just come to its end.
+    /// Returns the span of the name at `start` in the tag that just ended.
     fn name_at(&self, window: &[u8], start: usize) -> Result<Span, XmlError> {
         let tag = window.get(start..self.position).unwrap_or_default();
         let ends = |&b: &u8| is_space(b) || matches!(b, b'>' | b'/');

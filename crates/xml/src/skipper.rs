@@ -32,7 +32,7 @@ enum State {
 }
 
 impl Skipper {
-    /// Consumes `bytes`. Returns how many of them belong to the element if it ends there, and `None` if all do and more follow.
+    /// Consumes `bytes`. If the element ends in them, returns how many belong to it; otherwise returns `None`.
     ///
     /// # Errors
     /// Restricted XML (RFC 6120 §11.1), or an end tag without a start tag.
@@ -62,7 +62,7 @@ impl Skipper {
             },
             (State::Quoted(quote), _) if byte == quote => State::StartTag { after_slash: false },
             (State::EndTag, b'>') => {
-                let unopened = XmlError::NotWellFormed("end tag of another element");
+                let unopened = XmlError::NotWellFormed("mismatched end tag");
                 self.depth = self.depth.checked_sub(1).ok_or(unopened)?;
                 State::Text
             }

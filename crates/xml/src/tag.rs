@@ -1,4 +1,4 @@
-//! One start tag, strictly: its name, its attributes, its namespace declarations.
+//! Strict parsing of a start tag: its name, attributes and namespace declarations.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -15,18 +15,18 @@ use crate::namespaces::Scope;
 use crate::top::{Declaration, TopAttribute};
 
 /// Up to this many attributes are compared pair by pair, more are sorted first.
-const FEW: usize = 16;
+const MAX_PAIRWISE_NAMES: usize = 16;
 
 /// A start tag that has been checked, with its names resolved.
 #[derive(Debug, Default)]
 pub(crate) struct Tag<'a> {
-    /// Empty if the name has none.
+    /// Empty if the name has no prefix.
     pub(crate) prefix: &'a str,
     pub(crate) name: &'a str,
     pub(crate) namespace: Cow<'a, str>,
     pub(crate) attributes: SmallVec<[TopAttribute<'a>; 5]>,
     pub(crate) declarations: SmallVec<[Declaration<'a>; 2]>,
-    /// It is written as few do: see [`write_plainly`](crate::write_plainly).
+    /// The tag has unusual syntax: see [`write_plainly`](crate::write_plainly).
     pub(crate) is_unusual: bool,
 }
 
@@ -42,11 +42,11 @@ pub(crate) struct Attributes<'a> {
     is_unusual: bool,
 }
 
-/// One attribute as it is written.
+/// One attribute before namespace resolution.
 #[derive(Debug)]
-pub(crate) struct Written<'a> {
+pub(crate) struct RawAttribute<'a> {
     pub(crate) key: &'a str,
-    /// As applications see it: references resolved, white space normalised.
+    /// The value, with references resolved and white space normalised.
     pub(crate) value: Cow<'a, str>,
     /// From the key to the closing quote, in bytes of the whole stanza.
     pub(crate) range: Range<usize>,
@@ -76,10 +76,10 @@ impl<'a> Tag<'a> {
         self.resolve_attributes(depth, scope)
     }
 
-    /// Takes up one attribute, be it a declaration or a real one.
+    /// Adds an attribute or a namespace declaration.
     fn add(
         &mut self,
-        written: Written<'a>,
+        written: RawAttribute<'a>,
         depth: usize,
         scope: &mut Scope<'a>,
         limits: &Limits,
@@ -87,12 +87,12 @@ impl<'a> Tag<'a> {
         if self.attributes.len() + self.declarations.len() >= limits.max_attributes {
             return Err(XmlError::TooManyAttributes);
         }
-        let Written { key, value, range } = written;
+        let RawAttribute { key, value, range } = written;
         let (prefix, name) = checked_name(key, limits)?;
         let declared = match (prefix, name) {
             ("", "xmlns") => "",
             ("xmlns", declared) => {
-                // It needs no declaration.
+                // The prefix `xml` needs no declaration.
                 self.is_unusual |= declared == "xml";
                 declared
             }
@@ -134,9 +134,9 @@ impl<'a> Tag<'a> {
     }
 }
 
-/// Whether two of the names are the same, in a time that many names do not blow up.
+/// Whether two names are equal. Sorts long lists to avoid quadratic time.
 fn has_duplicate<'n>(names: impl ExactSizeIterator<Item = (&'n str, &'n str)> + Clone) -> bool {
-    if names.len() > FEW {
+    if names.len() > MAX_PAIRWISE_NAMES {
         let mut sorted: Vec<_> = names.collect();
         sorted.sort_unstable();
         return sorted
@@ -152,7 +152,7 @@ fn has_duplicate<'n>(names: impl ExactSizeIterator<Item = (&'n str, &'n str)> + 
     false
 }
 
-/// A name of bearable length, split into prefix and local part.
+/// Checks a name's length and syntax, and splits it into prefix and local part.
 fn checked_name<'a>(name: &'a str, limits: &Limits) -> Result<(&'a str, &'a str), XmlError> {
     if name.len() > limits.max_name_bytes {
         return Err(XmlError::NameTooLong);
@@ -175,7 +175,7 @@ impl<'a> Attributes<'a> {
 
     /// XML 1.0, productions 40 and 41: white space, name, equals sign, value in quotes.
     #[inline]
-    fn read(&mut self, begun: &'a str) -> Result<Written<'a>, XmlError> {
+    fn read(&mut self, begun: &'a str) -> Result<RawAttribute<'a>, XmlError> {
         let (key, after) = split_before(begun, |b| b == b'=' || is_space(b));
         let (quote, after) = if let [b'=', quote @ (b'\'' | b'"'), ..] = after.as_bytes() {
             (*quote, skip(after, 2))
@@ -185,14 +185,14 @@ impl<'a> Attributes<'a> {
         };
         let (value, rest) = self.value(quote, after)?;
         self.rest = rest;
-        Ok(Written {
+        Ok(RawAttribute {
             key,
             value,
             range: self.end - begun.len()..self.end - rest.len(),
         })
     }
 
-    /// The value up to `quote`, and what follows the quote.
+    /// Returns the value up to `quote`, and the text after the quote.
     #[inline]
     fn value(&mut self, quote: u8, begun: &'a str) -> Result<(Cow<'a, str>, &'a str), XmlError> {
         let bytes = begun.as_bytes();
@@ -207,7 +207,7 @@ impl<'a> Attributes<'a> {
         let (raw, rest) = end
             .and_then(|end| begun.split_at_checked(end))
             .and_then(|(raw, after)| Some((raw, after.split_at_checked(1)?.1)))
-            .ok_or(XmlError::NotWellFormed("attribute value without an end"))?;
+            .ok_or(XmlError::NotWellFormed("unterminated attribute value"))?;
         let value = if stands_for_itself {
             Cow::Borrowed(raw)
         } else {
@@ -220,7 +220,7 @@ impl<'a> Attributes<'a> {
 }
 
 impl<'a> Iterator for Attributes<'a> {
-    type Item = Result<Written<'a>, XmlError>;
+    type Item = Result<RawAttribute<'a>, XmlError>;
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
@@ -244,7 +244,7 @@ impl<'a> Iterator for Attributes<'a> {
     }
 }
 
-/// The quote behind an equals sign with space around it, and what follows.
+/// Parses an equals sign with optional white space and the opening quote. Returns the quote and the rest.
 fn equals_and_quote(text: &str) -> Result<(u8, &str), XmlError> {
     let after = trim_start(text)
         .strip_prefix('=')

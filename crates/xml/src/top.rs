@@ -1,4 +1,4 @@
-//! A stanza checked strictly and described, without building a tree.
+//! Strictly validates a stanza and extracts its top level, without building a tree.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,7 +12,7 @@ use crate::namespaces::StreamNamespaces;
 use crate::reader::{Reader, Token};
 use crate::tag::Tag;
 
-/// What routing needs to know of a stanza. Ranges are in bytes of the stanza.
+/// The top level of a stanza, which is all that routing needs. Ranges are byte offsets in the stanza.
 #[derive(Clone, Debug)]
 pub struct Top<'a> {
     /// Namespace of the element; empty for none.
@@ -31,28 +31,29 @@ pub struct Top<'a> {
     pub has_text: bool,
     /// Prefixes that are used in names anywhere in the stanza and bound by the stream header.
     pub borrowed_prefixes: SmallVec<[&'a str; 2]>,
-    /// Whether `content` means the same under an element without a prefix that has `namespace` as
-    /// default namespace and the same `declarations` of prefixes. It does not if unprefixed
-    /// elements in the content belong to another default namespace. What `borrowed_prefixes` need
-    /// is not looked at.
+    /// Whether `content` keeps its meaning under an unprefixed element with `namespace` as the default namespace
+    /// and the same prefix `declarations`.
+    ///
+    /// False if unprefixed elements in the content inherit another default namespace. `borrowed_prefixes` are not
+    /// considered.
     pub plain: bool,
-    /// Whether anything in it is written as few do and not every client understands: what
-    /// [`write_plainly`](crate::write_plainly) writes in another way.
+    /// Whether the stanza has rare syntax that some clients reject, and that
+    /// [`write_plainly`](crate::write_plainly) normalises.
     pub is_unusual: bool,
 }
 
 /// An attribute of the element.
 #[derive(Clone, Debug)]
 pub struct TopAttribute<'a> {
-    /// Empty for none.
+    /// Namespace; empty for none.
     pub namespace: Cow<'a, str>,
-    /// Empty for none.
+    /// Prefix; empty for none.
     pub prefix: &'a str,
     /// Local name.
     pub name: &'a str,
-    /// References resolved, white space normalised.
+    /// The value, with references resolved and white space normalised.
     pub value: Cow<'a, str>,
-    /// As written, from the name to the closing quote.
+    /// Byte range from the name to the closing quote.
     pub range: Range<usize>,
 }
 
@@ -61,28 +62,28 @@ pub struct TopAttribute<'a> {
 pub struct Declaration<'a> {
     /// Empty for the default namespace.
     pub prefix: &'a str,
-    /// What the prefix is bound to; empty if the default namespace is undeclared.
+    /// The bound namespace; empty if the default namespace is undeclared.
     pub namespace: Cow<'a, str>,
-    /// As written, from `xmlns` to the closing quote.
+    /// Byte range from `xmlns` to the closing quote.
     pub range: Range<usize>,
 }
 
 /// A child element.
 #[derive(Clone, Debug)]
 pub struct Child<'a> {
-    /// Empty for none.
+    /// Namespace; empty for none.
     pub namespace: Cow<'a, str>,
     /// Local name.
     pub name: &'a str,
-    /// The whole element.
+    /// Byte range of the whole element.
     pub range: Range<usize>,
 }
 
-/// Checks one complete stanza as strictly as [`Element::parse`](crate::Element::parse) does, and
-/// says what it is.
+/// Checks one complete stanza as strictly as [`Element::parse`](crate::Element::parse) does, and describes its top
+/// level.
 ///
 /// # Errors
-/// Anything but exactly one element, well-formed, namespace-well-formed under `namespaces`, and
+/// Fails unless the input is exactly one element that is well-formed, namespace-well-formed under `namespaces`, and
 /// within the limits.
 pub fn read_top<'a>(
     stanza: &'a [u8],

@@ -7,12 +7,12 @@ use crate::escape::{escape_attribute, escape_text};
 use crate::namespaces::XML_NAMESPACE;
 
 impl Element {
-    /// Appends the element as XML that is right where `default_namespace` is the default one.
+    /// Appends the element as XML for a context whose default namespace is `default_namespace`.
     ///
     /// Elements are written without prefixes: each one whose namespace differs from its parent's
     /// declares it as the default namespace. Prefixes are declared for attributes that need one.
     pub fn write(&self, default_namespace: &str, out: &mut Vec<u8>) {
-        // Nobody may declare the xml namespace as default; its elements take the built-in prefix.
+        // The xml namespace cannot be the default, so its elements use the built-in prefix.
         let reserved = self.namespace == XML_NAMESPACE;
         let prefix = if reserved { "xml:" } else { "" };
         let inner = if reserved {
@@ -39,7 +39,7 @@ impl Element {
         put(out, &["</", prefix, &self.name, ">"]);
     }
 
-    /// The element as [`write`](Self::write) writes it.
+    /// Serialises the element with [`write`](Self::write).
     pub fn to_bytes(&self, default_namespace: &str) -> Bytes {
         let mut out = Vec::with_capacity(256);
         self.write(default_namespace, &mut out);
@@ -66,7 +66,7 @@ impl Element {
         }
     }
 
-    /// The place of the first attribute in `namespace`.
+    /// The index of the first attribute in `namespace`.
     fn first_in(&self, namespace: &str) -> Option<usize> {
         self.attributes.iter().position(
             |Attribute {
@@ -76,7 +76,7 @@ impl Element {
     }
 }
 
-/// ` prefixname='value'`; the prefix, if any, brings its colon along.
+/// Writes ` prefixname='value'`. A prefix must include its colon.
 fn write_attribute(out: &mut Vec<u8>, prefix: &str, name: &str, value: &str) {
     put(out, &[" ", prefix, name, "='"]);
     escape_attribute(value, out);

@@ -15,7 +15,7 @@ const NAMESPACES: &[&str] = &[
     "http://例え.jp/",
 ];
 
-/// Pieces that hurt when they stand in the wrong place.
+/// Fragments that break a document when misplaced.
 const NASTY: &[&str] = &[
     "<",
     ">",
@@ -186,7 +186,7 @@ pub(crate) fn document() -> impl Strategy<Value = String> {
     })
 }
 
-/// One thing done to a document.
+/// One mutation of a document.
 #[derive(Clone, Debug)]
 enum Mutation {
     Insert(Index, &'static str),
@@ -195,7 +195,7 @@ enum Mutation {
     Byte(Index, u8),
 }
 
-/// A document to which a few bad things were done.
+/// A document with a few mutations.
 pub(crate) fn mutilated() -> impl Strategy<Value = Vec<u8>> {
     let at = any::<Index>;
     let mutation = prop_oneof![

@@ -1,4 +1,4 @@
-//! What the XML layer accepts, refuses, describes and writes, seen from outside.
+//! Tests of the XML layer through its public API.
 
 #[cfg(test)]
 mod documents;

@@ -1,12 +1,11 @@
-//! Our readers beside rxml, an independent parser that is strict by construction.
+//! Compares our readers with rxml, an independent parser that is strict by construction.
 //!
-//! What we accept, rxml accepts, and it sees the same document. What rxml accepts, we accept. The
-//! exceptions are all meant. Ours:
+//! Both must accept the same documents and see the same content. All exceptions are deliberate. Ours:
 //! - limits (depth, attributes, namespaces, names);
 //! - names that only the fifth edition of XML 1.0 allows, and namespaces that are no URIs;
 //! - white space, an XML declaration or a byte order mark around the element: a stanza has none.
 //!
-//! Those where rxml 0.14 is not right:
+//! Bugs in rxml 0.14:
 //! - it accepts a namespace declared twice on one element (XML 1.0 §3.1);
 //! - it accepts declarations of the namespace that belongs to `xmlns` (Namespaces in XML 1.0 §3);
 //! - it refuses or drops a literal carriage return in an attribute value unless a line feed follows
@@ -21,7 +20,7 @@ use rxml::{Event, Parse, Parser};
 
 use crate::documents;
 
-/// What a document says, whatever it looks like.
+/// The content of a document, independent of its syntax.
 #[derive(Debug, PartialEq, Eq)]
 enum Saying {
     Start(String, String, BTreeMap<(String, String), String>),
@@ -77,7 +76,7 @@ fn we_read(document: &[u8]) -> Result<Element, XmlError> {
     tree
 }
 
-/// Compares, and says what is wrong.
+/// Compares both parsers and describes any difference.
 fn compare(document: &[u8]) -> Result<(), String> {
     let ours = we_read(document);
     let theirs = rxml_reads(document);
@@ -111,7 +110,7 @@ fn is_meant(document: &[u8], error: XmlError) -> bool {
         | XmlError::TooManyNamespaces
         | XmlError::NameTooLong
         | XmlError::TooLarge
-        | XmlError::BadNamespace("the xmlns namespace is reserved" | "a namespace is a URI") => {
+        | XmlError::BadNamespace("the xmlns namespace is reserved" | "a namespace must be a URI") => {
             true
         }
         XmlError::NotWellFormed("illegal name") => !document.is_ascii(),
@@ -122,7 +121,7 @@ fn is_meant(document: &[u8], error: XmlError) -> bool {
     }
 }
 
-/// Where rxml refuses or misunderstands what is right.
+/// Whether rxml rejects or misreads this valid input.
 fn rxml_is_wrong_about(document: &str) -> bool {
     let mut returns = document.split('\r').skip(1);
     returns.any(|after| !after.starts_with('\n'))

@@ -1,4 +1,4 @@
-//! What few write, and what it becomes; quick-xml judges whether it says the same.
+//! Tests of normalising unusual syntax. quick-xml checks that the content is unchanged.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use rookery_xml::{Limits, StreamNamespaces, read_top, write_plainly};
 
 use crate::documents;
 
-/// What the canonical form of a document is made of (Canonical XML 1.0 §2.3): prefixes and declarations count.
+/// The parts of a document's canonical form (Canonical XML 1.0 §2.3), including prefixes and declarations.
 #[derive(Debug, PartialEq, Eq)]
 enum Item {
     Start(String, BTreeMap<String, String>),
@@ -44,12 +44,12 @@ fn start(tag: &BytesStart<'_>) -> Item {
         let value = attribute.normalized_value(XmlVersion::Implicit1_0).unwrap();
         (attribute.key.0.to_owned(), value.into_owned())
     });
-    // What everybody knows is not told.
+    // The implicit `xml` declaration is omitted.
     let attributes = attributes.filter(|(name, _)| name != "xmlns:xml");
     Item::Start(tag.name().0.to_owned(), attributes.collect())
 }
 
-/// Adds text; it is one however it was written.
+/// Adds text, merging it with adjacent text.
 fn add(text: &str, items: &mut Vec<Item>) {
     match items.last_mut() {
         _ if text.is_empty() => {}
@@ -58,7 +58,7 @@ fn add(text: &str, items: &mut Vec<Item>) {
     }
 }
 
-/// The document written again, if it is one.
+/// The normalised document, if it is valid.
 fn again(document: &str) -> Option<String> {
     let written = write_plainly(
         document.as_bytes(),

@@ -1,4 +1,4 @@
-//! Boundaries, however the bytes are cut.
+//! Tests of frame boundaries, however the input is split.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -263,7 +263,7 @@ fn the_end_tag_of_the_stream_must_match_and_ends_it() {
     for text in ["</stream>", "</a>", "</>", "</stream:stream x>"] {
         let refused = refusal(text);
         let expected = (text != "</stream:stream x>")
-            .then_some(XmlError::NotWellFormed("end tag of another element"));
+            .then_some(XmlError::NotWellFormed("mismatched end tag"));
         assert_eq!(refused, expected, "{text}");
     }
     for text in ["x", "<a/>", "</stream:stream>"] {

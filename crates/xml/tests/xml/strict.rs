@@ -1,4 +1,4 @@
-//! What is refused, and with which error. Every case goes both ways of reading a stanza.
+//! Tests of rejected XML and its errors. Every case runs through both readers.
 
 use rookery_xml::{Element, Limits, StreamNamespaces, XmlError, read_top};
 

@@ -1,4 +1,4 @@
-//! What is said about a stanza.
+//! Tests of `read_top`.
 
 use std::ops::Range;
 
