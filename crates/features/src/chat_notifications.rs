@@ -43,7 +43,7 @@ struct SettingMessage {
     on_mention: bool,
 }
 
-// === impl Setting ===
+// === impl NotifySetting ===
 
 impl NotifySetting {
     /// Returns the most specific setting in a bookmark that applies to phones (§4).

@@ -101,7 +101,7 @@ impl Config {
     }
 }
 
-// === impl Helper ===
+// === impl IceServer ===
 
 impl IceServer {
     /// Reads an address (RFC 7064 §3.1, RFC 7065 §3.1).

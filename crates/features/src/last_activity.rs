@@ -107,7 +107,7 @@ impl Feature for LastActivity {
     }
 }
 
-// === impl Answers ===
+// === impl LastActivityHandler ===
 
 impl IqHandler for LastActivityHandler {
     type Request = LastActivityRequest;
@@ -140,7 +140,7 @@ impl IqHandler for LastActivityHandler {
     }
 }
 
-// === impl LastRequest ===
+// === impl LastActivityRequest ===
 
 impl IqRequest for LastActivityRequest {
     const NAME: &'static str = "query";
@@ -152,7 +152,7 @@ impl IqRequest for LastActivityRequest {
     }
 }
 
-// === impl Departures ===
+// === impl LogoutRecorder ===
 
 impl SessionEvents for LogoutRecorder {
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
@@ -191,7 +191,7 @@ fn status(presence: &Stanza) -> String {
     status
 }
 
-// === impl Departure ===
+// === impl LastLogout ===
 
 impl LastLogout {
     fn write(&self) -> DataWrite {

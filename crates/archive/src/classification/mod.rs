@@ -122,7 +122,7 @@ const CALLS: &str = "urn:xmpp:jingle-message:0";
 const DIRECT_INVITATION: &str = "jabber:x:conference";
 const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
-// === impl Row ===
+// === impl TableRow ===
 
 impl TableRow {
     /// The table.
@@ -227,7 +227,7 @@ impl Content {
     }
 }
 
-// === impl Marks ===
+// === impl MessageFlags ===
 
 impl MessageFlags {
     fn of(names: &[PayloadName]) -> Self {

@@ -305,7 +305,7 @@ fn row_id(text: &str) -> Result<RowId, StanzaError> {
     text.parse().map_err(|_| Condition::ItemNotFound.into())
 }
 
-// === impl Named ===
+// === impl IdLookup ===
 
 impl IdLookup {
     fn new(ids: impl Iterator<Item = RowId>, wanted: usize, page: PageQuery) -> Box<Self> {

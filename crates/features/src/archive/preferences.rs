@@ -149,7 +149,7 @@ impl IqRequest for PreferencesRequest {
     }
 }
 
-// === impl Wishes ===
+// === impl PreferencesFilter ===
 
 impl Archiving for PreferencesFilter {
     fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool {

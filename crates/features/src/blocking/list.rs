@@ -113,7 +113,7 @@ impl AccountData for BlockList {
     }
 }
 
-// === impl Blocked ===
+// === impl BlockedRecord ===
 
 impl Record for BlockedRecord {
     const NAME: &'static str = "blocked address";

@@ -102,7 +102,7 @@ impl Cache {
     }
 }
 
-// === impl Recent ===
+// === impl LruEntries ===
 
 impl LruEntries {
     fn get(&mut self, key: &CapsKey) -> Option<Arc<Capabilities>> {

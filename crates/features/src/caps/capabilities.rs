@@ -79,7 +79,7 @@ impl<'a> FromIterator<&'a str> for Capabilities {
     }
 }
 
-// === impl Known ===
+// === impl SessionCaps ===
 
 impl SessionCaps {
     /// The most recent capabilities known for the session.
@@ -88,7 +88,7 @@ impl SessionCaps {
     }
 }
 
-// === impl Sessions ===
+// === impl CapsBySession ===
 
 impl CapsBySession {
     pub(super) fn get(&self, session: &Jid) -> Option<&SessionCaps> {

@@ -36,7 +36,7 @@ struct SessionCapsMessage {
     features: Vec<String>,
 }
 
-// === impl Sessions ===
+// === impl CapsBySession ===
 
 impl Record for CapsBySession {
     const NAME: &'static str = "capabilities of clients";

@@ -254,7 +254,7 @@ fn has_duplicates<T: PartialEq>(sorted: &[T]) -> bool {
     sorted.windows(2).any(|pair| pair.first() == pair.last())
 }
 
-// === impl Factors ===
+// === impl HashInput ===
 
 impl HashInput {
     fn push(&mut self, factor: &str) {

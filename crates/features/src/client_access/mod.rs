@@ -95,7 +95,7 @@ impl Feature for ClientAccess {
     }
 }
 
-// === impl Connected ===
+// === impl ConnectedClients ===
 
 impl ConnectedClients {
     fn of(context: &IqContext<'_>) -> Self {
@@ -187,7 +187,7 @@ fn password_reset_required() -> StanzaError {
     StanzaError::new(Condition::ServiceUnavailable).with_application(reason)
 }
 
-// === impl List ===
+// === impl ListHandler ===
 
 impl IqHandler for ListHandler {
     type Request = ListRequest;

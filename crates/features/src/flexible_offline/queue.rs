@@ -21,7 +21,7 @@ pub(super) struct OfflineQueue {
     pub(super) has_archive: bool,
 }
 
-// === impl Queue ===
+// === impl OfflineQueue ===
 
 impl OfflineQueue {
     /// Sends these messages to the requester. Skips any that another client has removed in the meantime.

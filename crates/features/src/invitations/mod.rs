@@ -116,7 +116,7 @@ impl Feature for AccountInvitations {
     }
 }
 
-// === impl Introductions ===
+// === impl InvitationEvents ===
 
 impl InvitationEvents {
     fn forget_inviter(&self, account: AccountView<'_>) -> Vec<Order> {

@@ -110,7 +110,7 @@ fn term(token: &str) -> Term {
     }
 }
 
-// === impl Stored ===
+// === impl InvitationRecord ===
 
 impl Record for InvitationRecord {
     const NAME: &'static str = "invitation";
@@ -189,7 +189,7 @@ impl AccountData for InvitedBy {
     }
 }
 
-// === impl NewContact ===
+// === impl Invitee ===
 
 impl Invitee {
     /// Finds the invitation with this token on a host, if it is still valid for registration.

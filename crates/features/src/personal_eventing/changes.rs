@@ -34,7 +34,7 @@ pub(super) struct PepState {
     legacy_clients: Vec<Jid>,
 }
 
-// === impl Kept ===
+// === impl PepState ===
 
 impl PepState {
     pub(super) fn of(account: AccountView<'_>) -> Self {

@@ -127,7 +127,7 @@ fn nodes(account: AccountView<'_>) -> Nodes {
         .unwrap_or_default()
 }
 
-// === impl Friends ===
+// === impl RosterContacts ===
 
 impl Contacts for RosterContacts<'_> {
     fn sees_presence(&self, jid: &Jid) -> bool {

@@ -102,7 +102,7 @@ impl SessionEvents for Notifications {
     }
 }
 
-// === impl Wanted ===
+// === impl NotifyFilter ===
 
 impl StanzaFilter for NotifyFilter {
     fn judges_sessions(&self, stanza: &Stanza, _: AccountView<'_>) -> bool {

@@ -222,7 +222,7 @@ impl Item {
     }
 }
 
-// === impl Whom ===
+// === impl ItemMatcher ===
 
 impl ItemMatcher {
     fn parse(item: &Element) -> Result<Self, StanzaError> {

@@ -318,7 +318,7 @@ fn random_id() -> Result<String, getrandom::Error> {
     Ok(format!("{ID_PREFIX}-{:032x}", u128::from_be_bytes(bytes)))
 }
 
-// === impl Caller ===
+// === impl Notifier ===
 
 impl Notifier {
     /// Publishes a notification to each device that is not online and for which `summarize` gives one (§7).

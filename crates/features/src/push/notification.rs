@@ -32,7 +32,7 @@ pub(super) struct PendingNotifications {
     failing: BTreeMap<PushTarget, (u32, u64)>,
 }
 
-// === impl Pending ===
+// === impl PendingNotifications ===
 
 #[derive(Clone, PartialEq, Message)]
 struct PendingMessage {

@@ -46,7 +46,7 @@ struct EnabledMessage {
     resource: String,
 }
 
-// === impl Target ===
+// === impl PushTarget ===
 
 impl PushTarget {
     /// The record name. A newline is a safe separator because a JID cannot contain one.
@@ -81,7 +81,7 @@ impl PushTarget {
     }
 }
 
-// === impl Services ===
+// === impl PushServices ===
 
 impl PushServices {
     pub(super) fn len(&self) -> usize {

@@ -42,7 +42,7 @@ struct PreauthConnection {
     until: Instant,
 }
 
-// === impl GuestList ===
+// === impl PreauthConnections ===
 
 impl PreauthConnections {
     pub(super) fn new(limit: usize) -> Self {
@@ -73,7 +73,7 @@ impl PreauthConnections {
     }
 }
 
-// === impl Invited ===
+// === impl PreauthHandler ===
 
 impl BeforeLogin for PreauthHandler {
     fn namespace(&self) -> &'static str {

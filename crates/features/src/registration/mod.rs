@@ -205,7 +205,7 @@ fn asking_client(context: &IqContext<'_>) -> Option<ClientId> {
     client
 }
 
-// === impl Changes ===
+// === impl AccountHandler ===
 
 impl AccountHandler {
     /// Changes the password (§3.3) and ends all other sessions. An account's requests run one at a time, so one
@@ -308,7 +308,7 @@ fn stanza_error(error: &AccountError) -> StanzaError {
     }
 }
 
-// === impl Done ===
+// === impl RequestOutcome ===
 
 impl RequestOutcome {
     fn of<T>(result: &Result<T, AccountError>) -> Self {
@@ -358,7 +358,7 @@ impl Feature for Registration {
     }
 }
 
-// === impl Changes ===
+// === impl AccountHandler ===
 
 impl IqHandler for AccountHandler {
     type Request = RegistrationRequest;

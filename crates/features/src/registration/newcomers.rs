@@ -50,7 +50,7 @@ pub(super) struct Inner {
     counted: CounterFamily2<Action, RequestOutcome>,
 }
 
-// === impl Newcomers ===
+// === impl SignupHandler ===
 
 impl SignupHandler {
     pub(super) fn new(
@@ -79,7 +79,7 @@ impl SignupHandler {
     }
 }
 
-// === impl Newcomers ===
+// === impl SignupHandler ===
 
 impl BeforeLogin for SignupHandler {
     fn namespace(&self) -> &'static str {
