@@ -3,60 +3,60 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[router]`: what one account may have and keep.
+/// `[router]`: limits and policies for each account.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// Resources that one account may have connected at once. A further one is refused with
+    /// Maximum resources that one account may have connected at once. Further binds are refused with
     /// `resource-constraint` (RFC 6120 §7.6.2.1).
     pub sessions_per_account: usize,
-    /// What happens when a client asks for a resource that another session has (RFC 6120 §7.7.2.2). A session whose
-    /// client has lost its connection ends in any case, and the new one gets the resource.
+    /// Policy for a client that binds a resource which another session holds (RFC 6120 §7.7.2.2). A session that has
+    /// lost its connection is always replaced.
     #[schemars(extend("x-reload" = false))]
     pub resource_conflict: Conflict,
-    /// What happens to requests to a resource from somebody who does not know that it is online
-    /// (RFC 6121 §8.5.3.1).
+    /// Policy for IQ requests to a full JID from senders who may not see its presence (RFC 6121 §8.5.3.1).
     pub iq_from_strangers: StrangersRequests,
-    /// Contacts in one roster.
+    /// Maximum contacts in one roster.
     pub roster_items: usize,
-    /// Groups of one contact.
+    /// Maximum groups of one contact.
     pub roster_groups: usize,
-    /// Bytes of a contact's name, and of a group's name.
+    /// Maximum length of a contact's or group's name, in bytes.
     pub roster_name_bytes: usize,
-    /// Bytes of all names and groups of one roster. A change that would exceed this is answered with
-    /// `resource-constraint`, as one that exceeds `roster_items` is.
+    /// Maximum total size of the names and groups in one roster, in bytes. A change that exceeds this or
+    /// `roster_items` gets `resource-constraint`.
     pub roster_bytes: usize,
-    /// Subscription requests that may wait for an answer in one account (RFC 6121 §3.1.3). At the limit, a new request
-    /// replaces those of blocked senders, or else one from the domain that has the most; otherwise it gets `resource-constraint`.
+    /// Maximum pending subscription requests for one account (RFC 6121 §3.1.3). At the limit, a new request replaces
+    /// those of blocked senders, or else one from the domain that has the most; otherwise it gets
+    /// `resource-constraint`.
     pub subscription_requests: usize,
-    /// Messages that wait for one account that is away, and are handed to the first client that comes
-    /// (XEP-0160). Further ones are in the account's archive only, where clients find them that read archives;
-    /// if the account has none, they are answered with `service-unavailable`.
+    /// Maximum offline messages for one account, which the first client to come online receives (XEP-0160). Further
+    /// messages are only archived; if the account has no archive, they bounce with `service-unavailable`.
     pub offline_messages: usize,
-    /// Bytes of the messages that wait for one account that is away. One that would exceed this is treated as
-    /// one that exceeds `offline_messages` is.
+    /// Maximum total size of one account's offline messages, in bytes. Exceeding it has the same effect as exceeding
+    /// `offline_messages`.
     pub offline_bytes: u64,
-    /// For how many seconds after a message was written on a client somebody is taken to look at it, so that no other
-    /// device of the account is called for what comes (XEP-0357). A client that says when nobody looks at it
-    /// (XEP-0352) is believed; nobody looks at one that is `away` or `xa`. With 0, the other devices are always called.
+    /// Seconds for which a client counts as attended after its user has written a message. Meanwhile the account's
+    /// other devices get no push notifications (XEP-0357). A client that reports its state (XEP-0352) is trusted
+    /// instead, and one that is `away` or `xa` is never attended. With 0, other devices are always notified.
     pub attention_seconds: u64,
-    /// Stanzas that wait for one account while its data is read or written. Further ones are answered with
-    /// `resource-constraint`. Nobody who writes alone is refused while this is well above what he may have in flight: he is read
-    /// more slowly. When the stream of another server ends, up to 1 MiB that was read ahead comes at once.
+    /// Maximum stanzas queued for one account while its data is read or written. Further ones get
+    /// `resource-constraint`. Keep it well above the in-flight limit of one sender, so that a single sender is
+    /// throttled and not refused. When a stream from another server ends, up to 1 MiB of buffered stanzas arrives at
+    /// once.
     pub waiting_stanzas: usize,
-    /// Bytes of the stanzas that wait for one account while its data is read or written. Further ones are answered with
-    /// `resource-constraint`. Like `waiting_stanzas`, it should be well above what one sender may have in flight.
+    /// Maximum bytes of stanzas queued for one account while its data is read or written. Further ones get
+    /// `resource-constraint`. Like `waiting_stanzas`, keep it well above the in-flight limit of one sender.
     pub waiting_bytes: usize,
-    /// Bytes of presence, answers and errors that wait at one arbiter for another one whose queue is full.
-    /// What would exceed this is dropped, and counted; messages and requests never wait there, but are
-    /// answered with `resource-constraint`.
+    /// Maximum bytes of presence, results and errors that one arbiter (worker thread) buffers for another whose
+    /// mailbox is full. The excess is dropped and counted. Messages and requests are never buffered: they get
+    /// `resource-constraint`.
     pub waiting_parcel_bytes: usize,
-    /// Accounts without a session that each arbiter keeps in memory.
+    /// Maximum accounts without a session that each arbiter (worker thread) keeps in memory.
     pub idle_accounts: usize,
 }
 
-/// What happens when a client asks for a resource that another session has.
+/// Policy for a client that binds a resource which another session holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Conflict {
@@ -68,19 +68,18 @@ pub enum Conflict {
     NewResource,
 }
 
-/// What happens to requests to a resource from somebody who neither subscribes to its presence nor got
-/// directed presence from it.
+/// Policy for IQ requests to a full JID from senders who neither subscribe to its presence nor have its directed
+/// presence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum StrangersRequests {
-    /// The resource gets them, and answers as it likes: clients rely on it in rooms, file transfers and
-    /// calls.
+    /// Deliver them to the client. Rooms, file transfers and calls rely on this.
     Deliver,
-    /// They are answered with `service-unavailable`, as if the resource were not there.
+    /// Answer them with `service-unavailable`, as if the resource were offline.
     Refuse,
 }
 
-/// What may be left for one account.
+/// The limits on one account's offline messages.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OfflineLimit {
     pub(crate) messages: usize,
@@ -90,7 +89,7 @@ pub(crate) struct OfflineLimit {
 // === impl Config ===
 
 impl Config {
-    /// What may be kept for one account that is away.
+    /// The limits on one account's offline messages.
     pub(crate) fn offline_limit(&self) -> OfflineLimit {
         OfflineLimit {
             messages: self.offline_messages,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_extension::{Host, Hosts};
 use rookery_stanza::Jid;
 
-/// Who is responsible for an address.
+/// The kind of entity that an address belongs to.
 #[derive(Clone, Debug)]
 pub enum Destination {
     /// An account of ours: `localpart@domainpart`, with or without a resourcepart (§10.5.3, §10.5.4).

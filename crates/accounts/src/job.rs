@@ -1,4 +1,4 @@
-//! What one account asks of the store at once, and the store's answers.
+//! Batches the store operations of one account into a job, and runs it.
 
 use std::fmt;
 
@@ -12,10 +12,10 @@ use tokio::sync::RwLock;
 use crate::account::{Account, Answers, Change, DIRECTED, Debt, PAGE, PendingSteps, Survey};
 use crate::tombstones::Retraction;
 
-/// An append of at most so many bytes may share a batch with those of other accounts, without delaying them.
+/// Maximum bytes of an append that may share a batch with those of other accounts without delaying them.
 const SMALL_APPEND: usize = 32 * 1024;
 
-/// Everything that one account asks of the store at once.
+/// A batch of store operations for one account.
 pub struct Job {
     account: BareJid,
     epoch: u64,
@@ -29,16 +29,16 @@ pub struct Job {
     ask: Option<BoxFuture<'static, Outcome>>,
 }
 
-/// Rows that are owed are to be read.
+/// A request to read a page of owed rows.
 struct Reading {
-    /// Those after this one.
+    /// The page starts after this row.
     after: Option<RowId>,
 }
 
 // === impl Job ===
 
 impl Job {
-    /// For an account whose home has this epoch.
+    /// Creates an empty job for a home with this epoch.
     pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
         Self {
             account,
@@ -63,8 +63,7 @@ impl Job {
         job
     }
 
-    /// Adds a change. A batch has at most one change of the roster, one read and one feature at work, at
-    /// its end.
+    /// Adds a change. A batch has at most one roster change, one read and one feature request, at its end.
     pub(crate) fn add(&mut self, change: &mut Change, writer: &mut LogWriter) {
         match change {
             Change::Roster(update) => self.roster = Some(update.clone()),
@@ -81,7 +80,7 @@ impl Job {
         }
     }
 
-    /// What it appends, if it does nothing else and that is little.
+    /// Takes the rows to append, if the job does nothing else and they are small.
     pub fn take_small(&mut self) -> Option<Vec<NewRow>> {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
@@ -93,12 +92,12 @@ impl Job {
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }
 
-    /// Whether it depends on what is owed.
+    /// Whether the job depends on which rows are owed.
     pub fn reads(&self) -> bool {
         self.survey || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Does it: first what is written, then what is read, when the confirmations that `confirming` knows are through.
+    /// Runs the writes, waits for the confirmations that hold `confirming`, then runs the reads.
     pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> Answers {
         let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
         let roster = match self.roster {
@@ -113,7 +112,7 @@ impl Job {
         };
         answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
         answers.roster = roster;
-        // Before anybody hears of it.
+        // Replace the message before the retraction is delivered.
         for retraction in self.retractions {
             retraction.carry_out(log, &self.account).await;
         }
@@ -142,7 +141,7 @@ impl Job {
 // === impl Survey ===
 
 impl Survey {
-    /// Where the archive of an account begins and ends, and everything that it is owed.
+    /// Reads the range of an account's archive and the headers of all owed rows.
     pub(crate) async fn read(log: &dyn MessageLog, account: &BareJid) -> Result<Self, StoreError> {
         let span = log.span(account).await?;
         let mut owed = Vec::new();
@@ -176,7 +175,7 @@ pub async fn open_account(
     Ok((opening, debt))
 }
 
-/// Reads how much is owed and, where that is little, whether it is something to read.
+/// Reads the size of the owed rows and, if they fit one page, which have readable content.
 async fn read_debt(log: &dyn MessageLog, account: &BareJid, owed: u64) -> Result<Debt, StoreError> {
     if owed <= PAGE as u64
         && let Ok(rows) = log.read_owed(account, None, PAGE).await

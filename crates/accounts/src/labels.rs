@@ -6,11 +6,11 @@ use rookery_telemetry::label;
 label! {
     /// The routing outcome of a stanza.
     pub enum Outcome("outcome") {
-        /// Handed to a session, or answered here.
+        /// Delivered to a session, or answered by the server.
         Local = "local",
         /// Written to the component that serves its domain.
         Component = "component",
-        /// Kept for an account that is away.
+        /// Stored for an offline account.
         Offline = "offline",
         /// Posted to the home of its recipient on another node, which takes responsibility for it.
         Node = "node",
@@ -26,7 +26,7 @@ label! {
     pub enum SessionState("state") {
         /// A client is connected.
         Active = "active",
-        /// A client is connected that nobody looks at (XEP-0352).
+        /// A client is connected and inactive (XEP-0352).
         Inactive = "inactive",
         /// A client has lost its connection, and may resume its stream (XEP-0198).
         Detached = "detached",

@@ -1,6 +1,6 @@
 //! An account as a pure state machine: routing, rosters, presence and offline messages (RFC 6121).
 //!
-//! Everything that an account sends passes its home first, and everything for it is decided there, strictly in order.
+//! Every stanza from or to an account passes through its home, strictly in order.
 //!
 //! * [`Account`] turns an [`Input`] into a [`Step`]: writes, and the [`Effect`]s that wait for them;
 //! * [`Home`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;

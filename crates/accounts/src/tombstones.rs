@@ -1,4 +1,4 @@
-//! XEP-0424 §4: what the archive of an account keeps of a message that its sender takes back.
+//! Replaces retracted messages with tombstones in an account's archive (XEP-0424 §4).
 
 use rookery_archive::tombstone::{retracts, tombstone};
 use rookery_stanza::{BareJid, Jid, Stanza};
@@ -9,26 +9,26 @@ use rookery_storage::message_log::{
 
 use crate::account::Append;
 
-/// Messages with the same id that are looked at. The one that is meant is among the last, unless somebody uses ids again
-/// and again.
+/// How many messages with the same id are examined. The target is among the latest, unless a sender keeps reusing
+/// ids.
 const CANDIDATES: usize = 16;
 
-/// Messages after it that are looked at for corrections of it.
+/// How many later messages are searched for corrections of the retracted one.
 const LATER: usize = 100;
 
-/// A message that takes an earlier one back, on its way into the log of an account.
+/// A retraction that is being appended to the log of an account.
 pub(super) struct Retraction {
     message: Stanza,
     with: Jid,
     received: i64,
-    /// The id of the message that is meant.
+    /// The id of the retracted message.
     of: Origin,
 }
 
 // === impl Retraction ===
 
 impl Retraction {
-    /// What `append` takes back, if it takes something back.
+    /// The retraction in `append`, if it is one.
     pub(super) fn in_append(append: &Append) -> Option<Self> {
         let (message, with, received) = append.parts();
         let of = Origin::of(&retracts(message)?.id);
@@ -40,10 +40,10 @@ impl Retraction {
         })
     }
 
-    /// Puts a tombstone in the place of what it takes back in the log of `account`. What cannot be replaced stays.
+    /// Replaces the retracted message in the log of `account` with a tombstone. On failure the message stays.
     pub(super) async fn carry_out(self, log: &dyn MessageLog, account: &BareJid) {
         if let Err(error) = self.try_to(log, account).await {
-            tracing::warn!(%account, %error, "a message that was taken back is still in the archive");
+            tracing::warn!(%account, %error, "retracted message is still in the archive: cannot replace it with a tombstone");
         }
     }
 
@@ -58,7 +58,7 @@ impl Retraction {
         Ok(())
     }
 
-    /// What was corrected (XEP-0308) is not to be read in other words.
+    /// Also replaces the corrections (XEP-0308) of the retracted message, which would reveal its text.
     async fn take_corrections_back(
         &self,
         of: RowId,
@@ -82,7 +82,7 @@ impl Retraction {
         Ok(())
     }
 
-    /// Puts a tombstone in the place of a message, if it is meant. Whether it was.
+    /// Replaces a row with a tombstone if the retraction applies to it. Returns whether it did.
     async fn replace(
         &self,
         row: Row,
@@ -98,7 +98,7 @@ impl Retraction {
         log.replace(account, id, payload.into()).await
     }
 
-    /// What stands in the place of a message, if it is meant.
+    /// The tombstone for a row, if the retraction applies to it.
     fn tombstone(&self, row: Row) -> Option<Stanza> {
         let original = Stanza::parse_again(row.payload).ok()?;
         tombstone(&original, &self.message, self.received)

@@ -1,19 +1,19 @@
-//! A bound on the bytes that wait for a slow reader.
+//! Limits the bytes queued for a client that reads slowly.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rookery_telemetry::Gauge;
 
-/// Bytes queued towards one session, and the most that may be.
+/// Counts the bytes queued for one session against a limit.
 #[derive(Debug)]
 pub struct Budget {
     queued: AtomicUsize,
     limit: usize,
-    /// Nobody reads what is in it: the client has lost its connection.
+    /// The client has lost its connection, so the queue is not being read.
     is_away: AtomicBool,
-    /// The session has ended, and takes nothing more.
+    /// The session has ended and accepts no more stanzas.
     is_closed: AtomicBool,
-    /// What waits for all sessions together.
+    /// Bytes queued for all sessions together.
     all: Gauge,
 }
 
@@ -31,10 +31,9 @@ impl Budget {
         }
     }
 
-    /// Takes `bytes` from the budget, or answers `false` and takes nothing when they do not fit.
+    /// Reserves `bytes`. Returns `false` and reserves nothing if they do not fit.
     ///
-    /// Into an empty queue everything fits, so that one stanza larger than the budget is not stuck
-    /// for ever.
+    /// An empty queue accepts any size, so a stanza larger than the budget cannot get stuck.
     pub fn take(&self, bytes: usize) -> bool {
         let fits = |queued: usize| {
             (queued == 0 || queued.saturating_add(bytes) <= self.limit)
@@ -50,7 +49,7 @@ impl Budget {
         taken
     }
 
-    /// Gives `bytes` back after they were written or returned.
+    /// Releases `bytes` after they were written or returned.
     pub fn give_back(&self, bytes: usize) {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let before = self
@@ -60,7 +59,7 @@ impl Budget {
         self.all.add(-signed(before.min(bytes)));
     }
 
-    /// The client has lost its connection, or is back.
+    /// Records whether the client has lost its connection.
     pub fn set_away(&self, is_away: bool) {
         self.is_away.store(is_away, Ordering::Relaxed);
     }
@@ -70,7 +69,7 @@ impl Budget {
         self.is_away.load(Ordering::Relaxed)
     }
 
-    /// The session has ended, and takes nothing more.
+    /// Marks the session as ended.
     pub fn close(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }

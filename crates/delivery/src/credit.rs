@@ -1,4 +1,4 @@
-//! Back-pressure: what a sender has in flight, and the wake-up when there is less of it.
+//! Backpressure: counts a sender's stanzas in flight, and wakes the sender when they settle.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ use rookery_telemetry::Span;
 
 use crate::settlement::Settlements;
 
-/// Counts the stanzas of one connection that are on their way inside the server, and their bytes.
+/// Counts the stanzas, and their bytes, that one connection has in flight inside the server.
 ///
 /// The connection reads from its socket only while there is credit; TCP does the rest.
 #[derive(Debug)]
@@ -22,33 +22,33 @@ pub struct Credit {
     waker: AtomicWaker,
 }
 
-/// How much is in flight, or may be.
+/// An amount of traffic in flight, or a limit on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Stanzas.
+    /// Number of stanzas.
     pub stanzas: usize,
-    /// Their bytes.
+    /// Total size of the stanzas in bytes.
     pub bytes: usize,
 }
 
-/// Stands for stanzas in flight; when the last clone is dropped, they are settled: all that they caused is
-/// durable, handed over, or answered.
+/// Holds credit for stanzas in flight. Dropping the last clone settles them: all their effects are durable, delivered
+/// or answered.
 #[derive(Clone, Debug)]
 pub struct Permit {
     held: Arc<Taken>,
-    /// Who else is told of that.
+    /// Further observers to notify on settlement.
     told: Option<Arc<Told>>,
 }
 
-/// Counts what is in flight by one way: whoever wants to use another one waits until this is over.
+/// Counts the stanzas in flight on one route. A sender waits until none is left before it switches routes.
 #[derive(Clone, Debug, Default)]
 pub struct InFlight(Arc<()>);
 
-/// The same for who does not send anything by it. By default nobody does.
+/// A weak [`InFlight`], which observes a route without keeping it in use. The default value observes no route.
 #[derive(Clone, Debug, Default)]
 pub struct Settling(Weak<()>);
 
-/// Somebody who is told when the stanzas are settled.
+/// An entry in the linked list of a permit's observers.
 #[derive(Debug)]
 struct Told {
     who: Who,
@@ -57,17 +57,17 @@ struct Told {
 
 #[derive(Debug)]
 enum Who {
-    /// The session or the queue that has given them these numbers.
+    /// The session or peer queue that numbered the stanzas.
     Numbered(Numbered),
-    /// Whoever counts what is in flight by one way.
+    /// The in-flight counter of a route.
     InFlight { _counted: InFlight },
-    /// Whoever caused them together with others.
+    /// Other permits that were merged into this one.
     Others(Vec<Permit>),
-    /// Whoever reads traces.
+    /// A tracing span.
     Traced(Span),
 }
 
-/// Numbers that somebody is told of when what they stand for is settled.
+/// Sequence numbers that are reported as settled on drop.
 #[derive(Debug)]
 struct Numbered {
     settlements: Arc<Settlements>,
@@ -85,7 +85,7 @@ struct Taken {
 // === impl Credit ===
 
 impl Credit {
-    /// Credit for as many stanzas and bytes in flight as `limit` says.
+    /// Creates credit for up to `limit` in flight.
     pub fn new(limit: Load) -> Arc<Self> {
         Arc::new(Self {
             stanzas: AtomicUsize::new(0),
@@ -95,8 +95,7 @@ impl Credit {
         })
     }
 
-    /// Whether more may be read. Registers `waker` first, so that credit given back between the
-    /// question and the answer is not missed.
+    /// Whether the connection may read more. If not, registers `waker` and checks again, so that no wake-up is lost.
     pub fn available(&self, waker: &Waker) -> bool {
         if self.is_within_limit() {
             return true;
@@ -105,7 +104,7 @@ impl Credit {
         self.is_within_limit()
     }
 
-    /// Takes credit for a batch that was read at this moment; it may overdraw by one batch.
+    /// Takes credit for a batch that was read at `since`. The limit may be exceeded by one batch.
     pub fn take(self: &Arc<Self>, load: Load, since: Instant) -> Permit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
@@ -119,7 +118,7 @@ impl Credit {
         }
     }
 
-    /// What is in flight now.
+    /// The current load.
     pub fn in_flight(&self) -> Load {
         Load {
             stanzas: self.stanzas.load(Ordering::Acquire),
@@ -127,7 +126,7 @@ impl Credit {
         }
     }
 
-    /// Whether more may be in flight.
+    /// Whether the load is below the limit.
     pub fn is_within_limit(&self) -> bool {
         let Load { stanzas, bytes } = self.in_flight();
         stanzas < self.limit.stanzas && bytes < self.limit.bytes
@@ -142,7 +141,7 @@ impl Permit {
         self.held.since
     }
 
-    /// Whether a session is told when the stanzas are settled, so that its client may be.
+    /// Whether a session waits for the stanzas to settle, in order to acknowledge them to its client.
     pub fn is_awaited(&self) -> bool {
         let mut told = self.told.as_deref();
         while let Some(Told { who, next }) = told {
@@ -171,7 +170,7 @@ impl Permit {
         None
     }
 
-    /// This span ends when the stanzas are settled.
+    /// Attaches a span that ends when the stanzas are settled.
     #[must_use]
     pub fn traced(self, span: Option<Span>) -> Self {
         match span {
@@ -180,7 +179,8 @@ impl Permit {
         }
     }
 
-    /// One for what goes to many because of the stanzas, if they are traced: with a span of its own, which says to how many.
+    /// Returns a clone with a child span that records the recipient count of a fan-out. `None` if not traced or
+    /// without recipients.
     pub fn fan_out(&self, name: &'static str, recipients: impl FnOnce() -> usize) -> Option<Self> {
         let span = self.span()?;
         let recipients = Some(recipients()).filter(|recipients| *recipients > 0)?;
@@ -188,20 +188,20 @@ impl Permit {
         Some(self.clone().traced(Some(span)))
     }
 
-    /// Has the session of `settlements` told, when the stanzas are settled, that these numbers are.
+    /// Reports `numbers` to a session's `settlements` when the stanzas are settled.
     #[must_use]
     pub fn settling(self, settlements: &Arc<Settlements>, numbers: Range<u64>) -> Self {
         self.numbered(settlements, numbers, true)
     }
 
-    /// Has the queue of `settlements` told when a message of another node is settled. Whether a session there waits for it
-    /// is the message's to say.
+    /// Reports the number of a peer message to `settlements` when it is settled. `is_awaited` comes from the message:
+    /// a session on the sending node waits for it.
     #[must_use]
     pub fn of_letter(self, settlements: &Arc<Settlements>, number: u64, is_awaited: bool) -> Self {
         self.numbered(settlements, number..number + 1, is_awaited)
     }
 
-    /// Has the stanzas counted as in flight by one way.
+    /// Counts the stanzas as in flight on a route.
     #[must_use]
     pub fn by(self, way: &InFlight) -> Self {
         self.tell(Who::InFlight {
@@ -209,7 +209,7 @@ impl Permit {
         })
     }
 
-    /// The stanzas came back, and are not in flight by that way any more.
+    /// Stops counting the stanzas on their last route, because they were returned.
     #[must_use]
     pub fn back(self) -> Self {
         match self.told.as_deref() {
@@ -224,7 +224,7 @@ impl Permit {
         }
     }
 
-    /// One that stands for all of these; the first says when they were read.
+    /// Merges several permits into one, which has the read time of the last.
     pub fn of_all(mut permits: Vec<Self>) -> Option<Self> {
         let last = permits.pop()?;
         if permits.is_empty() {
@@ -259,12 +259,12 @@ impl Permit {
 // === impl InFlight ===
 
 impl InFlight {
-    /// Whether nothing is in flight by this way.
+    /// Whether no stanza is in flight on this route.
     pub fn is_over(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// For whoever only looks.
+    /// Returns a weak handle.
     pub fn settling(&self) -> Settling {
         Settling(Arc::downgrade(&self.0))
     }
@@ -273,7 +273,7 @@ impl InFlight {
 // === impl Settling ===
 
 impl Settling {
-    /// Whether nothing is in flight by that way, and nothing will be.
+    /// Whether the route is unused and all its stanzas are settled.
     pub fn is_over(&self) -> bool {
         self.0.strong_count() == 0
     }
@@ -310,7 +310,7 @@ mod tests {
         credit.take(load, Instant::now())
     }
 
-    /// The first numbers of the ranges that were settled since the last question.
+    /// The starts of the ranges that were settled since the last call.
     fn settled(settlements: &Settlements) -> Option<Vec<u64>> {
         let ranges = settlements.next().now_or_never()?;
         Some(ranges.into_iter().map(|range| range.start).collect())

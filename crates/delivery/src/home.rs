@@ -1,4 +1,4 @@
-//! The port of the homes: where the sessions of an account hand over what their clients send.
+//! The interface through which sessions submit their clients' stanzas to the homes of their accounts.
 //!
 //! The home of an account is the one place that, at any moment, sequences everything that the account
 //! sends and everything addressed to it.
@@ -14,42 +14,42 @@ use rookery_stanza::{BareJid, ClientId, Jid, RowId, Stanza, StanzaError};
 use crate::credit::Permit;
 use crate::session::{Delivery, SessionId, SessionKey, SessionPort};
 
-/// A client asks for a resource (RFC 6120 §7).
+/// A client's request to bind a resource (RFC 6120 §7).
 #[derive(Debug)]
 pub struct BindRequest {
     /// The authenticated account.
     pub account: BareJid,
     /// The resource that the client asked for, not yet prepared; `None` lets the server choose.
     pub resource: Option<String>,
-    /// The session that will have it.
+    /// The session that binds.
     pub session: SessionId,
-    /// Where the session takes deliveries.
+    /// Receives the session's deliveries.
     pub port: Arc<dyn SessionPort>,
-    /// What comes along with the resource.
+    /// Options of the bind request.
     pub terms: BindTerms,
 }
 
-/// What a client gets along with its resource (XEP-0386 §"Performing the bind"); by RFC 6120, nothing.
+/// Options of a Bind 2 request (XEP-0386 §"Performing the bind"). A plain RFC 6120 bind enables none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BindTerms {
-    /// When the client connected, in unix milliseconds, if that is known: a login from before its account was removed, or
-    /// got another password, counts no more.
+    /// When the client connected, in unix milliseconds, if known. A login from before an account removal or password
+    /// change is rejected.
     pub connected: Option<u64>,
-    /// Which client of the account it is, if that is known: its earlier sessions end.
+    /// The client's id, if known. Earlier sessions of the same client are closed.
     pub client: Option<ClientId>,
-    /// Whether it gets copies of the messages of other sessions (XEP-0280).
+    /// Whether to enable message carbons (XEP-0280).
     pub carbons: bool,
-    /// Whether it reads what it missed from the archive: it learns where that ends, and what it can read there is owed
-    /// no longer.
+    /// Whether the client catches up from the archive. It then gets the archive's metadata, and archived messages are
+    /// no longer owed.
     pub archive: bool,
 }
 
-/// A resource that is bound.
+/// The result of a successful bind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundResource {
     /// The full JID.
     pub jid: Jid,
-    /// What the archive held at that moment; `None` where the client did not want to know, or nothing is archived.
+    /// The archive's metadata at bind time. `None` if the client did not ask for it or nothing is archived.
     pub archive: Option<Metadata>,
 }
 
@@ -58,37 +58,35 @@ pub struct BoundResource {
 #[error("resource not bound: {0}")]
 pub struct BindRefused(pub StanzaError);
 
-/// The home could not take a batch; here it is back.
+/// The home's mailbox is full. Holds the rejected batch.
 #[derive(Debug)]
 pub struct Overloaded<T>(pub T);
 
 /// The homes of all accounts.
 pub trait Homes: Send + Sync + fmt::Debug {
-    /// Which arbiter is the home of `account`, as an index below the number of arbiters: its sessions
-    /// and connections run there too.
+    /// The index of the arbiter that runs the home, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 
-    /// Whether this domain has rooms of this server, whose messages come in the order of their row ids.
+    /// Whether `domain` hosts local rooms, whose messages arrive in the order of their row ids.
     fn has_rooms(&self, domain: &str) -> bool {
         let _ = domain;
         false
     }
 
-    /// Binds a resource. Answered once no other session has it.
+    /// Binds a resource. Resolves once no other session holds it.
     fn bind(&self, request: BindRequest) -> BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
-    /// Ends a binding, with the deliveries that the client did not get, in order. The home tells
-    /// contacts, and finds another way for what was returned.
+    /// Unbinds a resource. The home notifies contacts and reroutes `undelivered`, the ordered deliveries that the
+    /// client did not get.
     ///
-    /// A session that is refused asks again later; it stays bound until then.
+    /// If the call is refused, the session stays bound and retries later.
     fn unbind(
         &self,
         session: &SessionKey,
         undelivered: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>>;
 
-    /// Hands over what a client sent, in order, with `from` stamped. Stanzas without `to` are for the
-    /// account itself.
+    /// Submits a client's stanzas, in order, with `from` stamped. Stanzas without `to` are for the account itself.
     fn submit(
         &self,
         session: &SessionKey,
@@ -96,28 +94,30 @@ pub trait Homes: Send + Sync + fmt::Debug {
         permit: Permit,
     ) -> Result<(), Overloaded<Vec<Stanza>>>;
 
-    /// The client has these rows of the account's log, in the order in which they were delivered.
+    /// Reports that the client has received these rows of the account's log, in delivery order.
     fn confirmed(
         &self,
         session: &SessionKey,
         rows: Vec<RowId>,
     ) -> Result<(), Overloaded<Vec<RowId>>>;
 
-    /// The session has no connection, and waits for its client (XEP-0198 §5). It stays bound. `waiting` are messages of
-    /// the account's log, in order, that wait with it: what its client has not acknowledged when the connection is lost,
-    /// and then whatever it is handed.
+    /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
+    ///
+    /// `waiting` holds the logged messages queued in the session, in order: first the unacknowledged ones, and in
+    /// later calls the newly delivered ones.
     fn detached(
         &self,
         session: &SessionKey,
         waiting: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>>;
 
-    /// The session is about to go to another node: nothing more shall be handed to it, and it is told when that is so
-    /// ([`SessionPort::suspended`]). If it stays after all, it says that it is [detached](Self::detached) or
-    /// [connected](Self::connected).
+    /// Stops deliveries to a session that is about to move to another node.
+    ///
+    /// The home confirms with [`SessionPort::suspended`]. A session that stays after all calls
+    /// [`detached`](Self::detached) or [`connected`](Self::connected).
     fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>>;
 
-    /// The client of the session has a connection, and this state (XEP-0352). Said when it comes back, and when somebody
-    /// begins or ceases to look at it.
+    /// Reports that the client is connected and in this state (XEP-0352). Called on resumption and on every state
+    /// change.
     fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>>;
 }

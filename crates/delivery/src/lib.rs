@@ -1,12 +1,15 @@
-//! What it is to hand over a stanza.
+//! Interfaces and flow control for passing stanzas between sessions, homes, services and nodes.
 //!
-//! Sessions and the homes of accounts do not know each other; they meet at the two ports of this crate:
-//! [`SessionPort`] (a home hands stanzas to a session) and [`Homes`] (a session hands stanzas to the home
-//! of its account). A hand-over never blocks and never loses: it is accepted, or refused by name with
-//! everything given back. What is for a component is handed to its [`Service`], and comes in by an
-//! [`ServiceInlet`]. What is for another node goes by its [`Nodes`], and comes in by the [`ClusterHandler`]; a session that goes there
-//! itself goes by [`SessionTransfer`], and comes to the [`LocalSessions`]. [`Credit`] lets a sender pay attention to what it has in
-//! flight, [`Budget`] bounds what may wait for a slow reader. What both sides measure together is in [`Metrics`].
+//! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`Homes`] (session to
+//! home). A handover never blocks and never loses a stanza: it is accepted, or refused with a reason and the whole
+//! batch.
+//!
+//! Stanzas for a component go to its [`Service`], and its stanzas enter through a [`ServiceInlet`]. Messages for
+//! other nodes leave through [`Nodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through
+//! [`SessionTransfer`] and arrives at [`LocalSessions`].
+//!
+//! [`Credit`] limits what a sender has in flight, and [`Budget`] limits the queue of a slow reader. [`Metrics`] holds
+//! the metrics that all sides share.
 //!
 //! This crate does not know actors, sockets, the store or the routing table.
 

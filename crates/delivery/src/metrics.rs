@@ -1,4 +1,4 @@
-//! What connections, sessions and homes measure together: where the same thing may happen at any of them.
+//! Metrics shared by connections, sessions and homes.
 
 use std::time::Instant;
 
@@ -22,10 +22,9 @@ label! {
 }
 
 label! {
-    /// A limit that was met, and what was beyond it refused; named by its key in the configuration, if it
-    /// has one.
+    /// A limit that was exceeded. The label value is the name of its setting, if it has one.
     pub enum Limit("limit") {
-        /// The size of a stanza, or of an element before there are stanzas.
+        /// The size of a stanza, or of an element during negotiation.
         StanzaBytes = "stream.max_stanza_bytes",
         /// How deep elements are nested.
         Depth = "stream.max_depth",
@@ -35,13 +34,13 @@ label! {
         Namespaces = "stream.max_namespaces",
         /// The length of a name.
         NameBytes = "stream.max_name_bytes",
-        /// What a client sends before it is authenticated.
+        /// Bytes that a client sends before authentication.
         BytesBeforeAuth = "stream.max_bytes_before_auth",
         /// Attempts to authenticate.
         SaslRetries = "stream.sasl_retries",
         /// Attempts to bind a resource.
         BindRetries = "stream.bind_retries",
-        /// Memory; new connections are counted elsewhere, these are logins.
+        /// Logins refused for lack of memory. Refused connections are counted elsewhere.
         Memory = "limits.memory_bytes",
         /// Resources of an account.
         Sessions = "router.sessions_per_account",
@@ -49,13 +48,13 @@ label! {
         RosterItems = "router.roster_items",
         /// Bytes of a roster.
         RosterBytes = "router.roster_bytes",
-        /// Requests for a subscription that wait.
+        /// Pending subscription requests.
         SubscriptionRequests = "router.subscription_requests",
-        /// Messages, or bytes of them, that are kept for an account that is away.
+        /// Offline messages of one account, or their bytes.
         Offline = "router.offline_messages",
-        /// Stanzas, or bytes of them, that wait for one account.
+        /// Stanzas queued for one account, or their bytes.
         Waiting = "router.waiting_stanzas",
-        /// Bytes that wait for another arbiter.
+        /// Bytes queued for another arbiter.
         Parcels = "router.waiting_parcel_bytes",
         /// Addresses that get directed presence of one session.
         DirectedPresence = "directed_presence",
@@ -77,16 +76,16 @@ label! {
 label! {
     /// Why a message was lost.
     pub enum Lost("reason") {
-        /// A queue inside of the server was full, and the message was an error.
+        /// An internal queue was full, and the message was an error, which cannot be bounced.
         Overflow = "overflow",
         /// A stored message could not be read.
         Decode = "decode",
-        /// No client came for it in the time that the configuration gives.
+        /// No client fetched it within the configured time.
         Expired = "expired",
     }
 }
 
-/// Declares the label of stanza error conditions and the way to it.
+/// Declares the label for stanza error conditions and the conversion to it.
 macro_rules! conditions {
     ($($variant:ident = $name:literal),+ $(,)?) => {
         label! {
@@ -132,7 +131,7 @@ conditions! {
     UnexpectedRequest = "unexpected-request",
 }
 
-/// The handles. All that are made from one registry are the same.
+/// Handles of the shared metrics. All instances from one registry update the same series.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     errors: CounterFamily2<StanzaKind, ErrorCondition>,
@@ -140,31 +139,31 @@ pub struct Metrics {
     limits: CounterFamily<Limit>,
     accepted: Counter,
     lost: CounterFamily<Lost>,
-    /// Bytes that wait for clients to read them.
+    /// Bytes queued for clients.
     pub queued: Gauge,
-    /// Traces some of what comes in.
+    /// Traces a sample of the inbound stanzas.
     pub tracer: Tracer,
 }
 
 // === impl Metrics ===
 
 impl Metrics {
-    /// The handles of this registry.
+    /// Returns the handles for `registry`.
     pub fn of(registry: &Registry) -> Self {
         let tracer = Tracer::of(registry);
         registry.shared(|registry| Self {
             tracer,
             errors: registry.counters2(
                 "stanza_errors_total",
-                "Which stanza errors does the server send?",
+                "Stanza errors sent by the server.",
             ),
             durations: registry.histograms(
                 "message_delivery_duration_seconds",
-                "How long from reading a message to handing it to its recipient's connection, or to the store?",
+                "Time from reading a message until it reaches the recipient's connection or the store.",
             ),
             limits: registry.counters(
                 "limits_exceeded_total",
-                "Which limit was something refused for?",
+                "Refusals because a limit was exceeded, by limit.",
             ),
             accepted: registry.counter(
                 "messages_accepted_total",
@@ -173,32 +172,32 @@ impl Metrics {
             lost: registry.counters("messages_lost_total", "Messages lost; must stay 0"),
             queued: registry.gauge(
                 "session_queue_bytes",
-                "How many bytes wait for clients to read them?",
+                "Bytes queued for clients.",
             ),
         })
     }
 
-    /// A stanza of this kind was answered with an error, wherever it had got to.
+    /// Counts an error reply to a stanza of this kind.
     pub fn answered(&self, kind: Kind, condition: Condition) {
         self.errors.of(kind.into(), condition.into()).increment();
     }
 
-    /// Something was refused, since it was beyond this limit.
+    /// Counts a refusal caused by `limit`.
     pub fn exceeded(&self, limit: Limit) {
         self.limits.of(limit).increment();
     }
 
-    /// So many messages entered.
+    /// Counts accepted messages.
     pub fn accept(&self, count: u64) {
         self.accepted.add(count);
     }
 
-    /// So many messages were lost that had entered.
+    /// Counts accepted messages that were lost.
     pub fn lose(&self, reason: Lost, count: u64) {
         self.lost.of(reason).add(count);
     }
 
-    /// How many messages entered, and how many of them were lost.
+    /// The totals of accepted and of lost messages.
     pub fn accepted_and_lost(&self) -> (u64, u64) {
         let lost = Lost::VALUES
             .iter()
@@ -206,21 +205,21 @@ impl Metrics {
         (self.accepted.get(), lost.sum())
     }
 
-    /// A message was read at this moment and stored now.
+    /// Records the latency of a message that was read at `since` and stored at `now`.
     pub fn stored(&self, since: Instant, now: Instant) {
         let duration = now.saturating_duration_since(since);
         self.durations.of(Path::Offline).observe(duration);
     }
 
-    /// These are handed to a client's connection. `now` is asked for the time once, and only if there are
-    /// messages among them that were just read.
+    /// Records the latency of a batch passed to a client's connection. Calls `now` at most once, and only if the
+    /// batch has live messages.
     pub fn delivered(&self, batch: &[Delivery], now: impl FnOnce() -> Instant) {
         let mut fresh = batch.iter().filter_map(read_at).peekable();
         if fresh.peek().is_none() {
             return;
         }
         let (now, durations) = (now(), self.durations.of(Path::Local));
-        // What comes from one read is one observation of several.
+        // Messages from one read share a timestamp, so they are recorded together.
         while let Some(since) = fresh.next() {
             let mut times = 1;
             while fresh.next_if_eq(&since).is_some() {
@@ -231,7 +230,7 @@ impl Metrics {
     }
 }
 
-/// When a message was read, if it was sent just now.
+/// The read time of a live message. `None` for stored messages and other stanzas.
 fn read_at(delivery: &Delivery) -> Option<Instant> {
     match delivery.stanza.kind {
         Kind::Message(_) => delivery.since,

@@ -1,11 +1,11 @@
-//! What the federation service of one node tells those of the others.
+//! Notices between the federation services of the nodes.
 
 use rookery_stanza::{IqType, Jid, Kind, Stanza};
 
 /// The id that marks [`Notice::Suspended`] in the form of a stanza.
 const SUSPEND: &str = "suspend";
 
-/// A fact about another server that every node needs.
+/// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
 pub enum Notice {
     /// This user or domain has probed for accounts, and is refused for a while.
@@ -17,7 +17,7 @@ pub enum Notice {
 // === impl Notice ===
 
 impl Notice {
-    /// The form in which it travels: a stanza from a remote domain to itself, which nodes of the previous version understand.
+    /// Encodes the notice as a stanza from a remote domain to itself, which nodes of the previous version understand.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {
             Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND).with_from(name.clone()),
@@ -28,7 +28,7 @@ impl Notice {
         stanza
     }
 
-    /// Reads that form.
+    /// Decodes the result of [`Self::to_stanza`].
     pub fn from_stanza(stanza: Stanza) -> Self {
         let is_suspension =
             stanza.kind == Kind::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND);

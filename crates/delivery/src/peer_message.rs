@@ -1,11 +1,10 @@
-//! The ports between the homes of one node and those of the others: peer messages.
+//! Peer messages: the protocol between the homes of different nodes.
 //!
-//! On each node, everything about an account goes through one shard. If the account's home is on another node, that shard
-//! posts to it what the account's sessions here say and what anybody here sends to the account, and hands what comes back
-//! to those sessions.
+//! On each node, one shard handles all traffic of an account. If the account's home is on another node, the shard
+//! forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
 //!
-//! A peer message stays with its sender until the other node has settled it. A node that is not the home of an account (any more)
-//! gives back what it has not begun ([`Returned`]); the sender posts it to the next home, before anything later.
+//! The sender keeps a peer message until the receiver has settled it. A node that is not the account's home returns
+//! the unprocessed messages ([`Returned`]). The sender resends them to the next home, ahead of newer ones.
 
 use std::fmt;
 
@@ -20,7 +19,7 @@ use crate::notice::Notice;
 use crate::routed::Stanzas;
 use crate::session::{Close, Delivery, Refusal, SessionId, SessionKey};
 
-/// One run of a node's process. None that ever was has the same.
+/// Identifies one run of a node's process. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 
@@ -36,7 +35,7 @@ pub enum Source {
         node: NodeId,
         /// The number of the peer message.
         number: u64,
-        /// Which of its stanzas or recipients it is.
+        /// The index of the stanza or recipient within the peer message.
         item: u32,
     },
 }
@@ -60,40 +59,41 @@ impl Source {
     }
 }
 
-/// A peer message on its way.
+/// A peer message with its delivery metadata.
 #[derive(Debug)]
 pub struct Envelope {
-    /// What it says.
+    /// The message.
     pub message: PeerMessage,
-    /// The credit of whoever caused it, given back when it is settled: all that came of it is durable, handed over or
-    /// answered. Each node that it comes to has one of its own.
+    /// The originator's credit, released when all effects of the message are durable, delivered or answered. Each
+    /// receiving node creates its own permit.
     pub permit: Option<Permit>,
-    /// Its number among the peer messages of its sender to its recipient; 0 before it is posted.
+    /// Sequence number between this sender and receiver; 0 before it is posted.
     pub number: u64,
-    /// Which of its recipients are in it, where only some are.
+    /// The original indices of its recipients, if it holds only a part of them.
     pub items: Option<Box<[u32]>>,
 }
 
-/// What the homes of one node send to another.
+/// A message from the homes of one node to another node.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    /// Stanzas for accounts whose homes are there. Older nodes also send stanzas for services like this, and cannot take those back.
+    /// Stanzas for accounts whose homes are on the receiver. Older nodes also send service stanzas this way, and
+    /// cannot take those back.
     Stanzas(Stanzas),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<IngressId>),
     /// For the federation service.
     Notice(Notice),
-    /// From a session that lives here, to the home of its account.
+    /// From a session on the sender to the home of its account.
     FromSession(SessionKey, FromSession),
-    /// From the home of an account, to a session that lives there.
+    /// From the home of an account to a session on the receiver.
     ToSession(SessionKey, ToSession),
-    /// The sessions of an account that live here, to its new home.
+    /// Registers the sender's sessions of an account with its new home.
     Register(BareJid, Vec<Registration>),
-    /// From the new home of an account: the sessions that live there shall register.
+    /// A new home asks the receiver to register its sessions of the account.
     AskToRegister(BareJid),
-    /// To the former owner of a key: what it has not started is wanted back. Answered by [`Returned`].
+    /// Asks the former owner of a key to return its unprocessed messages. Answered by [`Returned`].
     Recall(BareJid),
-    /// From a node that is not the owner of a key.
+    /// Unprocessed messages, from a node that is not the owner of their key.
     Returned(Returned),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, Close),
@@ -108,81 +108,81 @@ pub struct Returned {
     pub key: BareJid,
     /// The peer messages, in order.
     pub unbegun: Vec<Unprocessed>,
-    /// All peer messages up to this one have been looked at.
+    /// The number of the last peer message that the node has examined.
     pub upto: u64,
 }
 
-/// A peer message, or a part of it.
+/// Identifies a returned peer message, or a part of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unprocessed {
-    /// Its number.
+    /// The sequence number of the peer message.
     pub number: u64,
-    /// Which of its stanzas or recipients, counted from 0. A peer message that has one thing to say has 0.
+    /// Indices of the returned stanzas or recipients. A message with a single item has index 0.
     pub items: Vec<u32>,
 }
 
-/// A session, as the node where it lives registers it with a new home of its account.
+/// The state of a session, which its node sends to a new home of the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
     /// The session.
     pub key: SessionKey,
-    /// What the last home that knew it has [said](ToSession::State) of it.
+    /// The [state](ToSession::State) that the previous home last sent.
     pub state: Bytes,
-    /// Rows of the account's log that it was handed, and that its client has not confirmed.
+    /// Log rows that were delivered to the session and that its client has not confirmed.
     pub unconfirmed: Vec<RowId>,
-    /// Rows that its client has confirmed, and the log may not have noted.
+    /// Rows that the client has confirmed, but whose confirmation may not be persisted.
     pub confirmed: Vec<RowId>,
-    /// It is about to go to another node, and takes nothing before it has registered there.
+    /// The session is moving to another node, and accepts no deliveries until it has registered there.
     pub is_suspended: bool,
 }
 
-/// What a client has sent, on its way to the home of its account.
+/// A client's stanza on its way to the home of its account.
 #[derive(Clone, Debug)]
 pub struct Sent {
     /// The stanza.
     pub stanza: Stanza,
-    /// What a message is recognised by when it comes to another home, since the one that had it has fallen.
+    /// Deduplicates a message that is resent to another home after a crash.
     pub ingress: Option<IngressId>,
 }
 
-/// What a session has to say to a home elsewhere: the calls of [`Homes`](crate::Homes), and what comes of those of
+/// A message from a session to a remote home: a call of [`Homes`](crate::Homes), or the result of a call of
 /// [`SessionPort`](crate::SessionPort).
 #[derive(Clone, Debug)]
 pub enum FromSession {
-    /// It wants its resource, which is the one in its key: the routing table has granted it.
+    /// Binds the resource in the session's key, which the routing table has granted.
     Bind(BindTerms),
-    /// Its client sent these, in order.
+    /// Stanzas from the client, in order.
     Submit(Vec<Sent>),
-    /// It has ended, and its client did not get these.
+    /// The session has ended with these stanzas undelivered.
     Unbind(Vec<Delivery>),
-    /// Its client has these rows of the account's log.
+    /// The client has received these rows of the account's log.
     Confirmed(Vec<RowId>),
-    /// It has no connection, and these messages wait with it.
+    /// The session has lost its connection, and has these messages queued.
     Detached(Vec<Delivery>),
-    /// Its client has a connection, and this state.
+    /// The client is connected and in this state.
     Connected(ClientState),
-    /// It did not take these.
+    /// The session rejected these deliveries.
     Refused(Refusal, Vec<Delivery>),
-    /// So many bytes wait for its client. Said when that is much, and when it is little again.
+    /// Bytes queued for the client. Sent when the queue grows long, and when it has drained.
     Queued(usize),
-    /// It is about to go to another node.
+    /// The session is about to move to another node.
     Suspend,
 }
 
-/// What a home has to say to a session elsewhere.
+/// A message from a home to a session on another node.
 #[derive(Clone, Debug)]
 pub enum ToSession {
-    /// Whether it has its resource.
+    /// The result of the bind request.
     Bound(Result<BoundResource, StanzaError>),
     /// Stanzas for its client, in order.
     Deliver(Vec<Delivery>),
-    /// It shall end.
+    /// Closes the session.
     Close(Close),
-    /// The home has let it go: see [`Nodes::released`].
+    /// The home has unbound the session: see [`Nodes::released`].
     Released,
-    /// What the home knows of it: its node says so again to the next home.
+    /// The home's state for the session, which the session's node passes to the next home.
     State(Bytes),
-    /// Nothing more is handed to it until it goes on.
+    /// The home delivers nothing more until the session resumes.
     Suspended,
 }
 
@@ -191,80 +191,81 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// This node.
     fn own(&self) -> NodeId;
 
-    /// The others that serve.
+    /// The other serving nodes.
     fn others(&self) -> Vec<NodeId> {
         Vec::new()
     }
 
-    /// Where the home of an account is; `None`: here.
+    /// The node that has the home of an account; `None` if it is this node.
     fn home(&self, account: &BareJid) -> Option<NodeId>;
 
-    /// What fences earlier homes of an account: greater than theirs. `None`: its home is not here (any more).
+    /// The epoch that fences earlier homes of an account. `None` if its home is not on this node.
     fn epoch(&self, account: &BareJid) -> Option<u64>;
 
-    /// The sessions of an account that have their resources, and where they live.
+    /// The bound sessions of an account, with their nodes.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
     /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
-    /// Whether any node serves. If none does, all stop or start, and sessions may be saved.
+    /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.
     fn is_any_serving(&self) -> bool;
 
     /// Whether the run of a node has not ended.
     fn is_alive(&self, node: NodeId) -> bool;
 
-    /// The node that serves a domain beside the hosts; `None`: no other one does.
+    /// The node to which the component of `domain` is connected; `None` if it is on no other node.
     fn component(&self, domain: &str) -> Option<NodeId>;
 
-    /// Posts a peer message: its number among those to this node. They arrive in order, once.
+    /// Sends a peer message and returns its sequence number. Messages arrive in order, exactly once.
     ///
     /// # Errors
-    /// With the peer message, when too much waits and it is one that can be refused, or when that node is gone.
+    /// Returns the message if the node is down, or if the queue is full and the message may be refused.
     fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>>;
 
-    /// All peer messages to a node up to this number are settled.
+    /// The sequence number up to which a node has settled all peer messages.
     fn settled(&self, by: NodeId) -> u64;
 
-    /// Takes out of the peer messages to a node what it has not begun, in order. It is not settled by that node any more.
+    /// Removes the unprocessed messages from the queue to a node, and returns them in order. That node no longer
+    /// settles them.
     fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope>;
 
-    /// The home of a session that lives here has let it go: its resource is free for others. Said by the shard of the account
-    /// on the node where the session lives.
+    /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
+    /// session's node.
     fn released(&self, session: &SessionKey);
 }
 
-/// The homes of this node, as the others see them.
+/// Handles peer messages and cluster events for the homes of this node.
 pub trait ClusterHandler: Send + Sync + fmt::Debug {
-    /// Takes peer messages from a node, in order, each with a permit. Ends when there is room for more: the next are handed in
-    /// only then.
+    /// Handles peer messages from a node, in order, each with a permit. The caller awaits the future before it passes
+    /// more.
     fn receive(&self, from: NodeId, messages: Vec<Envelope>) -> BoxFuture<'_, ()>;
 
-    /// A node is gone. These are all peer messages to it that it has not settled, in order: they find another way.
+    /// Handles a node going down: reroutes the peer messages that it has not settled, in order.
     fn fell(&self, node: NodeId, unsettled: Vec<Envelope>) -> BoxFuture<'_, ()>;
 
-    /// A session that lived on another node lives here from now on, as that has written it down.
+    /// Restores a session that has moved to this node from its serialised state.
     fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()>;
 
-    /// A session that lived here lives on another node from now on.
+    /// Handles a local session having moved to another node.
     fn left(&self, session: SessionKey) -> BoxFuture<'_, ()>;
 
     /// The home of an account has left this node, or has come to another one while sessions of the account live here.
     fn moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
 
-    /// The nodes are others now: what has no session may belong elsewhere.
+    /// Handles a membership change, after which homes without sessions may belong to other nodes.
     fn nodes_changed(&self) -> BoxFuture<'_, ()>;
 
-    /// These sessions fell with their nodes. The homes of their accounts, wherever they are now, tell whoever saw their presence.
+    /// Has the homes of their accounts send unavailable presence for sessions that crashed with their nodes.
     fn departed(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()>;
 }
 
 // === impl PeerMessage ===
 
 impl PeerMessage {
-    /// Takes these stanzas or recipients out of it.
+    /// Splits off the stanzas or recipients at these indices. Also returns whether the remainder is empty.
     ///
-    /// Nothing is left of a peer message that has one thing to say.
+    /// A message with a single item is taken whole.
     #[must_use]
     pub fn take(&mut self, items: &[u32]) -> (Self, bool) {
         fn divide<T>(all: &mut Vec<T>, items: &[u32]) -> Vec<T> {

@@ -19,8 +19,8 @@ pub struct RemoteOccupants {
 }
 
 impl RemoteOccupants {
-    /// Notes a stanza for another server, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
-    /// server.
+    /// Records a stanza for another server, and returns whether it is a duplicate. `has_rooms` tests whether a domain
+    /// hosts local rooms.
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
         let (Kind::Message(MessageType::Groupchat) | Kind::Presence(PresenceType::Unavailable)) =
             stanza.kind

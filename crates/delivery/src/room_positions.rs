@@ -1,6 +1,7 @@
-//! The newest message that one occupant was handed from each room of this server.
+//! Tracks the newest message delivered to one occupant from each local room.
 //!
-//! A room's next home resends what may not have arrived. Its messages come in order, so whatever is not newer is a duplicate.
+//! After a move, a room's new home resends messages that may not have arrived. They come in order, so any that is not
+//! newer is a duplicate.
 
 use rookery_stanza::payload::room_status;
 use rookery_stanza::payload::stanza_id::StanzaId;
@@ -9,7 +10,7 @@ use rookery_stanza::{Kind, MessageType, PresenceType, RowId, Stanza};
 /// How many rooms are remembered. Beyond that, the one that has been silent for longest is forgotten.
 const MAX_ROOMS: usize = 1024;
 
-/// The positions of one occupant.
+/// The row id of the newest message that one occupant has received, for each room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoomPositions {
     /// By the bare JID of the room, sorted.
@@ -25,8 +26,8 @@ impl FromIterator<(Box<str>, RowId)> for RoomPositions {
 }
 
 impl RoomPositions {
-    /// Notes a stanza for the occupant, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
-    /// server: the ids of other rooms have no order.
+    /// Records a stanza for the occupant, and returns whether it is a duplicate. `has_rooms` tests whether a domain
+    /// hosts local rooms: the ids of other rooms are unordered.
     #[inline]
     pub fn is_duplicate(&mut self, stanza: &Stanza, has_rooms: impl Fn(&str) -> bool) -> bool {
         match stanza.kind {

@@ -4,20 +4,19 @@ use rookery_stanza::{IngressId, Jid, Kind, Stanza};
 
 use crate::credit::Permit;
 
-/// A stanza on its way to the home of its recipient, with the credit of whoever caused it.
+/// A stanza on its way to the home of its recipient, with its originator's credit.
 #[derive(Debug)]
 pub struct Routed {
-    /// What.
+    /// The stanza and its recipients.
     pub content: Stanzas,
-    /// The credit, given back when all that came of it is settled.
+    /// The credit, released when all effects of the stanza are settled.
     pub permit: Option<Permit>,
 }
 
-/// What is on its way.
+/// The payload of a [`Routed`].
 #[derive(Clone, Debug)]
 pub enum Stanzas {
-    /// A stanza for the account in its `to`; a message, with what a repeat is recognised by, if its sender's
-    /// home has said.
+    /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its sender's home.
     One(Stanza, Option<IngressId>),
     /// A stanza for each of several accounts.
     Many(Stanza, Vec<Jid>),
@@ -25,13 +24,13 @@ pub enum Stanzas {
     Probe(Jid, Vec<Jid>),
 }
 
-/// About how many bytes of memory an address takes.
+/// Approximate size of a JID in memory, in bytes.
 const ADDRESS: usize = 100;
 
 // === impl Stanzas ===
 
 impl Stanzas {
-    /// About how many bytes of memory it takes.
+    /// Approximate size in memory, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::One(stanza, _) => stanza.size(),
@@ -44,7 +43,7 @@ impl Stanzas {
 // === impl Routed ===
 
 impl Routed {
-    /// How many get the same; 0 if it is for one.
+    /// The number of recipients of a fan-out; 0 for a single stanza.
     pub fn recipients(&self) -> usize {
         match &self.content {
             Stanzas::One(..) => 0,
@@ -52,7 +51,7 @@ impl Routed {
         }
     }
 
-    /// How many messages it is.
+    /// The number of `<message/>` stanzas, counted once for each recipient.
     pub fn messages(&self) -> i64 {
         let messages = |stanza: &Stanza| i64::from(matches!(stanza.kind, Kind::Message(_)));
         match &self.content {

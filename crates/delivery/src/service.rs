@@ -1,8 +1,8 @@
-//! Services: whoever serves a domain beside the hosts, such as external components (XEP-0114).
+//! Services: the handlers of domains other than the hosts, such as external components (XEP-0114).
 //!
-//! Each kind implements [`Service`]. A node has all of them in its [`Services`]: the homes hand over there what is for one of
-//! their domains, and take from a [`ServiceInlet`] what comes from it. Where a service is only on some nodes, the routing table
-//! says on which ([`ServiceDirectory`]).
+//! Each kind implements [`Service`], and a node keeps them in its [`Services`]. Homes deliver stanzas for those
+//! domains there, and receive stanzas from them through a [`ServiceInlet`]. If a service runs only on some nodes, the
+//! routing table records which ([`ServiceDirectory`]).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -18,15 +18,14 @@ use crate::peer_message::Source;
 use crate::routed::Routed;
 use crate::session::SessionId;
 
-/// A stanza on its way to such a domain, with the credit of whoever caused it.
+/// A stanza addressed to a service, with its originator's credit.
 #[derive(Clone, Debug)]
 pub struct ForService {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
     /// The credit, given back when the stanza was written.
     pub permit: Option<Permit>,
-    /// What a message is recognised by when it comes once more, since a node has fallen. Of presence, the session says which one is
-    /// available.
+    /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
     pub ingress: Option<IngressId>,
     /// The outbox that it came from.
     pub source: Source,
@@ -46,58 +45,57 @@ pub enum Placement {
     },
 }
 
-/// Why a stanza did not reach who serves its domain.
+/// Why a stanza did not reach its component or remote server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreachable {
-    /// It is not connected.
+    /// The component is not connected.
     Absent,
-    /// It does not read what is sent to it, or went before it had read this.
+    /// The service is not reading, or disconnected before it read the stanza.
     Unread,
-    /// The domain is another server's, and has none, or none that this one talks with.
+    /// The remote domain has no server, or none that this server federates with.
     NoServer,
     /// The server of the domain does not answer.
     NoAnswer,
     /// It refuses the stream or the stanza, or its certificate is not trusted.
     Refused,
-    /// Too much waits for it, or for all other servers.
+    /// The queue for this server, or for all remote servers, is full.
     Full,
-    /// The server of the domain takes nothing as large (XEP-0478).
+    /// The stanza exceeds the remote server's size limit (XEP-0478).
     TooLarge,
-    /// It does not believe that this one speaks for the sender's domain.
+    /// The remote server did not authenticate this server for the sender's domain.
     Disbelieved,
     /// The request was on a node that crashed, and may have been carried out.
     NodeDown,
 }
 
-/// A hand-over that was refused: what, and why.
+/// A stanza that a service has rejected.
 #[derive(Debug)]
 pub struct NotTaken {
-    /// What was not taken.
+    /// The stanza.
     pub outward: ForService,
-    /// Why.
+    /// The reason.
     pub why: Unreachable,
 }
 
-/// Who has a full JID.
+/// Whether a full JID is bound to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bound {
-    /// No session has it.
+    /// No session has the JID.
     Nobody,
-    /// This one.
+    /// This session has the JID.
     Session(SessionId),
-    /// It is of another server or a component, or cannot be told now.
+    /// The JID belongs to another server or a component, or its state is unknown for now.
     Unknown,
 }
 
-/// Who serves domains beside the hosts.
+/// Handles the stanzas for domains other than the hosts.
 pub trait Service: Send + Sync + fmt::Debug {
-    /// Its domains, prepared: the same on every node, whether somebody serves them at the moment or not. The hosts tell their
-    /// users of them (XEP-0030 §4).
+    /// Its prepared domains, connected or not; the same on every node. The hosts list them in service discovery
+    /// (XEP-0030 §4).
     fn domains(&self) -> Vec<String>;
 
-    /// Hands over a stanza for one of these domains, in order: it is taken, or refused with everything given
-    /// back. What is taken is reported later, as [`written`](ServiceInlet::written) or
-    /// [`returned`](ServiceInlet::returned).
+    /// Queues a stanza for one of its domains, in order, or rejects it. An accepted stanza is later reported as
+    /// [`written`](ServiceInlet::written) or [`returned`](ServiceInlet::returned).
     fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>>;
 
     /// Which node handles the stanzas for an address of these domains.
@@ -111,12 +109,12 @@ pub trait Service: Send + Sync + fmt::Debug {
         false
     }
 
-    /// The component of this domain has connected to another node: its stream here ends, if there is one.
+    /// Closes the local stream of a component that has connected to another node.
     fn replaced(&self, domain: &str) {
         let _ = domain;
     }
 
-    /// The node hands over what it has and takes nothing new; or it serves again.
+    /// Sets whether the node is draining: handing over its work and accepting none.
     fn set_draining(&self, is_draining: bool) {
         let _ = is_draining;
     }
@@ -126,7 +124,7 @@ pub trait Service: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(()))
     }
 
-    /// Somebody of such a domain has written to an account that does not exist. Whether he is told so.
+    /// Whether a sender on this service gets an error for a message to an account that does not exist.
     fn is_told(&self, message: &Stanza) -> bool {
         let _ = message;
         true
@@ -143,53 +141,54 @@ pub trait Service: Send + Sync + fmt::Debug {
         let _ = notice;
     }
 
-    /// The nodes are others now: what has a home here may belong elsewhere, and sessions may be gone with their nodes.
+    /// Handles a membership change: local homes may belong to other nodes now, and sessions may have crashed with
+    /// their nodes.
     fn nodes_changed(&self) {}
 
-    /// What was taken, was read before this moment, and still waits: it is given back. Of what cannot be given back, since a part
-    /// of it may be written, the credit is returned.
+    /// Removes the queued stanzas that were read before `before`. A stanza that may be partly written stays, and only
+    /// its credit is released.
     fn take_overdue(&self, before: Instant) -> Vec<ForService> {
         let _ = before;
         Vec::new()
     }
 }
 
-/// Who is told which of these domains is served from here.
+/// Records which service domains are connected to this node.
 pub trait ServiceDirectory: Send + Sync + fmt::Debug {
-    /// Who serves a domain has connected here; this names his stream among those of the node.
+    /// A component has connected here. `stream` identifies its stream on this node.
     fn attached(&self, domain: &str, stream: u64);
 
-    /// That stream is over.
+    /// The component's stream has ended.
     fn detached(&self, domain: &str, stream: u64);
 }
 
-/// The way in for what comes from such domains.
+/// The entry point for stanzas from services.
 pub trait ServiceInlet: Send + Sync + fmt::Debug {
-    /// Takes what somebody of such a domain sent, in order: each stanza with a sender of the domain, and a
-    /// recipient, and by what it is recognised if it may come once more. What cannot be passed on is answered.
+    /// Routes stanzas from a service, in order, and bounces the undeliverable ones. Each has a `from` on the
+    /// service's domain, a `to`, and an id for deduplication if it may be resent.
     fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit);
 
-    /// Takes what a service says, in order, as [`submit`](Self::submit) does. Where the homes have too much to do, the future
-    /// ends when they have taken all of it.
+    /// Like [`submit`](Self::submit), but if the homes are overloaded, returns a future that resolves when they have
+    /// accepted the whole batch.
     fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>>;
 
-    /// Which sessions have these full JIDs.
+    /// Looks up the sessions that are bound to these full JIDs.
     fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>>;
 
-    /// Whether a domain has rooms of this server.
+    /// Whether `domain` hosts local rooms.
     fn has_rooms(&self, domain: &str) -> bool {
         let _ = domain;
         false
     }
 
-    /// A stanza of this kind was written to who serves its domain.
+    /// Reports that a stanza of this kind was written to its service.
     fn written(&self, kind: Kind);
 
     /// These stanzas were taken and not started, and their home has moved. They go back to the outboxes that sent them.
     fn not_owner(&self, batch: Vec<ForService>);
 
-    /// These stanzas were taken and could not be written. The future ends when all that can be answered is
-    /// on its way back.
+    /// Bounces accepted stanzas that could not be written. The future resolves when all error replies are on their
+    /// way.
     fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()>;
 }
 
@@ -198,7 +197,7 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
 pub struct Services {
     all: Arc<[Arc<dyn Service>]>,
     by_domain: Arc<BTreeMap<String, Arc<dyn Service>>>,
-    /// Who serves all other domains, if anybody does.
+    /// The service for all other domains (federation), if there is one.
     others: Option<Arc<dyn Service>>,
     /// The domains of the hosts, which no service has.
     hosts: Arc<BTreeSet<String>>,
@@ -217,8 +216,8 @@ impl ForService {
         }
     }
 
-    /// Takes what was read before this moment out of `waiting`, so that it goes back to its senders. What is `under_way` cannot go
-    /// back, nor can errors and results: these stay, and only their credit is returned.
+    /// Removes the stanzas read before `before` from `waiting`, for the caller to bounce. Stanzas `under_way`, errors
+    /// and results cannot bounce: they stay, and only their credit is released.
     pub fn take_overdue<'a>(
         waiting: &'a mut VecDeque<Self>,
         under_way: impl Iterator<Item = &'a mut Self>,
@@ -246,8 +245,8 @@ impl ForService {
 // === impl Unreachable ===
 
 impl Unreachable {
-    /// What the sender is told. Most can be remedied, so the type is `wait`: who asked a service that is
-    /// being restarted shall ask again, and forget nothing about it.
+    /// The error for the sender. Most causes are temporary, so the type is `wait`: a client should retry and keep its
+    /// state while a service restarts.
     pub fn error(self) -> StanzaError {
         let (condition, text) = match self {
             // RFC 6120 §8.3.3.19: it "does not currently provide the requested service".
@@ -258,25 +257,25 @@ impl Unreachable {
             // RFC 6120 §8.3.3.17: it could not be reached "within a reasonable amount of time".
             Self::Unread => (
                 Condition::RemoteServerTimeout,
-                "the component did not read it",
+                "the component is not reading stanzas",
             ),
             Self::TooLarge => {
                 let error = StanzaError::new(Condition::PolicyViolation);
-                return error.with_text("the other server takes nothing as large");
+                return error.with_text("the stanza exceeds the remote server's size limit");
             }
             Self::NoServer => return Condition::RemoteServerNotFound.into(),
             // XEP-0220 §2.1.1.
             Self::Disbelieved => (
                 Condition::InternalServerError,
-                "the other server does not believe who this one is",
+                "the remote server did not authenticate this server",
             ),
             Self::Refused => (
                 Condition::RemoteServerTimeout,
-                "the other server refuses it, or is not trusted",
+                "the remote server refused the stream or stanza, or is not trusted",
             ),
             Self::Full => (
                 Condition::RemoteServerTimeout,
-                "too much waits for the other server",
+                "the queue for the remote server is full",
             ),
             Self::NodeDown => (
                 Condition::RemoteServerTimeout,
@@ -295,7 +294,7 @@ impl Unreachable {
 // === impl Services ===
 
 impl Services {
-    /// These.
+    /// Indexes `services` by their domains.
     pub fn new(services: impl IntoIterator<Item = Arc<dyn Service>>) -> Self {
         let all: Arc<[_]> = services.into_iter().collect();
         let named = |service: &Arc<dyn Service>| {
@@ -311,7 +310,7 @@ impl Services {
         }
     }
 
-    /// With somebody who serves every domain that is neither one of `hosts` nor another service's.
+    /// Adds the service for every domain that is neither one of `hosts` nor served by another service.
     #[must_use]
     pub fn with_others(mut self, others: Arc<dyn Service>, hosts: BTreeSet<String>) -> Self {
         (self.others, self.hosts) = (Some(others), Arc::new(hosts));
@@ -327,7 +326,7 @@ impl Services {
         self.by_domain.get(domain).or_else(others)
     }
 
-    /// The domains of all of them.
+    /// The domains of all services.
     pub fn domains(&self) -> impl Iterator<Item = &str> {
         self.by_domain.keys().map(String::as_str)
     }
@@ -347,7 +346,7 @@ impl Services {
         }
     }
 
-    /// Whether this domain has rooms of this server.
+    /// Whether `domain` hosts local rooms.
     pub fn has_rooms(&self, domain: &str) -> bool {
         self.of(domain).is_some_and(|it| it.has_rooms())
     }
@@ -373,7 +372,7 @@ impl Services {
         !self.by_domain.contains_key(domain) && self.of(domain).is_some()
     }
 
-    /// Whether somebody is told that he has written to an account that does not exist.
+    /// Whether the sender gets an error for a message to an account that does not exist.
     pub fn is_told(&self, message: &Stanza) -> bool {
         let from = message.from.as_ref();
         let service = from.and_then(|from| self.of(from.domain()));
@@ -391,28 +390,28 @@ impl Services {
         self.others.iter().for_each(|it| it.notify(notice));
     }
 
-    /// The nodes are others now.
+    /// Notifies all services of a membership change.
     pub fn nodes_changed(&self) {
         for service in self.all.iter().chain(&self.others) {
             service.nodes_changed();
         }
     }
 
-    /// Who serves this domain has connected to another node.
+    /// Notifies the service of `domain` that its component has connected to another node.
     pub fn replaced(&self, domain: &str) {
         if let Some(service) = self.by_domain.get(domain) {
             service.replaced(domain);
         }
     }
 
-    /// What was taken, was read before this moment, and still waits.
+    /// Removes the stanzas read before `before` from the queues of all services.
     pub fn take_overdue(&self, before: Instant) -> Vec<ForService> {
         let all = self.all.iter().chain(&self.others);
         let overdue = all.map(|service| service.take_overdue(before));
         overdue.flatten().collect()
     }
 
-    /// The node hands over what it has and takes nothing new; or it serves again.
+    /// Sets whether the node is draining: handing over its work and accepting none.
     pub fn set_draining(&self, is_draining: bool) {
         for service in self.all.iter() {
             service.set_draining(is_draining);

@@ -1,4 +1,4 @@
-//! The port of a session: how the home of an account hands stanzas to a bound resource.
+//! The interface through which the home of an account delivers stanzas to a bound resource.
 
 use std::fmt;
 use std::time::Instant;
@@ -6,11 +6,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use rookery_stanza::{Jid, RowId, Stanza};
 
-/// Names one session, unlike any other that ever existed.
+/// Identifies a session. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionId(pub u64);
 
-/// A bound session: its full JID, and which of the sessions that may have borne it.
+/// Identifies a bound session. The id tells apart successive sessions with the same full JID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SessionKey {
     /// The full JID.
@@ -19,30 +19,28 @@ pub struct SessionKey {
     pub id: SessionId,
 }
 
-/// One stanza on its last stretch.
+/// A stanza on its way from a home to a client.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// What the client receives.
     pub stanza: Stanza,
-    /// Who else has it, should the client not get it.
+    /// Who is responsible for the stanza if the client does not get it.
     pub custody: Custody,
-    /// When the server read what it is, or what it answers, if that was just now.
+    /// When the server read the stanza, or the request that it answers. `None` unless it is delivered live.
     pub since: Option<Instant>,
 }
 
-/// Who has a stanza besides the session that it was handed to.
+/// Who keeps a stanza until the client has received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Custody {
-    /// Nobody: the session returns it to the home when its client does not get it.
+    /// Only the session, which returns it to the home if its client does not get it.
     #[default]
     Session,
-    /// The log of the account, which owes it: the session reports the row through
-    /// [`Homes::confirmed`](crate::Homes::confirmed) once the client has it, and returns the stanza when
-    /// its client does not get it.
+    /// The account's log. The session reports the row through [`Homes::confirmed`](crate::Homes::confirmed) once the
+    /// client has it, or else returns the stanza.
     Log(RowId),
-    /// Nobody, and nobody misses it: a carbon copy (XEP-0280), or a result of a query that can be asked
-    /// again.
-    /// A carbon of an archived message has the id of that row.
+    /// Nobody, because it may be lost: a carbon (XEP-0280), or the result of a repeatable query. A carbon of an
+    /// archived message has the id of that row.
     Copy(Option<RowId>),
     /// A carbon of a message that was resent after a crash. A session drops it if it has had this row, or a newer one.
     RepeatedCopy(RowId),
@@ -59,13 +57,13 @@ pub enum Close {
     SystemShutdown,
     /// The client did not read what was sent to it: `policy-violation`.
     SlowConsumer,
-    /// The account's state was lost by a mistake of the server: `internal-server-error`.
+    /// The account's state was lost through a server bug: `internal-server-error`.
     Internal,
-    /// The session goes to another node. Its client is not told: it comes back there.
+    /// The session moves to another node. Its client gets no stream error, and resumes there.
     Moved,
 }
 
-/// Why a hand-over was refused.
+/// Why a session rejected a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The session's queue is full.
@@ -74,31 +72,31 @@ pub enum Refusal {
     Gone,
 }
 
-/// A refused hand-over, with everything that was refused.
+/// A batch that a session has rejected.
 #[derive(Debug)]
 pub struct Refused {
-    /// Why.
+    /// The reason.
     pub why: Refusal,
-    /// What was not taken, in order.
+    /// The rejected deliveries, in order.
     pub batch: Vec<Delivery>,
 }
 
 /// A session, as the home of its account sees it.
 pub trait SessionPort: Send + Sync + fmt::Debug {
-    /// Hands over a batch, in order: all of it is taken, or none.
+    /// Delivers a batch, in order. The session accepts all of it or none.
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused>;
 
     /// Asks the session to end. It will unbind by itself; asking again changes nothing.
     fn close(&self, reason: Close);
 
-    /// Nothing more is handed over until the session [goes on](crate::Homes::detached), here or on another node. `state` is
-    /// what its home knows of it.
+    /// Confirms that the home delivers nothing more until the session [continues](crate::Homes::detached), here or on
+    /// another node. `state` is the home's state for the session.
     fn suspended(&self, state: Bytes);
 
-    /// How many bytes wait for the client: handed over, and not yet written or acknowledged.
+    /// Bytes queued for the client: delivered to the session, and not yet written or acknowledged.
     fn queued(&self) -> usize;
 
-    /// Whether the client has lost its connection, so that nothing of it is read for now. Not known of a session that lives on
+    /// Whether the client has lost its connection, so that the queue is not draining. Unknown for a session on
     /// another node.
     fn is_away(&self) -> bool {
         false
@@ -108,7 +106,7 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
 // === impl Custody ===
 
 impl Custody {
-    /// Whether nobody misses the stanza.
+    /// Whether the stanza is a copy that may be lost.
     pub fn is_copy(self) -> bool {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
     }

@@ -1,15 +1,16 @@
-//! The ports by which a session goes from one node to another.
+//! Interfaces for moving a session from one node to another.
 //!
-//! Its client has reached another node and wants to resume its stream there (XEP-0198 §5), or its node stops. From A to B:
+//! A session moves when its client resumes on another node (XEP-0198 §5), or when its node stops. From node A to node
+//! B:
 //!
-//! 1. B asks for the stream ([`SessionTransfer::fetch`]), or A gives it away: [`LocalSessions::give`]. The session parts with its
-//!    connection, and waits until all is settled that its client sent.
-//! 2. Its home hands it nothing more ([`Homes::suspend`](crate::Homes::suspend)), and says what it knows of it.
-//! 3. A writes the session down and sends it to B, which keeps it. The routing table says that the session lives on B
-//!    ([`SessionTransfer::go`]): from then on it is over on A, and B goes on with it ([`LocalSessions::take`]) and registers it
-//!    with its home.
+//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A gives it away ([`LocalSessions::give`]). The session
+//!    drops its connection, and waits until all stanzas of its client are settled.
+//! 2. Its home stops delivering ([`Homes::suspend`](crate::Homes::suspend)), and sends its state for the session.
+//! 3. A serialises the session and sends it to B. The routing table then places the session on B
+//!    ([`SessionTransfer::go`]). It ends on A, and B restores it ([`LocalSessions::take`]) and registers it with its
+//!    home.
 //!
-//! If anything fails before the table says so, the session goes on waiting on A.
+//! If anything fails before the table changes, the session stays on A, detached.
 
 use std::fmt;
 use std::sync::Arc;
@@ -22,49 +23,49 @@ use rookery_stanza::{BareJid, RowId};
 use crate::peer_message::NodeId;
 use crate::session::{SessionKey, SessionPort};
 
-/// Why a session goes to another node.
+/// Why a session moves to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveReason {
-    /// Its client resumes its stream there: a connection that there still is has been replaced.
+    /// Its client resumes the stream there, which replaces any remaining connection.
     Resumed,
-    /// Its node stops, or has more than others: its client shall come back elsewhere.
+    /// Its node is stopping or rebalancing, so the client must reconnect elsewhere.
     GivenAway,
 }
 
-/// Why a session does not go to another node.
+/// Why a session did not move to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotMoved {
     /// There is no such stream of this account.
     #[error("there is no such stream")]
     Unknown,
-    /// The stream was not resumed in time. So many stanzas of its client were handled, modulo 2^32.
-    #[error("the stream is over")]
+    /// The stream was not resumed in time. Holds the number of handled client stanzas, modulo 2^32.
+    #[error("the stream was not resumed in time")]
     Over(u32),
-    /// It stays where it is. It may be asked for again.
-    #[error("the session stays where it is")]
+    /// The session stays on its node. The request may be repeated.
+    #[error("the session could not be moved to another node")]
     Stays,
 }
 
 /// The other nodes, as the sessions of this one see them.
 pub trait SessionTransfer: Send + Sync + fmt::Debug {
-    /// Has the session with this stream come here, if any other node has it. Ends when it is on its way.
+    /// Fetches the session with this stream from the node that has it, if any. Resolves when the transfer has begun.
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>>;
 
-    /// Whether this node stops, and writes down the sessions of this account that wait for their clients.
+    /// Whether this node is stopping and saves the resumable sessions of this account.
     fn saves(&self, _account: &BareJid) -> bool {
         false
     }
 
-    /// Ends when a session of this account may go there.
+    /// Resolves when a session of this account may move to `to`.
     ///
     /// # Errors
     /// This node stops and cannot save the session after all, so it must end.
     fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>>;
 
-    /// Has the session live on another node from now on, as it is written down here. Ends when that is so.
+    /// Transfers a serialised session to another node. Resolves when the session belongs to that node.
     ///
     /// # Errors
-    /// When it stays here.
+    /// The session stays on this node.
     fn go(
         &self,
         session: &SessionKey,
@@ -73,9 +74,9 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     ) -> BoxFuture<'static, Result<(), NotMoved>>;
 }
 
-/// The other nodes, as a node sees them that saves or restores its sessions.
+/// The view of the cluster that a node needs to save or restore its sessions.
 pub trait Peers: SessionTransfer {
-    /// Whether another member is starting, or has stopped in order. It may be about to restore sessions that it has saved.
+    /// Whether another member is starting or has stopped cleanly, and so may be about to restore saved sessions.
     fn is_any_returning(&self) -> bool;
 
     /// Whether another node is alive.
@@ -87,7 +88,8 @@ pub trait Peers: SessionTransfer {
     /// Whether the home of an account is on this node.
     fn is_home_here(&self, account: &BareJid) -> bool;
 
-    /// Whether a session is on its way here. Once this node drains, only those come that the log has given it before.
+    /// Whether a session is moving to this node. Once the node drains, only moves that the cluster log has already
+    /// assigned arrive.
     fn are_coming(&self) -> bool;
 
     /// Enters a restored session in the routing table. False if its resource is taken or the nodes do not agree: then it has ended.
@@ -97,26 +99,26 @@ pub trait Peers: SessionTransfer {
 /// A session that has come from another node, or from an earlier run of this one.
 #[derive(Debug)]
 pub struct ReceivedSession {
-    /// Where it takes deliveries.
+    /// Receives the session's deliveries.
     pub port: Arc<dyn SessionPort>,
-    /// What the last home that knew it has said of it.
+    /// The state that its previous home last sent.
     pub state: Bytes,
     /// The rows of its account's log that its client has not confirmed.
     pub unconfirmed: Vec<RowId>,
 }
 
-/// The sessions of this node that are over HTTP (XEP-0124): their requests may come to any node.
+/// The BOSH sessions (XEP-0124) of this node, whose requests may arrive at any node.
 pub trait HttpSessions: Send + Sync + fmt::Debug {
-    /// The answer to a request.
+    /// Answers a request.
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;
 }
 
 /// The sessions of this node, as the other nodes see them.
 pub trait LocalSessions: Send + Sync + fmt::Debug {
-    /// The streams that can be resumed and have been here for so long, and whose they are. The oldest is first.
+    /// The resumable streams that have been on this node for at least `age`, with their accounts, oldest first.
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)>;
 
-    /// Has the session with this stream go to another node. Ends when it has been sent.
+    /// Moves the session with this stream to another node. Resolves when it has been sent.
     fn give(
         &self,
         account: &BareJid,
@@ -125,7 +127,7 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
         why: MoveReason,
     ) -> BoxFuture<'static, Result<(), NotMoved>>;
 
-    /// A session of another node goes on here, without a connection. Called on the arbiter of its account. `None` when
-    /// what was written down cannot be read.
+    /// Restores a session from another node, detached. Called on the arbiter of its account. `None` if `written`
+    /// cannot be decoded.
     fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession>;
 }

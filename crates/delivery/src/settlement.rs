@@ -1,4 +1,4 @@
-//! Which stanzas of a client are settled: what its acknowledgements (XEP-0198 §4) may count.
+//! Tracks which stanzas of a client are settled, and may therefore be acknowledged (XEP-0198 §4).
 
 use std::future::poll_fn;
 use std::mem;
@@ -21,21 +21,20 @@ pub struct Settlements {
 // === impl Settlements ===
 
 impl Settlements {
-    /// Nothing is settled yet.
+    /// Creates an empty collector.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
-    /// The numbers that were settled since the last answer, in ranges and in any order; waits until there
-    /// are some. One task may wait at a time.
+    /// Waits for newly settled numbers, and returns them as ranges in any order. Only one task may wait at a time.
     pub async fn next(&self) -> Vec<Range<u64>> {
         poll_fn(|context| self.poll(context)).await
     }
 
-    /// As [`next`](Self::next), for who waits for something else besides.
+    /// The poll form of [`next`](Self::next).
     pub fn poll(&self, context: &Context<'_>) -> Poll<Vec<Range<u64>>> {
         let take = || Some(mem::take(&mut *self.settled.lock())).filter(|it| !it.is_empty());
-        // Whoever goes on at once needs no waker; what is settled before there is one must not be missed.
+        // Register the waker only if nothing is ready, then check again so that no wake-up is lost.
         let settled = take().or_else(|| {
             self.waker.register(context.waker());
             take()
@@ -43,7 +42,7 @@ impl Settlements {
         settled.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// These are settled.
+    /// Marks `numbers` as settled.
     pub(crate) fn settle(&self, numbers: Range<u64>) {
         self.settled.lock().push(numbers);
         self.waker.wake();

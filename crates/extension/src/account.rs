@@ -1,4 +1,4 @@
-//! The account at whose home a feature is at work, and what features keep in memory for it.
+//! The view of an account that features get, and their in-memory state for it.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -10,38 +10,38 @@ use rookery_storage::{Datum, Fence, StoreError, Subscription};
 use crate::session_data::{SessionData, Writing, WrittenDown};
 use crate::sessions::{SessionView, Sessions};
 
-/// What a feature keeps in memory for each account whose home is on this node: read together with the
-/// roster, so that it can be looked at without waiting.
+/// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access
+/// never waits for the store.
 ///
 /// Most accounts have none, and those cost nothing.
 pub trait AccountData: Any + Send + Sync + fmt::Debug + Sized {
-    /// The kind of the records that it is made from; no two features have the same.
+    /// The kind of the records that it is built from; unique among features.
     const KIND: &'static str;
 
-    /// Makes it from the records of this kind; `None` when there is nothing to remember.
+    /// Builds the state from the records of this kind; `None` if there is nothing to keep.
     ///
     /// # Errors
-    /// A record cannot be read. The account is then not served until it can: a filter must not forget
-    /// whom to keep out.
+    /// A record cannot be read. The account is not served until it can, because a filter must not forget whom to
+    /// block.
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError>;
 }
 
-/// What the features keep in memory for one account.
+/// The in-memory state of all features for one account or session.
 #[derive(Clone, Default)]
 pub struct FeatureState {
     list: Vec<Item>,
 }
 
-/// What one feature keeps.
+/// The state of one feature.
 #[derive(Clone)]
 struct Item {
     of: TypeId,
-    /// How it is written down; nothing for what is made from records.
+    /// Its serialiser; `None` for state that is built from records.
     writing: Option<&'static Writing>,
     data: Arc<dyn Any + Send + Sync>,
 }
 
-/// A change of what one feature keeps for an account.
+/// An update of one feature's state for an account or session.
 #[derive(Clone)]
 pub struct Keep {
     of: TypeId,
@@ -53,16 +53,16 @@ pub trait Roster: Send + Sync + fmt::Debug {
     /// Whether the bare address of `jid` is among the contacts that clients see (RFC 6121 §2).
     fn lists(&self, jid: &Jid) -> bool;
 
-    /// The state of the subscription with the bare address of `jid`; that of strangers is none.
+    /// The subscription state of the bare address of `jid`; `none` if it is not in the roster.
     fn subscription(&self, jid: &Jid) -> Subscription;
 
     /// Whether the contact with the bare address of `jid` is in this group; with `None`, whether any is.
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool;
 
-    /// Everybody who receives the account's presence.
+    /// The contacts that receive the account's presence.
     fn subscribers(&self) -> Vec<Jid>;
 
-    /// Everybody whose presence the account receives.
+    /// The contacts whose presence the account receives.
     fn subscriptions(&self) -> Vec<Jid>;
 }
 
@@ -70,14 +70,14 @@ pub trait Roster: Send + Sync + fmt::Debug {
 #[derive(Clone, Copy, Debug)]
 pub struct EmptyRoster;
 
-/// The account at whose home something is handled: the addressed one, or the one that sends to a host.
+/// The account whose home handles a stanza: the recipient, or the sender of a stanza to a host.
 #[derive(Clone, Copy, Debug)]
 pub struct AccountView<'a> {
-    /// Which account.
+    /// Its bare JID.
     pub jid: &'a BareJid,
     /// The fence of its home, which every write to its records needs.
     pub fence: Fence,
-    /// What the features keep for it.
+    /// The features' state for the account.
     pub kept: &'a FeatureState,
     /// Its contacts.
     pub roster: &'a dyn Roster,
@@ -131,36 +131,36 @@ impl<'a> AccountView<'a> {
 // === impl FeatureState ===
 
 impl FeatureState {
-    /// Nothing.
+    /// The empty state.
     pub const NOTHING: &'static Self = &Self { list: Vec::new() };
 
-    /// What the feature keeps for the account, if anything.
+    /// The state of type `T`, if there is any.
     pub fn get<T: Any + Send + Sync>(&self) -> Option<&T> {
         let of = TypeId::of::<T>();
         let item = self.list.iter().find(|item| item.of == of)?;
         item.data.downcast_ref()
     }
 
-    /// Makes a change.
+    /// Applies an update.
     pub fn apply(&mut self, Keep { of, item }: Keep) {
         self.list.retain(|kept| kept.of != of);
         self.list.extend(item);
         self.list.shrink_to_fit();
     }
 
-    /// The records were read once more: what is made from them is this now.
+    /// Replaces the state that is built from records, after they were reloaded.
     pub fn read_again(&mut self, recorded: Self) {
         self.list.retain(|item| item.writing.is_some());
         self.list.extend(recorded.list);
         self.list.shrink_to_fit();
     }
 
-    /// Whether nothing is kept.
+    /// Whether no feature has state.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Takes up what features keep of which nothing is here.
+    /// Adds the entries of `other` whose types are missing here.
     pub fn add_missing(&mut self, other: Self) {
         let is_here = |item: &Item| self.list.iter().any(|here| here.of == item.of);
         let missing: Vec<Item> = (other.list.into_iter())
@@ -170,7 +170,7 @@ impl FeatureState {
         self.list.shrink_to_fit();
     }
 
-    /// What no record says, written down.
+    /// Serialises the state that is not built from records.
     pub fn write_down(&self) -> Vec<WrittenDown> {
         let written = |item: &Item| Some(item.writing?.write_down(&*item.data));
         self.list.iter().filter_map(written).collect()
@@ -180,12 +180,12 @@ impl FeatureState {
 // === impl Keep ===
 
 impl Keep {
-    /// From now on the feature keeps this for the account, or nothing.
+    /// Sets or clears a feature's account data.
     pub fn new<T: AccountData>(data: Option<T>) -> Self {
         Self::made(data, None)
     }
 
-    /// From now on the feature keeps this about the account's sessions, or nothing.
+    /// Sets or clears a feature's session data.
     pub fn about_sessions<T: SessionData>(data: Option<T>) -> Self {
         Self::made(data, Some(Writing::of::<T>()))
     }
@@ -286,7 +286,7 @@ mod tests {
         assert_eq!(kept.get::<Seen>(), None);
     }
 
-    /// Keeps where somebody was seen.
+    /// A feature that records where a user was seen.
     struct Watch;
 
     impl Feature for Watch {

@@ -12,15 +12,15 @@ use crate::iq::IqMethod;
 
 /// Answers IQ requests of one namespace on streams that are not authenticated yet.
 ///
-/// Such streams have strict limits, and no address of their own; nothing else of them is answered.
+/// Such streams have strict limits and no JID. No other stanza is answered on them.
 pub trait BeforeLogin: Send + Sync + 'static {
     /// The namespace of the payloads.
     fn namespace(&self) -> &'static str;
 
-    /// What stands among the stream features where requests are taken.
+    /// The stream feature that advertises the handler.
     fn announcement(&self) -> Element;
 
-    /// Whether requests are taken at all on this host; `secure` tells whether the stream is encrypted.
+    /// Whether this host accepts such requests. `secure` is true on an encrypted stream.
     fn is_open(&self, host: &Host, secure: bool) -> bool;
 
     /// Answers one request. `peer` is the client's address, which names its connection.

@@ -4,20 +4,20 @@ use rookery_stanza::payload::command::Command;
 
 use crate::iq::{Answer, IqContext};
 
-/// Something that people can have done by a command, whichever client they use. The host offers it to its own accounts.
+/// An ad-hoc command. The host offers it to its own accounts.
 pub trait AdHocCommand: Send + Sync + 'static {
     /// The node that names it.
     fn node(&self) -> &'static str;
 
-    /// Its name for people.
+    /// Its human-readable name.
     fn name(&self) -> &'static str;
 
-    /// Whether the sender may use it. Who may not does not see it.
+    /// Whether the sender may see and use the command.
     fn is_for(&self, _context: &IqContext<'_>) -> bool {
         true
     }
 
-    /// Carries it out, or answers with the form that it needs: `<command/>` with what became of it. A command that was canceled does
-    /// not come here.
+    /// Executes the command, and answers with a `<command/>` that holds the result or the form to fill in. Not called
+    /// for a cancellation.
     fn execute(&self, command: Command, context: &IqContext<'_>) -> Answer;
 }

@@ -1,4 +1,4 @@
-//! What is installed, as streams, homes and hosts ask it. A feature that fails costs nobody but its requester anything.
+//! Dispatches calls to the installed features. A panic in a feature affects only the requester.
 
 use std::any::Any;
 use std::collections::HashMap;
@@ -28,13 +28,13 @@ use crate::spec::Spec;
 use crate::stream_feature::{Stage, StreamFeature};
 use crate::waiting::{Waiting, WaitingMessage};
 
-/// Everything that is installed; cheap to clone.
+/// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Features {
     pub(crate) inner: Arc<Inner>,
 }
 
-/// What features have attached.
+/// The handlers that features have registered.
 #[derive(Default)]
 pub(crate) struct Inner {
     pub(crate) specs: Vec<Spec>,
@@ -55,25 +55,24 @@ pub(crate) struct Inner {
     pub(crate) records: HashMap<&'static str, ReadAgain>,
 }
 
-/// Makes what a feature keeps for an account from the records of its kind.
+/// Builds a feature's account data from the records of its kind.
 pub(crate) type ReadData = fn(&[Datum]) -> Result<Keep, StoreError>;
 
-/// Reads what a feature kept about sessions.
+/// Deserialises a feature's session data.
 pub(crate) type ReadAgain = Box<dyn Fn(&[u8]) -> Result<Keep, StoreError> + Send + Sync>;
 
 // === impl Features ===
 
 impl Features {
-    /// What is installed, in order.
+    /// The specs of the installed features, in order.
     pub fn specs(&self) -> &[Spec] {
         &self.inner.specs
     }
 
-    /// Answers a request, or `None` when nothing understands it, or nothing answers it on behalf of the
-    /// addressee: `service-unavailable`.
+    /// Answers an IQ request. `None`, meaning `service-unavailable`, if no handler covers the payload and the
+    /// addressee.
     ///
-    /// A feature that fails by a mistake of its own costs its requester an `internal-server-error`, and
-    /// nobody else anything.
+    /// If the handler panics, the requester gets `internal-server-error`.
     pub fn answer(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {
         let handler = self.inner.iq.get(&(payload.namespace(), payload.name()))?;
         let answer = AssertUnwindSafe(|| handler.handle(payload, context));
@@ -83,18 +82,18 @@ impl Features {
         )
     }
 
-    /// Who answers service discovery about a node of accounts.
+    /// The service discovery handler for this account node.
     pub fn account_node(&self, node: &str) -> Option<&dyn AccountNode> {
         let mut nodes = self.inner.account_nodes.iter().map(AsRef::as_ref);
         nodes.find(|known| known.node() == node)
     }
 
-    /// Who answers it about nodes that each account has for itself.
+    /// The service discovery handlers for per-account nodes.
     pub fn nodes_of_accounts(&self) -> impl Iterator<Item = &dyn AccountNodes> {
         self.inner.own_nodes.iter().map(AsRef::as_ref)
     }
 
-    /// Who answers it about nodes of hosts.
+    /// The service discovery handlers for host nodes.
     pub fn nodes_of_hosts(&self) -> impl Iterator<Item = &dyn HostNodes> {
         self.inner.host_nodes.iter().map(AsRef::as_ref)
     }
@@ -118,14 +117,14 @@ impl Features {
     }
 }
 
-/// What the home of an account asks the features.
+/// Hooks that the home of an account calls.
 impl Features {
     /// The kinds of records that are read with an account.
     pub fn data_kinds(&self) -> &[&'static str] {
         &self.inner.kinds
     }
 
-    /// What is kept for an account that has these records.
+    /// Builds the feature state of an account from its records.
     ///
     /// # Errors
     /// A record cannot be read.
@@ -145,41 +144,41 @@ impl Features {
         Ok(kept)
     }
 
-    /// What is kept about sessions of which this was written down, by this server or another. What cannot be read, and
-    /// is not needed, is forgotten.
+    /// Restores session data that this or another node has serialised. Unreadable data is dropped unless it is
+    /// required.
     ///
     /// # Errors
-    /// Something that is needed cannot be read: whatever it is about must not go on without it.
+    /// Required data cannot be read. The session must not continue without it.
     pub fn keep_again(&self, written: &[WrittenDown]) -> Result<FeatureState, StoreError> {
         let mut kept = FeatureState::default();
         for it in written {
             let corrupt = |why: &str| Err(StoreError::Corrupt(format!("{}: {why}", it.name)));
             let read = match self.inner.records.get(&*it.name) {
                 Some(read) => catch_unwind(AssertUnwindSafe(|| read(&it.record)))
-                    .unwrap_or_else(|_| corrupt("reading it failed")),
-                None => corrupt("nothing here knows what it is"),
+                    .unwrap_or_else(|_| corrupt("the feature panicked while decoding its session data")),
+                None => corrupt("no installed feature can decode this session data"),
             };
             match read {
                 Ok(keep) => kept.apply(keep),
                 Err(error) if it.needed => return Err(error),
-                Err(error) => tracing::debug!(%error, "what a feature kept is forgotten"),
+                Err(error) => tracing::debug!(%error, "unreadable session data of a feature dropped"),
             }
         }
         Ok(kept)
     }
 
-    /// What the filters say of a stanza that a client of the account sent.
+    /// Runs the filters on a stanza that a client of the account sent.
     pub fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         self.ask_filters(|filter| filter.outbound(stanza, account))
     }
 
-    /// What the filters say of a stanza for the account.
+    /// Runs the filters on a stanza for the account.
     pub fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         self.ask_filters(|filter| filter.inbound(stanza, account))
     }
 
-    /// Whether the sessions of the account are judged each for itself, by [`reaches`](Self::reaches). A filter that fails
-    /// does.
+    /// Whether any filter decides for each session separately, through [`reaches`](Self::reaches). A panic counts as
+    /// true.
     pub fn judges_sessions(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().any(|filter| {
             let asked = || filter.judges_sessions(stanza, account);
@@ -187,8 +186,8 @@ impl Features {
         })
     }
 
-    /// Whether a message or presence for the account as a whole reaches this session; without one, whether it is kept
-    /// for later. A filter that fails keeps it back.
+    /// Whether a message or presence to the bare JID may reach `session`, or with `None`, may be stored offline. A
+    /// panic counts as false.
     pub fn reaches(
         &self,
         stanza: &Stanza,
@@ -201,7 +200,7 @@ impl Features {
         })
     }
 
-    /// Whether presence passes between the account and an address. A filter that fails keeps it back.
+    /// Whether presence passes between the account and an address. A panic counts as false.
     pub fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().all(|filter| {
             let asked = || filter.shares_presence(with, account);
@@ -209,8 +208,7 @@ impl Features {
         })
     }
 
-    /// Whether messages that the account exchanges with this address are archived: if nothing that is installed
-    /// keeps them out.
+    /// Whether the account's messages with this address are archived. Any feature can veto.
     pub fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool {
         self.inner.archiving.iter().all(|archiving| {
             let asked = || archiving.archives(contact, host, account);
@@ -218,7 +216,7 @@ impl Features {
         })
     }
 
-    /// Whether an address gets the presence that a session broadcasts. A filter that fails keeps it back.
+    /// Whether an address gets the presence that a session broadcasts. A panic counts as false.
     pub fn shows_presence(&self, of: SessionView<'_>, to: &Jid, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().all(|filter| {
             let asked =
@@ -227,7 +225,7 @@ impl Features {
         })
     }
 
-    /// Asks filter after filter, until one does not let the stanza pass.
+    /// Runs the filters in order, until one does not pass the stanza.
     fn ask_filters(&self, mut ask: impl FnMut(&dyn StanzaFilter) -> Verdict) -> Verdict {
         for filter in &self.inner.filters {
             let asked = AssertUnwindSafe(|| ask(&**filter));
@@ -240,7 +238,7 @@ impl Features {
         Verdict::Pass
     }
 
-    /// What the features want done about presence that was broadcast.
+    /// The features' orders for a presence broadcast.
     pub fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.presence(event, account))
     }
@@ -250,7 +248,7 @@ impl Features {
         self.react(|events| events.heard_from_contact(stanza, account))
     }
 
-    /// What the features want done about a client's answer to a question.
+    /// The features' orders for a client's reply to their query.
     pub fn answered(
         &self,
         session: &Jid,
@@ -261,7 +259,7 @@ impl Features {
         self.react(|events| events.answered(session, tag, answer, account))
     }
 
-    /// What the features want done now that this is known of a session's client.
+    /// The features' orders for the newly discovered capabilities of a client.
     pub fn learned(
         &self,
         session: &Jid,
@@ -271,17 +269,17 @@ impl Features {
         self.react(|events| events.learned(session, features, account))
     }
 
-    /// The messages that somebody gets who sees the account's presence from now on.
+    /// The messages to send to a new presence subscriber.
     pub fn admitted(&self, contact: &Jid, account: AccountView<'_>) -> Vec<Stanza> {
         self.react(|events| events.admitted(contact, account))
     }
 
-    /// What the features want done before a stanza of a client goes to another server.
+    /// The features' orders before a client's stanza goes to another server.
     pub fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.sent_to_other_server(stanza, account))
     }
 
-    /// What the features want done about a presence probe, if one of them knows what is in it.
+    /// The orders of the feature that understands the payload of a presence probe, if any.
     pub fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -290,7 +288,7 @@ impl Features {
         })
     }
 
-    /// What the features want done about a request for a subscription, if one of them knows that the user has approved it.
+    /// The orders of the feature that recognises a subscription request as pre-approved, if any.
     pub fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -299,12 +297,12 @@ impl Features {
         })
     }
 
-    /// What the features want done when the account of somebody is removed.
+    /// The features' orders for the removal of another account.
     pub fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.removed(somebody, account))
     }
 
-    /// What all want; one that fails wants nothing.
+    /// Collects the results of all session event handlers, and skips those that panic.
     fn react<T>(&self, ask: impl Fn(&dyn SessionEvents) -> Vec<T>) -> Vec<T> {
         let events = self.inner.events.iter();
         events
@@ -314,7 +312,7 @@ impl Features {
             .collect()
     }
 
-    /// What the features want done about messages that wait for the account.
+    /// The features' orders for messages that no attended client has received.
     pub fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         self.call(|waiting| waiting.waits(messages, account))
     }
@@ -324,7 +322,7 @@ impl Features {
         self.call(|waiting| waiting.expired(session, account))
     }
 
-    /// What the features want done about an answer from somebody who is not of the account.
+    /// The features' orders for an IQ reply from another entity.
     pub fn answered_from_outside(
         &self,
         from: &Jid,
@@ -335,7 +333,7 @@ impl Features {
         self.call(|waiting| waiting.answered(from, id, answer, account))
     }
 
-    /// The orders of all who hear of what waits; one that fails orders nothing.
+    /// Collects the orders of all notifiers, and skips those that panic.
     fn call(&self, ask: impl Fn(&dyn Waiting) -> Vec<Order>) -> Vec<Order> {
         let waiting = self.inner.waiting.iter();
         waiting
@@ -345,8 +343,8 @@ impl Features {
             .collect()
     }
 
-    /// What is sent in place of a stanza to a host, an error for its sender, or `None` when nothing
-    /// understands it.
+    /// Handles a client's stanza to a host. Returns the stanzas to send in its place or an error; `None` if no
+    /// handler understands it.
     pub fn to_host(
         &self,
         stanza: &Stanza,
@@ -360,7 +358,8 @@ impl Features {
         })
     }
 
-    /// What a host sends in place of a message that came for it from elsewhere, if a feature understands that.
+    /// Handles a message to a host from another server or a component. Returns the messages to send in its place, if
+    /// a handler understands it.
     pub fn received_at_host(&self, message: &Stanza, host: &Arc<Host>) -> Option<Vec<Stanza>> {
         self.inner.host.iter().find_map(|handler| {
             let received = AssertUnwindSafe(|| handler.receive(message, host));
@@ -368,7 +367,7 @@ impl Features {
         })
     }
 
-    /// Who answers requests of this namespace on a host before a client has authenticated.
+    /// The pre-authentication handler for this namespace on a host.
     pub fn before_login(
         &self,
         namespace: &str,
@@ -379,8 +378,7 @@ impl Features {
             .find(|handler| handler.namespace() == namespace)
     }
 
-    /// The elements to announce among the stream features for what may be asked on a host before a client
-    /// has authenticated.
+    /// The stream features that advertise the pre-authentication handlers of a host.
     pub fn announced_before_login(&self, host: &Host, secure: bool) -> Vec<Element> {
         self.open_before_login(host, secure)
             .map(BeforeLogin::announcement)
@@ -397,12 +395,12 @@ impl Features {
     }
 }
 
-/// What the requester of a feature that failed is told. The failure itself was logged where it happened.
+/// The error for a request whose handler panicked. The panic was logged where it happened.
 fn failed(_: Box<dyn Any + Send>) -> Result<Option<Element>, StanzaError> {
     Err(StanzaError::new(Condition::InternalServerError))
 }
 
-/// The same answer, with `internal-server-error` in place of a panic while it is made.
+/// Wraps an answer so that a later panic becomes `internal-server-error`.
 fn contained(answer: Answer) -> Answer {
     match answer {
         Answer::Now(_) => answer,

@@ -8,38 +8,37 @@ use crate::sessions::SessionView;
 /// What a filter decides about a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It goes on, with what the filter changed.
+    /// Pass the stanza on, with the filter's changes.
     Pass,
-    /// It goes no further, and nobody is told.
+    /// Drop the stanza silently.
     Ignore,
-    /// It is returned to its sender with this error.
+    /// Bounce the stanza with this error.
     Refuse(StanzaError),
 }
 
 /// Looks at the stanzas of an account, synchronously, in the order of the catalog.
 ///
-/// A filter that fails by a mistake of its own refuses the stanza with `internal-server-error`: it never
-/// lets it through.
+/// A filter that panics fails closed: the stanza is refused with `internal-server-error`.
 pub trait StanzaFilter: Send + Sync + 'static {
-    /// A stanza that a client of the account sent, its `from` stamped, before anything is decided about it.
+    /// Filters a stanza from a client of the account, after `from` is stamped and before routing.
     fn outbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> Verdict {
         Verdict::Pass
     }
 
-    /// A stanza for the account, to its bare or a full JID, before it is delivered or kept. Also asked about
-    /// what its own clients send to it.
+    /// Filters a stanza to the account's bare or full JID before it is delivered or stored, including those from its
+    /// own clients.
     fn inbound(&self, _stanza: &mut Stanza, _account: AccountView<'_>) -> Verdict {
         Verdict::Pass
     }
 
-    /// Whether the sessions of the account are judged each for itself about a message or presence for the account as a whole. Then
-    /// [`inbound`](Self::inbound) lets it pass, and [`reaches`](Self::reaches) is asked.
+    /// Whether the filter decides for each session separately about a message or presence to the bare JID. If so,
+    /// [`inbound`](Self::inbound) passes it and [`reaches`](Self::reaches) is called.
     fn judges_sessions(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }
 
-    /// Whether a message or presence for the account as a whole reaches this session; without one, whether it is kept
-    /// for later. Asked only where a filter judges sessions each for itself.
+    /// Whether a message or presence to the bare JID may reach the session, or with `None`, may be stored offline.
+    /// Called only if a filter decides for each session.
     fn reaches(
         &self,
         _stanza: &Stanza,
@@ -54,7 +53,7 @@ pub trait StanzaFilter: Send + Sync + 'static {
         true
     }
 
-    /// Whether this address gets the presence that a session broadcasts. Asked about those whom the account
+    /// Whether this address gets the presence that a session broadcasts. Called only for addresses that the account
     /// shares presence with.
     fn shows_presence(&self, _of: SessionView<'_>, _to: &Jid, _account: AccountView<'_>) -> bool {
         true

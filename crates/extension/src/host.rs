@@ -7,12 +7,12 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::privileges::Privileges;
 
-/// What people behind a host can be reached for (XEP-0157).
+/// The purpose of a host's contact address (XEP-0157).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ContactKind {
     /// Reports of abuse.
     Abuse,
-    /// Whoever runs the server.
+    /// The server's administrators.
     Admin,
     /// Feedback from customers.
     Feedback,
@@ -26,19 +26,19 @@ pub enum ContactKind {
     Support,
 }
 
-/// Addresses of the people behind a host (XEP-0157).
+/// The contact addresses of a host (XEP-0157).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contacts {
-    /// URIs, by what they are for.
+    /// URIs by purpose.
     pub addresses: BTreeMap<ContactKind, Vec<String>>,
 }
 
-/// Files that users of a host can send (XEP-0363).
+/// A host's settings for HTTP file upload (XEP-0363).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Uploads {
-    /// The most bytes of one.
+    /// The maximum size of a file.
     pub max_file_bytes: u64,
-    /// Where others reach the HTTP listener: the beginning of the addresses of files.
+    /// The public URL of the HTTP listener, which is the prefix of all file URLs.
     pub url: String,
 }
 
@@ -47,15 +47,15 @@ pub struct Uploads {
 pub struct Host {
     /// Its address: a bare JID that is only a domain.
     pub jid: BareJid,
-    /// Addresses of the people behind it.
+    /// Its contact addresses.
     pub contacts: Contacts,
-    /// Whether anybody may log in without an account (RFC 4505).
+    /// Whether anonymous login is allowed (RFC 4505).
     pub anonymous: bool,
     /// Whether anonymous logins may send stanzas to other servers (XEP-0175).
     pub anonymous_federation: bool,
-    /// Whether anybody may make an account before logging in (XEP-0077).
+    /// Whether in-band registration is open (XEP-0077).
     pub registration: bool,
-    /// Whether somebody whom one of its accounts invited may (XEP-0445).
+    /// Whether users invited by one of its accounts may register (XEP-0445).
     pub invitations: bool,
     /// Whether its users find each other by what is in their vCards (XEP-0055).
     pub user_search: bool,
@@ -65,11 +65,11 @@ pub struct Host {
     pub privacy_lists: bool,
     /// URIs of documents that tell about outages (XEP-0455).
     pub outages: Vec<String>,
-    /// Which files its users can send, if they can.
+    /// Its upload settings, if uploads are enabled.
     pub uploads: Option<Uploads>,
-    /// The components that it tells its users of (XEP-0030 §4): see [`Hosts::with_components`].
+    /// The components that it lists in service discovery (XEP-0030 §4): see [`Hosts::with_components`].
     pub components: Vec<String>,
-    /// What components may do for its accounts, by their domains.
+    /// The privileges of components over its accounts, by component domain.
     pub privileged: BTreeMap<String, Privileges>,
 }
 
@@ -78,14 +78,14 @@ pub struct Host {
 pub struct Hosts {
     by_name: Arc<BTreeMap<String, Arc<Host>>>,
     components: Arc<BTreeSet<String>>,
-    /// Whether all other domains are those of other servers.
+    /// Whether federation is on, so that all unknown domains are remote.
     has_others: bool,
 }
 
 // === impl Host ===
 
 impl Host {
-    /// A host of which nothing is known, and where nothing is open that a host may open.
+    /// Creates a host with all optional features off.
     pub fn new(jid: BareJid) -> Self {
         Self {
             jid,
@@ -104,7 +104,7 @@ impl Host {
         }
     }
 
-    /// What somebody may do for its accounts, if he is a component that may anything (XEP-0356).
+    /// The privileges of `from`, if it is a privileged component (XEP-0356).
     pub fn privileges(&self, from: &Jid) -> Option<&Privileges> {
         let is_component = from.local().is_none() && from.is_bare();
         self.privileged.get(from.domain()).filter(|_| is_component)
@@ -119,7 +119,7 @@ impl Host {
 // === impl Hosts ===
 
 impl Hosts {
-    /// These hosts.
+    /// Indexes `hosts` by their domains.
     pub fn new(hosts: impl IntoIterator<Item = Host>) -> Self {
         let named = |host: Host| (host.name().to_owned(), Arc::new(host));
         Self {
@@ -129,15 +129,14 @@ impl Hosts {
         }
     }
 
-    /// Where the server talks with others: every domain that is not here is theirs.
+    /// Sets whether federation is on, so that all unknown domains are remote.
     #[must_use]
     pub fn with_other_servers(self, has_others: bool) -> Self {
         Self { has_others, ..self }
     }
 
-    /// With components that serve these prepared domains (XEP-0114), whether they are connected or not. A
-    /// host tells its users of those whose domain is a part of its own, and of those that are a part of no
-    /// host's.
+    /// Adds the prepared domains of components (XEP-0114), connected or not. A host lists those that are its
+    /// subdomains, and those that are no host's subdomain.
     #[must_use]
     pub fn with_components(self, domains: impl IntoIterator<Item = String>) -> Self {
         let components: BTreeSet<String> = domains.into_iter().collect();
@@ -167,7 +166,7 @@ impl Hosts {
         }
     }
 
-    /// With components that may do something for the accounts of the hosts which tell of them.
+    /// Grants components privileges over the accounts of the hosts that list them.
     #[must_use]
     pub fn with_privileges(self, privileges: &BTreeMap<String, Privileges>) -> Self {
         let by_name = self.by_name.iter().map(|(name, host)| {
@@ -186,7 +185,7 @@ impl Hosts {
         }
     }
 
-    /// Whether somebody beside the hosts serves this prepared domain: a component, or another server.
+    /// Whether a component, or with federation another server, handles this prepared domain.
     pub fn is_component(&self, domain: &str) -> bool {
         if self.has_others {
             return !self.by_name.contains_key(domain);
@@ -195,7 +194,7 @@ impl Hosts {
         !self.components.is_empty() && self.components.contains(domain)
     }
 
-    /// Whether this server serves a prepared domain, as a host or beside them.
+    /// Whether a prepared domain is one of this server's hosts or components.
     pub fn serve(&self, domain: &str) -> bool {
         self.by_name.contains_key(domain) || self.components.contains(domain)
     }
@@ -205,7 +204,7 @@ impl Hosts {
         self.by_name.get(domain)
     }
 
-    /// All of them, in the order of their names.
+    /// All hosts, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Host>> {
         self.by_name.values()
     }

@@ -9,8 +9,8 @@ use crate::host::Host;
 
 /// Takes messages and presence that are addressed to a host.
 pub trait HostHandler: Send + Sync + 'static {
-    /// A client sent this. The stanzas that are sent in its place, as if the client had sent them; an error for the sender;
-    /// or `None`, when it is nothing that this handler understands.
+    /// Handles a client's stanza. Returns the stanzas to send on the client's behalf, or an error for the sender.
+    /// `None` if the handler does not understand it.
     fn handle(
         &self,
         _stanza: &Stanza,
@@ -20,8 +20,8 @@ pub trait HostHandler: Send + Sync + 'static {
         None
     }
 
-    /// This came from elsewhere, such as another server. The messages that the host sends in its place; or `None`, when it is
-    /// nothing that this handler understands.
+    /// Handles a message from elsewhere, such as another server. Returns the messages that the host sends in its
+    /// place. `None` if the handler does not understand it.
     fn receive(&self, _message: &Stanza, _host: &Arc<Host>) -> Option<Vec<Stanza>> {
         None
     }

@@ -14,7 +14,7 @@ use crate::host::Host;
 use crate::order::Outcome;
 use crate::results::Results;
 
-/// Whether something is asked or changed.
+/// The type of an IQ request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IqMethod {
     /// `type='get'`.
@@ -23,7 +23,7 @@ pub enum IqMethod {
     Set,
 }
 
-/// How the sender stands to the account that it asks, from the closest to the farthest.
+/// The sender's relation to the addressed account, from closest to most distant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Relation {
     /// A session of the account itself.
@@ -34,22 +34,22 @@ pub enum Relation {
     Stranger,
 }
 
-/// Whom a request is for.
+/// The entity that a request is addressed to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Addressee {
     /// The host itself.
     Host,
-    /// An account, which the server speaks for.
+    /// An account, on whose behalf the server answers.
     Account(BareJid, Relation),
 }
 
-/// On whose behalf a handler answers. What is outside gets `service-unavailable`, just as if nothing
-/// understood the request, or there were no such account.
+/// The addressees that a handler answers for. Other requests get `service-unavailable`, as if the payload were
+/// unknown or the account did not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope {
     /// Whether it answers for a host.
     pub host: bool,
-    /// The farthest senders that it answers for an account; `None`: it never does.
+    /// The most distant relation that it answers on behalf of an account; `None` if it never does.
     pub account: Option<Relation>,
 }
 
@@ -60,27 +60,27 @@ pub struct IqContext<'a> {
     pub method: IqMethod,
     /// The sender's full JID.
     pub from: &'a Jid,
-    /// Whom it is for.
+    /// The addressee.
     pub addressee: &'a Addressee,
     /// The host of the addressee.
     pub host: &'a Arc<Host>,
     /// The account at whose home the request is handled: the addressed one; for a host, the sender's.
     pub account: AccountView<'a>,
-    /// Everything that is installed.
+    /// All installed features.
     pub features: &'a Features,
 }
 
 /// The answer to a request: the payload of the result, if it has one, or an error.
 pub enum Answer {
-    /// Known at once.
+    /// Available immediately.
     Now(Result<Option<Element>, StanzaError>),
-    /// Known after something was awaited; it holds up nothing else.
+    /// Computed asynchronously, without blocking the account.
     Later(BoxFuture<'static, Result<Option<Element>, StanzaError>>),
-    /// Known after the store was asked. Whatever else happens to the account at whose home the request is
-    /// handled waits until then: what its client sends next finds the change made (RFC 6120 §10.1).
+    /// Computed with store access. The account handles nothing else meanwhile, so the client's next stanza sees the
+    /// change (RFC 6120 §10.1).
     Ordered(BoxFuture<'static, Outcome>),
-    /// Known after results were sent to the session that asked, which is one of the account's own; it holds up
-    /// nothing else. Anybody else who asks gets `service-unavailable`.
+    /// Follows result messages to the requesting session, without blocking the account. Only for the account's own
+    /// sessions: others get `service-unavailable`.
     Results(Results),
     /// Depends on the offline messages of the account, which its home lists first. A host has none:
     /// `service-unavailable`.
@@ -97,11 +97,11 @@ pub type WithOffline = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
 pub trait IqRequest: Sized {
     /// The name of the payload's element.
     const NAME: &'static str;
-    /// Its namespace: what a request is recognised by, together with the name.
+    /// The namespace of the payload. Requests are dispatched by namespace and name.
     const NAMESPACE: &'static str;
 
-    /// Reads the payload, or says what is wrong with it: usually `bad-request`. Most requests exist with
-    /// one method only, which [`IqMethod::must_be`] checks.
+    /// Parses the payload, or returns an error, usually `bad-request`. Most requests allow only one method, which
+    /// [`IqMethod::must_be`] checks.
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError>;
 }
 
@@ -111,17 +111,19 @@ pub trait IqHandler: Send + Sync + 'static {
     type Request: IqRequest;
     /// On whose behalf it answers.
     const SCOPE: Scope;
-    /// What everybody hears but the account itself, whatever the payload says. Nothing: the handler looks who asks.
+    /// The error for all senders other than the account itself, whatever the payload. With `None`, the handler checks
+    /// the sender.
     const OTHERS: Option<Condition> = None;
 
     /// Answers it.
     fn handle(&self, request: Self::Request, context: IqContext<'_>) -> Answer;
 }
 
-/// A request that has nothing to say but its name: a function answers it ([`Registry::answer`](crate::Registry::answer)).
+/// Describes a request with an empty payload, which a function answers
+/// ([`Registry::answer`](crate::Registry::answer)).
 #[derive(Clone, Copy, Debug)]
 pub struct PlainRequest {
-    /// The only method that it exists with.
+    /// The only allowed method.
     pub method: IqMethod,
     /// The name of the payload's element.
     pub name: &'static str,
@@ -131,7 +133,7 @@ pub struct PlainRequest {
     pub scope: Scope,
 }
 
-/// A handler without its type, as the registry keeps it.
+/// A type-erased handler, as the registry stores it.
 pub(crate) trait ErasedIqHandler: Send + Sync {
     /// `None`: it does not answer on behalf of this addressee.
     fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer>;
@@ -162,7 +164,7 @@ impl IqMethod {
 // === impl IqContext ===
 
 impl IqContext<'_> {
-    /// Whether a session of the account itself asks it.
+    /// Whether the sender is a session of the addressed account.
     pub fn is_own(&self) -> bool {
         matches!(self.addressee, Addressee::Account(_, Relation::Own))
     }

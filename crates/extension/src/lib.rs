@@ -1,18 +1,17 @@
-//! The points that a feature attaches to, and what it declares about itself.
+//! The extension points for protocol features, and the metadata that a feature declares.
 //!
-//! A [`Feature`] says in its [`Spec`] which standards it implements and what service discovery shall
-//! announce, and attaches its handlers in `install`, nowhere else. What is built into another crate is a
-//! feature too: a [`Spec`] alone. The binary lists all features once, in order; [`Registry::freeze`] makes
-//! the [`Features`] that the homes of accounts work with. Service discovery, the protocol support table
-//! and the DOAP file are all made from the specs, so that nothing is announced that is not there.
+//! A [`Feature`] declares its standards and service discovery entries in its [`Spec`], and registers its handlers
+//! only in `install`. A protocol built into another crate is a feature that has only a [`Spec`]. The binary lists all
+//! features once, in order, and [`Registry::freeze`] builds the [`Features`] that account homes call. Service
+//! discovery, the protocol support table and the DOAP file are generated from the specs, so only installed features
+//! are advertised.
 //!
-//! The points are a closed set: [`IqHandler`] (a request to the host or to an account), [`StanzaFilter`]
-//! (what clients send, what comes for an account), [`SessionEvents`] (presence of sessions),
-//! [`HostHandler`] (messages to the host), [`AccountData`] (what is kept in memory for an account),
-//! [`Archiving`] (with whom messages are archived), [`Waiting`] (messages that wait for a client),
-//! [`AccountNode`] and [`AccountNodes`] (nodes of accounts in service discovery), [`StreamFeature`] (an element among the stream
-//! features), [`AdHocCommand`] and [`HostNodes`] (commands, and nodes of hosts), and [`BeforeLogin`] (requests before there is an account). What a feature wants done at an account's
-//! home it says in [`Order`]s. A new kind of point needs a decision record.
+//! The points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound and outbound
+//! stanzas), [`SessionEvents`] (presence of sessions), [`HostHandler`] (messages to a host), [`AccountData`]
+//! (in-memory state of an account), [`Archiving`] (which conversations are archived), [`Waiting`] (push
+//! notifications), [`AccountNode`], [`AccountNodes`] and [`HostNodes`] (service discovery nodes), [`StreamFeature`],
+//! [`AdHocCommand`] and [`BeforeLogin`] (requests before authentication). A feature acts on an account by returning
+//! [`Order`]s. A new kind of point needs a decision record.
 //!
 //! This crate does not know which features there are.
 
@@ -63,9 +62,9 @@ pub use waiting::{Waiting, WaitingMessage};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {
-    /// What it implements and announces.
+    /// The standards and service discovery entries of the feature.
     fn spec(&self) -> Spec;
 
-    /// Attaches it; the only place that does.
+    /// Registers the feature's handlers. They are registered nowhere else.
     fn install(self: Box<Self>, registry: &mut Registry);
 }

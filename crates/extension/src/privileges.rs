@@ -5,10 +5,10 @@ use rookery_xml::Element;
 /// The namespace.
 pub const PRIVILEGE: &str = "urn:xmpp:privilege:2";
 
-/// What a component may do.
+/// The permissions of a privileged component.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Privileges {
-    /// Read rosters, and hear of their changes.
+    /// Read rosters and receive roster pushes.
     pub reads_rosters: bool,
     /// Change rosters.
     pub changes_rosters: bool,
@@ -21,12 +21,12 @@ pub struct Privileges {
 // === impl Privileges ===
 
 impl Privileges {
-    /// Whether there are any.
+    /// Whether any permission is granted.
     pub fn is_some(&self) -> bool {
         *self != Self::default()
     }
 
-    /// What the component is told when it connects (§3.2, §4.2, §5.2).
+    /// The element that advertises the permissions to a connecting component (§3.2, §4.2, §5.2).
     pub fn to_element(&self) -> Element {
         let perm =
             |access: &'static str| Element::new("perm", PRIVILEGE).with_attribute("access", access);

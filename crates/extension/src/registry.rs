@@ -22,7 +22,7 @@ use crate::session_events::SessionEvents;
 use crate::stream_feature::StreamFeature;
 use crate::waiting::Waiting;
 
-/// Why the features do not fit together; found at start, never later.
+/// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     /// Two handlers want the same requests.
@@ -43,8 +43,8 @@ pub enum RegistryError {
         /// The feature that came second.
         feature: &'static str,
     },
-    /// Two features write down what they keep about sessions by the same name.
-    #[error("two features write down {name:?}; the second is {feature}")]
+    /// Two features serialise session data under the same name.
+    #[error("two features serialise session data as {name:?}; the second is {feature}")]
     Written {
         /// The name.
         name: &'static str,
@@ -56,7 +56,7 @@ pub enum RegistryError {
     Twice(&'static str),
 }
 
-/// Takes what features attach.
+/// Collects the handlers that features register.
 #[derive(Default)]
 pub struct Registry {
     inner: Inner,
@@ -90,7 +90,7 @@ impl Registry {
         self.handle(name, Box::new(Erase(handler)));
     }
 
-    /// Attaches a function that answers a request which has nothing to say but its name.
+    /// Attaches a function that answers a request with an empty payload.
     pub fn answer(
         &mut self,
         request: PlainRequest,
@@ -120,7 +120,7 @@ impl Registry {
         self.inner.stream.push(Box::new(feature));
     }
 
-    /// Attaches requests of clients that have not authenticated.
+    /// Attaches a handler for requests from unauthenticated clients.
     pub fn before_login(&mut self, handler: impl BeforeLogin) {
         self.inner.before_login.push(Box::new(handler));
     }
@@ -130,7 +130,7 @@ impl Registry {
         self.inner.filters.push(Box::new(filter));
     }
 
-    /// Attaches somebody who follows the presence of sessions.
+    /// Attaches a handler of session events.
     pub fn session_events(&mut self, events: impl SessionEvents) {
         self.inner.events.push(Box::new(events));
     }
@@ -140,7 +140,7 @@ impl Registry {
         self.inner.host.push(Box::new(handler));
     }
 
-    /// Attaches somebody who decides with whom messages are archived.
+    /// Attaches a policy that decides which conversations are archived.
     pub fn archiving(&mut self, archiving: impl Archiving) {
         self.inner.archiving.push(Box::new(archiving));
     }
@@ -165,12 +165,12 @@ impl Registry {
         self.inner.commands.push(Box::new(command));
     }
 
-    /// Attaches somebody who hears of messages that wait.
+    /// Attaches a handler that notifies clients of pending messages.
     pub fn waiting(&mut self, waiting: impl Waiting) {
         self.inner.waiting.push(Box::new(waiting));
     }
 
-    /// Has something kept in memory for each account.
+    /// Registers in-memory state that is loaded with each account.
     pub fn account_data<T: AccountData>(&mut self) {
         if self.inner.kinds.contains(&T::KIND) {
             let (kind, feature) = (T::KIND, self.installing);
@@ -182,7 +182,7 @@ impl Registry {
             .push(|records| T::read(records).map(Keep::new));
     }
 
-    /// Has what is kept about sessions read when it was written down: `read` makes it from its record.
+    /// Registers `read` as the deserialiser for session data of type `T`.
     pub fn session_data<T: SessionData>(
         &mut self,
         read: impl Fn(&[u8]) -> Result<T, StoreError> + Send + Sync + 'static,
@@ -195,7 +195,7 @@ impl Registry {
         }
     }
 
-    /// Remembers the first thing that does not fit.
+    /// Records the first conflict.
     fn refuse(&mut self, error: RegistryError) {
         self.error.get_or_insert(error);
     }

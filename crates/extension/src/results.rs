@@ -1,4 +1,4 @@
-//! Answers that come with messages of their own (XEP-0313 §4, XEP-0013 §2.4).
+//! IQ answers that are preceded by result messages (XEP-0313 §4, XEP-0013 §2.4).
 
 use std::any::Any;
 use std::fmt;
@@ -11,28 +11,28 @@ use rookery_xml::Element;
 
 use crate::order::Order;
 
-/// Results of a request of the account's own session, which are sent to it one after the other, before the answer.
+/// The result messages for a request of the account's own session. They are sent in order, before the IQ answer.
 ///
-/// Nobody misses them when the session ends: the client asks again. Several such requests of one session are answered
-/// one after the other, in their order.
+/// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
+/// answered one at a time, in order.
 pub struct Results {
-    /// What is done before they are begun, in order.
+    /// Orders to run before the first result is sent.
     pub orders: Vec<Order>,
     answering: Answering,
 }
 
-/// What sends the results and makes the answer.
+/// Sends the results and produces the answer.
 type Answering = Box<dyn FnOnce(Box<dyn Asker>) -> BoxFuture<'static, Answered> + Send>;
 
 /// The payload of the answer, if it has one, or an error.
 type Answered = Result<Option<Element>, StanzaError>;
 
-/// The session that asked.
+/// Sends result messages to the requesting session.
 pub trait Asker: Send {
-    /// Sends it these stanzas, as fast as its client takes them; one is made when there is room for it.
+    /// Sends the stanzas as fast as the client reads them. The iterator advances only when there is room.
     ///
     /// # Errors
-    /// The session has ended, or its client takes nothing: whoever answers gives up.
+    /// The session has ended, or its client has stopped reading. The caller should abort the query.
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),
@@ -42,7 +42,7 @@ pub trait Asker: Send {
 // === impl Results ===
 
 impl Results {
-    /// Results that `answering` sends, and what it answers then.
+    /// Wraps a function that sends the results and returns the answer.
     pub fn new<F>(answering: impl FnOnce(Box<dyn Asker>) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Answered> + Send + 'static,
@@ -53,7 +53,7 @@ impl Results {
         }
     }
 
-    /// The same, with another answer in place of a panic.
+    /// Replaces a panic with the answer from `failed`.
     pub(crate) fn contained(self, failed: fn(Box<dyn Any + Send>) -> Answered) -> Self {
         let Self { orders, answering } = self;
         let answering: Answering = Box::new(move |asker| {
@@ -66,7 +66,7 @@ impl Results {
         Self { orders, answering }
     }
 
-    /// Sends them and makes the answer.
+    /// Sends the results and returns the answer.
     pub fn answer(self, asker: Box<dyn Asker>) -> BoxFuture<'static, Answered> {
         (self.answering)(asker)
     }

@@ -1,5 +1,4 @@
-//! What features keep in memory about sessions, and how it goes along when the home of their account moves to another
-//! node.
+//! Features' in-memory state about sessions, and its serialisation for when a home moves to another node.
 
 use std::any::Any;
 use std::fmt;
@@ -7,17 +6,18 @@ use std::marker::PhantomData;
 
 use rookery_storage::record::Record;
 
-/// What a feature keeps in memory about the sessions of an account, or about one of them. No store has it: it stays when
-/// the account is read from the store again, and the feature drops what it knows of a session that goes. It is written
-/// down as a record, by whose name it is found again: no two features have the same, and each lets its own be read by
+/// A feature's in-memory state about one or all sessions of an account.
+///
+/// It is not in the store, and survives a reload of the account. The feature drops the state of a session that ends.
+/// It is serialised as a record whose name is unique among features, and read through
 /// [`Registry::session_data`](crate::Registry::session_data).
 pub trait SessionData: Record + Any + Send + Sync + fmt::Debug {
-    /// Whether a filter needs it. Sessions about which it cannot be read end then, since nobody knows what to keep from
-    /// them.
+    /// Whether a filter depends on it. If so, a session whose data cannot be read is closed, because it could not be
+    /// filtered.
     const NEEDED: bool = false;
 }
 
-/// What one feature keeps, written down.
+/// The serialised session data of one feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenDown {
     /// Its name.
@@ -28,14 +28,14 @@ pub struct WrittenDown {
     pub record: Vec<u8>,
 }
 
-/// How something is written down.
+/// The serialiser for one type of session data.
 pub(crate) struct Writing {
     name: &'static str,
     needed: bool,
     write: fn(&(dyn Any + Send + Sync)) -> Option<Vec<u8>>,
 }
 
-/// That of what features keep as `T`.
+/// Provides the static serialiser for `T`.
 struct WritingOf<T>(PhantomData<T>);
 
 // === impl WritingOf ===
@@ -53,7 +53,7 @@ impl Writing {
         WritingOf::<T>::WRITING
     }
 
-    /// Writes down something of this kind.
+    /// Serialises `data`, which must be of this serialiser's type.
     pub(crate) fn write_down(&self, data: &(dyn Any + Send + Sync)) -> WrittenDown {
         WrittenDown {
             name: self.name.to_owned(),

@@ -1,4 +1,4 @@
-//! The extension point for what happens to the sessions of an account.
+//! The extension point for presence and other events of an account's sessions.
 
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
@@ -6,7 +6,7 @@ use rookery_xml::Element;
 use crate::account::AccountView;
 use crate::order::Order;
 
-/// A session broadcast presence, or lost it.
+/// A session has broadcast presence, or has become unavailable.
 #[derive(Clone, Copy, Debug)]
 pub struct PresenceEvent<'a> {
     /// The session's full JID.
@@ -17,7 +17,7 @@ pub struct PresenceEvent<'a> {
     pub initial: bool,
 }
 
-/// Follows the sessions of an account.
+/// Reacts to events of an account's sessions.
 pub trait SessionEvents: Send + Sync + 'static {
     /// Presence was broadcast. The view shows the account afterwards: not available when it was the last
     /// resource that became unavailable.
@@ -30,7 +30,7 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// It is known now that the client of an available session, or of a contact, has these features (XEP-0030), which was not known of it before.
+    /// The features (XEP-0030) of the client of an available session, or of a contact, have just been discovered.
     fn learned(
         &self,
         _session: &Jid,
@@ -40,7 +40,7 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The messages that a contact gets since he sees the presence of the account from now on.
+    /// Returns the messages to send to a new presence subscriber.
     fn admitted(&self, _contact: &Jid, _account: AccountView<'_>) -> Vec<Stanza> {
         Vec::new()
     }
@@ -50,18 +50,19 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// A presence probe came that has something in it. `None`: it is none of this feature, and a mere probe.
+    /// Handles a presence probe with a payload. `None` if the payload is not for this feature.
     fn probed(&self, _probe: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
         None
     }
 
-    /// Somebody asks to see the presence of the account, who does not see it yet. `Some`: the user has approved it with what the
-    /// request has in it, and wants to see his in return.
+    /// Handles a subscription request from a non-subscriber. `Some` if its payload shows that the user has
+    /// pre-approved it and wants a mutual subscription.
     fn requested(&self, _request: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
         None
     }
 
-    /// The account of somebody is removed. Whoever gets his name next must find nothing that was his.
+    /// Another account was removed. The feature must drop its data about it, so that the next owner of the name
+    /// inherits nothing.
     fn removed(&self, _somebody: &BareJid, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }

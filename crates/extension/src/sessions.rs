@@ -15,19 +15,19 @@ pub struct SessionView<'a> {
     pub client: Option<ClientId>,
     /// Whether its client has a connection; one that lost it may resume the session (XEP-0198 §5).
     pub is_connected: bool,
-    /// What it broadcast last, while it is available.
+    /// Its last broadcast presence, while it is available.
     pub presence: Option<&'a Stanza>,
-    /// What the features keep for it, until it ends.
+    /// The features' state for the session.
     pub kept: &'a FeatureState,
 }
 
 /// All bound sessions of an account.
 pub trait Sessions: Send + Sync + fmt::Debug {
-    /// Shows one after the other.
+    /// Calls `look` for each session.
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>));
 
-    /// Whether any of them has sent presence (RFC 6121 §4.6) to the bare address of `jid` or a resource of that, such as to a room
-    /// that it is in.
+    /// Whether any session has sent directed presence (RFC 6121 §4.6) to the bare address of `jid` or one of its
+    /// resources, such as a room that it has joined.
     fn show_themselves_to(&self, _jid: &Jid) -> bool {
         false
     }

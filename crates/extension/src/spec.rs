@@ -37,12 +37,11 @@ pub struct Identity {
     pub category: &'static str,
     /// Such as `im` or `registered`.
     pub kind: &'static str,
-    /// A name for people.
+    /// A human-readable name.
     pub name: &'static str,
 }
 
-/// Makes a form about a host that service discovery answers beside identities and features (XEP-0128), if
-/// there is something to tell.
+/// Builds an optional data form that extends a host's disco#info (XEP-0128).
 pub type HostForm = fn(&Host) -> Option<Form>;
 
 /// What a feature declares: everything that is announced or documented about it comes from here.
@@ -75,7 +74,7 @@ pub struct Spec {
 // === impl Spec ===
 
 impl Spec {
-    /// Nothing declared: what a spec is filled up with.
+    /// An empty spec, for use with struct update syntax.
     pub const EMPTY: Self = Self {
         name: "",
         source: "",
@@ -91,7 +90,7 @@ impl Spec {
     };
 }
 
-/// What is built into another crate is a feature that only declares itself.
+/// A protocol that is built into another crate installs only its spec.
 impl Feature for Spec {
     fn spec(&self) -> Spec {
         *self

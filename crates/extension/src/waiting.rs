@@ -1,25 +1,25 @@
-//! The extension point for messages that wait until a client of their account comes.
+//! The extension point for notifying clients of pending messages.
 
 use rookery_stanza::{Jid, Stanza, StanzaError};
 
 use crate::account::AccountView;
 use crate::order::Order;
 
-/// A message that waits for the account.
+/// A message that no attended client has received yet.
 #[derive(Clone, Copy, Debug)]
 pub struct WaitingMessage<'a> {
     /// The message, as it came for the account.
     pub stanza: &'a Stanza,
-    /// About how many messages wait for the account that are something to read, this one included.
+    /// The approximate number of pending messages with readable content, including this one.
     pub count: u64,
 }
 
-/// Hears of messages that wait, and may call a client.
+/// Is informed of pending messages, and may send push notifications.
 pub trait Waiting: Send + Sync + 'static {
-    /// Messages wait, in the order in which they came: they are in the log, or with the session of a client that has lost
-    /// its connection, and no session has them whose client can be reached; a call is told also when another client has it,
-    /// since whoever is called may be elsewhere. The orders are carried out at once. A message that is in the log is not told
-    /// again once a feature has ordered something for it.
+    /// Handles messages that no reachable client has, in arrival order. They are in the log or in a detached session.
+    ///
+    /// An incoming call is reported even if another client has it, because the user may be at another device. The
+    /// orders run immediately. A logged message is not reported again once a feature has returned orders for it.
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order>;
 
     /// A session that was in rooms has ended while it waited for its client.
@@ -27,9 +27,8 @@ pub trait Waiting: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Somebody who is not of the account answered a request of this id that the account sent to him by
-    /// [`Order::Send`], or pretends to: `from` and `id` are to be compared with what was sent. The request may be
-    /// one of another feature.
+    /// Another entity has replied to an IQ that the account may have sent with [`Order::Send`]. The reply may be
+    /// forged or meant for another feature, so check `from` and `id`.
     fn answered(
         &self,
         _from: &Jid,

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use rookery_delivery::NodeId;
 
-/// The traffic of this node for one key.
+/// This node's outgoing stanzas for one key.
 ///
 /// While the owner stays the same, the outbox only notes the last peer message; the peer queue keeps the unsettled ones. When the
 /// owner changes, the outbox is *moving*: it recalls what the former owner has not started, and holds everything new.
@@ -105,7 +105,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// No answer is to be waited for: the former owner is down, or is this node.
+    /// Skips the recall, because the former owner is down or is this node.
     pub fn skip_recall(&mut self) {
         self.moving().recall = Recall::Answered;
     }
@@ -177,7 +177,7 @@ impl<T> Outbox<T> {
         })
     }
 
-    /// Ends the move. Returns what the caller must send to the next owner, in order.
+    /// Ends the move. Returns the items that the caller must send to the next owner, in order.
     pub fn into_items(self) -> VecDeque<T> {
         let Some(mut moving) = self.moving else {
             return VecDeque::new();

@@ -7,7 +7,7 @@ use rookery_delivery::{
 };
 use rookery_stanza::BareJid;
 
-/// What this node returns to its senders.
+/// Collects the unprocessed peer messages that this node returns to their senders.
 #[derive(Debug, Default)]
 pub struct Returns {
     /// Collected until the next [`post`](Self::post).
@@ -19,7 +19,7 @@ pub struct Returns {
 #[derive(Debug, Default)]
 struct Batch {
     unstarted: Vec<Unprocessed>,
-    /// The last peer message that was looked at.
+    /// The number of the last peer message that was examined.
     upto: u64,
     /// The peer messages must not count as settled before their sender has them back.
     permits: Vec<Permit>,
@@ -51,7 +51,7 @@ impl Returns {
         }
     }
 
-    /// Answers a recall: everything that its sender sent before has been started or given back.
+    /// Answers a recall. All earlier messages of its sender have been started or returned.
     pub fn answer_recall(&mut self, key: &BareJid, recall: Source) {
         if let Source::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));
@@ -65,7 +65,7 @@ impl Returns {
         self.unrecalled.retain(|(node, _)| *node != sender);
     }
 
-    /// Posts what was collected.
+    /// Sends the collected batches.
     pub fn post(&mut self, nodes: &dyn Nodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(Returned {

@@ -1,4 +1,4 @@
-//! The way to the homes of accounts, for sessions and for the operator.
+//! The [`Router`]: the entry point to account homes for sessions and administration.
 
 use std::fmt;
 use std::hash::BuildHasher;
@@ -31,19 +31,19 @@ use crate::shard::{
     ShardParts, Submit, Suspend, Unbind, WaitsForNodes,
 };
 
-/// Messages that may wait in the mailbox of one shard. One message carries a batch.
+/// The capacity of a shard's mailbox, in actor messages. One message carries a batch.
 const MAILBOX: usize = 16_384;
 
-/// What the router is made of.
+/// The dependencies of a [`Router`].
 #[derive(Debug)]
 pub struct Parts {
     /// Limits and policies.
     pub config: Config,
     /// The hosts that are served.
     pub hosts: Hosts,
-    /// Who serves the domains that are not those of hosts.
+    /// The services for domains other than the hosts.
     pub services: Services,
-    /// What answers requests.
+    /// The installed features.
     pub features: Features,
     /// Where rosters and the data of features are kept.
     pub store: Arc<dyn Store>,
@@ -53,7 +53,7 @@ pub struct Parts {
     pub nodes: Option<Arc<dyn Nodes>>,
     /// Owns the tasks that wait for the store and for features.
     pub scope: TaskScope,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
     /// Where to register metrics.
     pub registry: Registry,
@@ -70,13 +70,13 @@ pub struct Router {
     clock: Clock,
 }
 
-/// The shards, one for each arbiter. Everybody shares their addresses: a mailbox is bounded only as long
-/// as nobody makes further ones.
+/// The shards, one for each arbiter. All senders share these addresses, because each clone of one would raise the
+/// mailbox's bound.
 pub(crate) struct Shards {
     addresses: OnceLock<Box<[Addr<HomeShard>]>>,
-    /// What waits in their mailboxes.
+    /// Messages queued in their mailboxes.
     pub(crate) waiting: Gauge,
-    /// Who serves other domains, and is connected here.
+    /// The services of this node.
     pub(crate) services: Services,
     /// The other nodes, if there are any.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
@@ -86,7 +86,7 @@ pub(crate) struct Shards {
     pub(crate) restoring: Arc<RwLock<()>>,
     /// Registrations of sessions that have come here, until their homes on other nodes have them.
     pub(crate) registering: InFlight,
-    /// The sessions of this node, for those that come from other ones.
+    /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
 }
 
@@ -161,32 +161,32 @@ impl Router {
         router
     }
 
-    /// Until the guard is dropped, saved sessions may still be restored, here or on another node. Meanwhile no room is told that an
-    /// occupant has no session.
+    /// Returns a guard to hold while saved sessions may still be restored, here or on another node. Meanwhile rooms
+    /// are not informed that an occupant has no session.
     pub async fn expect_saved_sessions(&self) -> OwnedRwLockWriteGuard<()> {
         Arc::clone(&self.shards.restoring).write_owned().await
     }
 
-    /// From now on these settings hold.
+    /// Applies new settings.
     pub fn configure(&self, config: Config) {
         self.config.set(config);
     }
 
-    /// These are the sessions of this node: others may come to them from other nodes.
+    /// Connects the router to this node's sessions, so that sessions can move here from other nodes.
     pub fn admit(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.shards.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("the homes of this node know its sessions already");
+            tracing::error!("internal error: the router was connected to the local sessions twice");
         }
     }
 
-    /// Asks every session to end; it does so by itself.
+    /// Asks every session to close.
     pub async fn close_all(&self, reason: Close) {
         let shards = self.shards.all();
         join_all(shards.iter().map(|shard| shard.send(CloseAll(reason)))).await;
     }
 
-    /// Asks the sessions of an account to end, and has its data read again: it is about to be removed or was, or its
-    /// password was changed. When this is over, the contacts of an account that was removed have lost it.
+    /// Closes the sessions of an account and reloads its data, for a removal or password change. Returns after a
+    /// removed account's subscriptions have ended.
     pub async fn close_account(&self, account: &BareJid) {
         let home = self.shards.index_of(account.as_jid());
         self.shards
@@ -209,7 +209,7 @@ impl Router {
         counts.into_iter().filter_map(Result::ok).sum()
     }
 
-    /// Whether a home is about to leave for another node, or anything waits to be sent there.
+    /// Whether a home is about to move to another node, or stanzas are queued for one.
     pub async fn waits_for_nodes(&self) -> bool {
         let shards = self.shards.all();
         let waits = join_all(shards.iter().map(|shard| shard.send(WaitsForNodes))).await;
@@ -391,12 +391,12 @@ impl Shards {
         handled
     }
 
-    /// The home of the account of an address.
+    /// The shard of the account of an address.
     pub(crate) fn of(&self, jid: &Jid) -> Option<&Addr<HomeShard>> {
         self.all().get(self.index_of(jid))
     }
 
-    /// The number of the home of the account of an address.
+    /// The index of the shard of the account of an address.
     pub(crate) fn index_of(&self, jid: &Jid) -> usize {
         let shards = self.all().len().max(1);
         let hash = foldhash::quality::FixedState::default().hash_one(jid.bare_str());

@@ -1,4 +1,4 @@
-//! What the router counts.
+//! The router's metrics and their labels.
 
 pub(crate) use rookery_accounts::{Outcome, SessionState};
 pub(crate) use rookery_delivery::Lost;
@@ -13,9 +13,9 @@ use rookery_telemetry::{
 label! {
     /// How a message was settled.
     pub(crate) enum Settled("outcome") {
-        /// Handed to a session, or written to a component.
+        /// Delivered to a session, or written to a component.
         Delivered = "delivered",
-        /// Kept for an account that is away.
+        /// Stored for an offline account.
         Stored = "stored",
         /// Posted to another node, which takes responsibility for it.
         Node = "node",
@@ -27,7 +27,7 @@ label! {
 }
 
 label! {
-    /// What is in memory, or failed and began anew.
+    /// The kind of state machine that is counted.
     pub(crate) enum Actor("actor") {
         /// An account.
         Account = "account",
@@ -35,63 +35,63 @@ label! {
 }
 
 label! {
-    /// Why it failed.
+    /// The cause of a restart.
     pub(crate) enum Fault("cause") {
-        /// A mistake of the program.
+        /// A panic.
         Panic = "panic",
     }
 }
 
 label! {
-    /// What waits.
+    /// The queue whose length is measured.
     pub(crate) enum Mailbox("actor") {
         /// Batches in the mailboxes of account shards.
         Shard = "account_shard",
         /// Inputs of accounts that wait for the store; counted once a second.
         Account = "account",
-        /// Stanzas for rooms and other servers that wait while a node falls or their home moves.
+        /// Stanzas for rooms and remote servers that are held during a failover or a home move.
         Service = "service",
     }
 }
 
 label! {
-    /// Who handles messages.
+    /// The actor whose handling time is measured.
     pub(crate) enum Handles("actor") {
-        /// The home of a part of the accounts.
+        /// An account shard.
         Shard = "account_shard",
     }
 }
 
 label! {
-    /// Whose queue was full.
+    /// The queue that was full.
     pub(crate) enum Queue("actor") {
         /// The mailbox of an account shard.
         Shard = "account_shard",
-        /// The inputs that wait for one account.
+        /// The input queue of one account.
         Account = "account",
         /// The queue of a session.
         Session = "session",
         /// The peer messages to another node.
         Node = "node",
-        /// What is for rooms and other servers while a node falls or their home moves.
+        /// The stanzas for rooms and remote servers that are held during a failover or a home move.
         Service = "service",
     }
 }
 
 label! {
-    /// What became of the homes of accounts that went from one node to another.
+    /// The outcome of moving an account's home between nodes.
     pub(crate) enum HomeMove("outcome") {
-        /// One left this node.
+        /// A home left this node.
         Left = "left",
-        /// One came, and with it all that the former home knew.
+        /// A home arrived with the complete state of its predecessor.
         Arrived = "arrived",
-        /// One came, and began without what the former home knew, since that did not come in time.
+        /// A home started without its predecessor's state, which did not arrive in time.
         GivenUp = "given_up",
     }
 }
 
 label! {
-    /// What becomes of a stanza that went to a node where its recipient was not, or is not any more.
+    /// The action taken for a stanza that was sent to a node which does not have its recipient.
     pub(crate) enum Stale("action") {
         /// The home of the account is elsewhere by now: posted to that node.
         PassedOn = "passed_on",
@@ -101,26 +101,25 @@ label! {
         Rerouted = "rerouted",
         /// The node is gone, and may have answered the request: returned with an error.
         Bounced = "bounced",
-        /// A copy for a session that went to another node in the same moment as its home: in the archive only.
+        /// A carbon for a session that moved at the same time as its home: left in the archive only.
         Archived = "archived",
     }
 }
 
 /// The router's metrics.
 ///
-/// Every `<message/>` that enters, sent by a client, made by the server (an error), or returned by a
-/// session that ended, is accepted once and settled or lost once: accepted = settled + in flight + lost. Each is
-/// counted where it happens; what is in flight, where it lies: in mailboxes, by whoever puts it in and takes it
-/// out; in a shard, once a second.
+/// Every `<message/>` is accepted once, and settled or lost once: accepted = settled + in flight + lost. That covers
+/// messages from clients, errors made by the server, and messages returned by ended sessions. Messages in flight are
+/// counted on entering and leaving a mailbox, and once a second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) sessions: ByName<Gauge, (SessionState,)>,
     pub(crate) users_online: ByName<Gauge, ()>,
     pub(crate) actors: GaugeFamily<Actor>,
     pub(crate) waiting: GaugeFamily<Mailbox>,
-    /// The most inputs that wait for one account; seen once a second.
+    /// The longest input queue of any account; sampled once a second.
     pub(crate) most_waiting: Highest,
-    /// How long one message of an actor takes, with all that comes of it.
+    /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
     pub(crate) routed: CounterFamily2<StanzaKind, Outcome>,
     pub(crate) shared: rookery_delivery::Metrics,
@@ -128,11 +127,10 @@ pub(crate) struct Metrics {
     pub(crate) moves: CounterFamily<HomeMove>,
     pub(crate) stale: CounterFamily<Stale>,
     pub(crate) restarts: CounterFamily2<Actor, Fault>,
-    /// Messages that went their way without a copy in the archive of their sender.
+    /// Messages that were forwarded without a copy in their sender's archive.
     pub(crate) uncopied: Counter,
     settled: CounterFamily<Settled>,
-    /// Messages on their way between shards, and to components; of those in a shard, as many as there were when it
-    /// last looked.
+    /// Messages in transit between shards or to components, plus those in shards at the last sample.
     pub(crate) in_flight: Gauge,
 }
 
@@ -142,52 +140,52 @@ impl Metrics {
     pub(crate) fn new(registry: &Registry, hosts: &Hosts) -> Self {
         let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
         Self {
-            sessions: registry.by_name("sessions", "How many resources are bound?", "host", &hosts),
+            sessions: registry.by_name("sessions", "Bound sessions.", "host", &hosts),
             users_online: registry.by_name(
                 "users_online",
-                "How many accounts have a session?",
+                "Accounts with at least one session.",
                 "host",
                 &hosts,
             ),
-            actors: registry.gauges("actors", "How many are in memory?"),
-            waiting: registry.gauges("mailbox_messages", "How much waits inside of the server?"),
+            actors: registry.gauges("actors", "Accounts loaded in memory."),
+            waiting: registry.gauges("mailbox_messages", "Items in the server's internal queues."),
             most_waiting: registry
                 .family::<Highest, (Actor,)>(
                     "mailbox_messages_max",
-                    "How much waits where most does, rounded up to a power of two?",
+                    "Length of the longest account queue, rounded up to a power of two.",
                 )
                 .of(Actor::Account)
                 .clone(),
             handling: registry
                 .histograms(
                     "actor_handle_duration_seconds",
-                    "How long does an actor work on one message?",
+                    "Time that an actor spends on one actor message.",
                 )
                 .of(Handles::Shard)
                 .clone(),
-            routed: registry.counters2("route_total", "What becomes of stanzas?"),
+            routed: registry.counters2("route_total", "Routed stanzas, by kind and outcome."),
             shared: rookery_delivery::Metrics::of(registry),
             rejected: registry.counters(
                 "mailbox_rejected_total",
-                "Whose queue was full when something came?",
+                "Rejections because an internal queue was full, by queue.",
             ),
             moves: registry.counters(
                 "home_moves_total",
-                "What became of the homes of accounts that went from one node to another?",
+                "Account homes that moved between nodes, by outcome.",
             ),
             stale: registry.counters(
                 "route_stale_total",
-                "What becomes of stanzas that went to a node where their recipient was not any more?",
+                "Stanzas sent to a node that no longer had their recipient, by action taken.",
             ),
             restarts: registry.counters2(
                 "actor_restarts_total",
-                "What failed by a mistake of the server and began anew?",
+                "Account state machines restarted after a panic.",
             ),
             uncopied: registry.counter(
                 "archive_copies_lost_total",
-                "How many messages have no copy in the archive of their sender, since the store failed?",
+                "Messages missing from their sender's archive because the store failed.",
             ),
-            settled: registry.counters("messages_settled_total", "How did messages leave?"),
+            settled: registry.counters("messages_settled_total", "Settled messages, by outcome."),
             in_flight: registry.gauge(
                 "messages_in_flight",
                 "Messages accepted and not yet settled",
@@ -195,27 +193,27 @@ impl Metrics {
         }
     }
 
-    /// A session of a host is in this state from now on, or is no longer.
+    /// Adjusts the number of a host's sessions in this state.
     pub(crate) fn session(&self, host: &str, state: SessionState, change: i64) {
         self.sessions.of(host).of(state).add(change);
     }
 
-    /// Accounts of a host got their first session, or lost their last.
+    /// Adjusts the number of a host's accounts that have a session.
     pub(crate) fn online(&self, host: &str, change: i64) {
         self.users_online.of(host).get(()).add(change);
     }
 
-    /// A message entered.
+    /// Counts an accepted message.
     pub(crate) fn accept(&self) {
         self.shared.accept(1);
     }
 
-    /// A message was lost.
+    /// Counts a lost message.
     pub(crate) fn lose(&self, reason: Lost) {
         self.shared.lose(reason, 1);
     }
 
-    /// A stanza of this kind has left.
+    /// Counts a settled stanza.
     pub(crate) fn settle(&self, kind: Kind, outcome: Outcome) {
         self.routed.of(kind.into(), outcome).increment();
         if let Kind::Message(_) = kind {
@@ -223,7 +221,7 @@ impl Metrics {
         }
     }
 
-    /// So many stanzas of this kind were posted to another node.
+    /// Counts stanzas that were forwarded to another node.
     pub(crate) fn passed_on(&self, stanzas: Option<(Kind, i64)>) {
         if let Some((kind, count)) = stanzas {
             (0..count).for_each(|_| self.settle(kind, Outcome::Node));

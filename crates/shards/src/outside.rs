@@ -1,4 +1,4 @@
-//! The way in for what components send, and back to senders for what they did not get.
+//! Routes stanzas from services to the shards, and bounces those that a service did not get.
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
@@ -14,7 +14,7 @@ use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
 use crate::shard::{Hop, SessionAt};
 use rookery_accounts::{Destination, decide};
 
-/// For each shard, what is on its way there.
+/// One batch for each shard.
 type Hops = Vec<Vec<Routed>>;
 
 // === impl Shards ===
@@ -50,7 +50,7 @@ impl Router {
         }
     }
 
-    /// Which session has a full JID.
+    /// Looks up the session that is bound to a full JID.
     async fn session_at(&self, client: Jid) -> Bound {
         if !matches!(decide(&client, &self.hosts), Destination::Account) {
             return Bound::Unknown;
@@ -73,7 +73,7 @@ impl Router {
         }
     }
 
-    /// Where a stanza from outside goes: to a home of ours, to another component, or back.
+    /// Routes a stanza from a service to a shard or another service, or bounces it.
     fn pass_in(
         &self,
         stanza: Stanza,
@@ -153,7 +153,7 @@ impl Router {
             } in error.into_inner().0
             {
                 if let Stanzas::One(stanza, _) = content {
-                    // The sender is a component: nothing of this is for a shard.
+                    // The sender is a component, so the error goes to no shard.
                     let mut none = Hops::new();
                     self.bounce(&stanza, &error_to_sender, permit.as_ref(), &mut none);
                 }
@@ -173,7 +173,7 @@ impl Router {
         join_all(sent.map(tell)).await;
     }
 
-    /// Sends each shard its batch: what those did not take that have too much to do.
+    /// Offers each shard its batch, and returns the batches that full mailboxes rejected.
     fn offer_all(&self, hops: Hops) -> Hops {
         let mut refused = self.hops();
         let offered = self.shards.all().iter().zip(hops).zip(&mut refused);
@@ -192,7 +192,7 @@ impl Router {
         refused
     }
 
-    /// The same for several: each home gets it once.
+    /// Routes a stanza with several recipients, once to each shard.
     fn pass_in_many(
         &self,
         stanza: &Stanza,

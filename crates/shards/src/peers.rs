@@ -1,4 +1,4 @@
-//! The way in for what other nodes send.
+//! Distributes peer messages and cluster events to the shards and the service router.
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -52,7 +52,7 @@ impl Router {
         };
         let index = match (account, &envelope.message) {
             (Some(account), _) => Some(self.shards.index_of(account)),
-            // It shows how long others take, and waits for a shard as they do: for each in turn.
+            // A probe without recipients measures latency, so it queues at a shard like other messages, round-robin.
             (None, PeerMessage::Stanzas(Stanzas::Probe(..))) => {
                 usize::try_from(envelope.number % shards.len().max(1) as u64).ok()
             }

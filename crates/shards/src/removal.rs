@@ -1,7 +1,7 @@
-//! Accounts that were removed: whoever has to do with them loses them, wherever his home is.
+//! Notifies the contacts of a removed account, on whichever node their homes are.
 //!
-//! Whoever removes an account leaves a note to each of its contacts ([`removal::REMOVED`]). A home reads the notes with its
-//! account; one that has its account in memory is told here.
+//! Removing an account stores a record for each of its contacts ([`removal::REMOVED`]). A home reads these records
+//! when it loads its account. This module notifies the homes that are loaded already.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,16 +21,16 @@ use crate::homes::Shards;
 use crate::metrics::Metrics;
 use crate::shard::Hop;
 
-/// How many contacts are told at once.
+/// How many contacts are notified at once.
 const CONTACTS: usize = 256;
 
-/// How often those are told again whose homes did not take it.
+/// How many attempts are made to notify the contacts.
 const TRIES: usize = 3;
 
-/// How long homes may take: as long as their stores, and what waits for these.
+/// How long to wait for the homes: the store's timeout plus that of their input queues.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What it takes to tell them.
+/// Sends removal notices to the contacts of an account.
 pub(crate) struct Removal {
     pub(crate) shards: Arc<Shards>,
     pub(crate) store: Arc<dyn Store>,
@@ -42,8 +42,8 @@ pub(crate) struct Removal {
 // === impl Removal ===
 
 impl Removal {
-    /// The home of an account reads its data again. If the account is removed, everybody who has to do with it hears of it; when
-    /// this is over, its contacts here have lost it.
+    /// Has the account's home reload it. If it was removed, notifies its contacts and waits until the local ones have
+    /// ended their subscriptions.
     pub(crate) async fn tell_all(&self, account: &BareJid) {
         let own = notice(account, account);
         if self.is_removed(account).await {
@@ -59,7 +59,7 @@ impl Removal {
         self.store.account_exists(account).await == Ok(false)
     }
 
-    /// The contacts of an account that is removed lose it. When this is over, they have.
+    /// Notifies the contacts of a removed account, and waits until they have ended their subscriptions.
     pub(crate) async fn tell_contacts(&self, account: &BareJid) {
         for _ in 0..TRIES {
             match self.contacts(account).await {
@@ -71,15 +71,15 @@ impl Removal {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%account, %error, "contacts of a removed account are told later");
+                    tracing::warn!(%account, %error, "cannot look up the contacts of a removed account; they are updated when next loaded");
                     return;
                 }
             }
         }
-        tracing::warn!(%account, "some contacts of a removed account lose it only when their data are read again");
+        tracing::warn!(%account, "some contacts of a removed account did not respond; they are updated when next loaded");
     }
 
-    /// Those who have a note that this account is removed.
+    /// The contacts that have a removal record for this account.
     async fn contacts(&self, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
         let mut contacts = Vec::new();
         let hosts = self.hosts.iter().map(|host| host.name());
@@ -89,7 +89,7 @@ impl Removal {
                 .store
                 .find_data(domain, removal::REMOVED, terms, usize::MAX);
             let found = found.await?;
-            // Terms are found by how they begin.
+            // The search matches terms by prefix.
             let noted = found
                 .into_iter()
                 .filter(|(_, note)| note.name == account.as_str());
@@ -98,7 +98,7 @@ impl Removal {
         Ok(contacts)
     }
 
-    /// Sends stanzas to the homes of their recipients, and waits until all that comes of them is settled.
+    /// Sends stanzas to the homes of their recipients, and waits until they are settled.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
         let settlements = Settlements::new();
         let load = Load {
@@ -109,16 +109,16 @@ impl Removal {
         let permit = permit.settling(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
         if timeout(PATIENCE, settlements.next()).await.is_err() {
-            tracing::debug!("homes take long to note that an account is removed");
+            tracing::debug!("timed out waiting for homes to process an account removal");
         }
     }
 
-    /// Tells a room. One that does not hear it reads it with its data.
+    /// Notifies a room. A room that misses the notice finds the record when it loads.
     fn hand_out(&self, stanza: Stanza, permit: Option<Permit>) {
         let outward = ForService::new(stanza, None, permit);
         let handed = self.shards.hand_out(outward, &self.metrics);
         if let Err(untaken) = handed {
-            tracing::debug!(why = ?untaken.why, "a room is not told that an account is removed");
+            tracing::debug!(why = ?untaken.why, "cannot notify a room of an account removal");
         }
     }
 

@@ -1,7 +1,7 @@
-//! Accounts whose sessions wait for their clients while no node is there for them.
+//! The saved form of an account's resumable sessions, kept across a restart.
 //!
-//! A node that stops alone writes them down, and goes on with them when it starts again: they register with their homes as any
-//! others do. To their contacts nothing has happened.
+//! The last node to stop saves its sessions, and restores them when it starts. They register with their homes like
+//! any other session, and their contacts notice nothing.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -13,12 +13,12 @@ use rookery_storage::record::{Record, RecordError};
 use crate::homes::Router;
 use crate::shard::Wake;
 
-/// An account and its sessions, written down.
+/// The serialised sessions of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedAccount {
     /// The account.
     pub account: BareJid,
-    /// What earlier versions have written down of all its sessions.
+    /// The state of all its sessions, in the format of earlier versions.
     pub known: Bytes,
     /// Its sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. One that is missing has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
@@ -49,7 +49,7 @@ struct SessionMessage {
 // === impl Router ===
 
 impl Router {
-    /// Goes on with an account and its sessions. Only before any client can bind a resource.
+    /// Restores an account's sessions. Must be called before any client can bind a resource.
     pub async fn wake(&self, hibernating: SavedAccount) {
         let SavedAccount {
             account,
@@ -61,7 +61,7 @@ impl Router {
             Vec::new()
         } else {
             written_by_earlier_versions(&known).unwrap_or_else(|error| {
-                tracing::error!(%account, %error, "what was known of its sessions cannot be read");
+                tracing::error!(%account, %error, "cannot decode the session state that an earlier version saved");
                 Vec::new()
             })
         };
@@ -101,10 +101,10 @@ impl Record for SavedAccount {
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let message: SavedAccountMessage = prost::Message::decode(body)?;
         let account = BareJid::parse(&message.account);
-        let account = account.map_err(|_| RecordError::Field("its address"))?;
+        let account = account.map_err(|_| RecordError::Field("invalid account JID"))?;
         let sessions = message.sessions.into_iter().map(|session| {
             let jid: Jid = (session.jid.parse())
-                .map_err(|_| RecordError::Field("the address of a session"))?;
+                .map_err(|_| RecordError::Field("invalid session JID"))?;
             if jid.bare() != account {
                 return Err(RecordError::Field("a session of another account"));
             }
@@ -123,7 +123,7 @@ impl Record for SavedAccount {
 mod tests {
     use super::*;
 
-    /// What must be read for ever: never change these, add to them.
+    /// Golden bytes that must stay readable: never change these, only add new ones.
     const VERSION_1: &[u8] = b"\x08\x01\x12\x46\
         \x0a\x11romeo@example.org\
         \x12\x05known\

@@ -1,9 +1,9 @@
-//! Sessions that wait for their clients while the node is not there (XEP-0198 §5).
+//! Saves resumable sessions at shutdown and restores them at startup (XEP-0198 §5).
 //!
-//! A node that stops when no other serves has nobody to give its sessions to. It writes down those whose streams can be
-//! resumed, with what the homes of their accounts know, and goes on with them when it starts again. Their clients lose their
-//! connections, and not their streams; their contacts notice nothing. What was written down is used once. After a crash
-//! there is nothing: clients log in anew, and get what they have not confirmed from the log.
+//! A node that stops while no other is serving cannot hand over its sessions. It saves the resumable ones with their
+//! homes' state, and restores them when it starts. Clients lose their connections but not their streams, and contacts
+//! notice nothing. Saved state is used once. After a crash there is none: clients log in again and get their
+//! unconfirmed messages from the log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,16 +26,17 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{Router, SavedAccount};
 
-/// Where these sessions go: no node has this number.
+/// The destination that means "save to disk". No node has this id.
 const NOWHERE: NodeId = NodeId(0);
 
-/// How often is looked whether all is settled.
+/// How often to check whether everything is settled.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// When all nodes stop at once, each keeps its homes for this time, for what the clients of the others have sent last.
+/// When all nodes stop at once, each keeps its homes this long to handle the last stanzas from the other nodes'
+/// clients.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// So many accounts come back at once: the nodes agree on many in one go.
+/// Accounts that are restored concurrently, so that the cluster can commit many in one round.
 const AT_ONCE: usize = 1024;
 
 /// For this time after its start, a node does not refuse a resumption while another node may still restore the session. After a
@@ -48,7 +49,7 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the other nodes are asked again during that time.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Where sessions go that leave this node: to the others, or nowhere. Cheap to clone.
+/// Transfers departing sessions to other nodes, or saves them if none is serving. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct SavedSessions {
     state: Arc<State>,
@@ -60,24 +61,24 @@ pub struct SavedSessions {
 struct State {
     /// The node stops, and no other one serves.
     has_begun: AtomicBool,
-    /// Cloned for each session that has parted with its client, and knows what became of all that this had sent.
+    /// Cloned by each session that has dropped its connection and settled all its client's stanzas.
     settled: Arc<()>,
-    /// The sessions that are not saved have ended, on all nodes, so that homes move no more.
+    /// The sessions that are not saved have ended on all nodes, so homes no longer move.
     are_homes_final: SetOnce<()>,
-    /// Nothing is under way any more.
+    /// No stanza is in flight any more.
     is_quiet: SetOnce<()>,
     written: Mutex<Vec<(SessionKey, Bytes)>>,
 }
 
-/// Sessions that are about to be written down.
+/// Sessions that are about to be saved.
 pub struct SessionsToSave {
     saved: SavedSessions,
     local_sessions: Arc<dyn LocalSessions>,
-    /// The streams of those that were asked.
+    /// The pending save requests, by stream id.
     asked: BTreeMap<Box<str>, BoxFuture<'static, Result<(), NotMoved>>>,
 }
 
-/// The accounts in what was written down: each record behind its length.
+/// Iterates over the length-prefixed account records in the saved data.
 struct Records(Bytes);
 
 // === impl SavedSessions ===
@@ -93,7 +94,7 @@ impl SavedSessions {
         }
     }
 
-    /// Has all sessions whose streams can be resumed part with their clients.
+    /// Disconnects all resumable sessions in order to save them.
     pub fn begin(&self, local_sessions: Arc<dyn LocalSessions>) -> SessionsToSave {
         self.state.has_begun.store(true, Ordering::Release);
         let mut asleep = SessionsToSave {
@@ -127,7 +128,7 @@ impl SavedSessions {
         }
         tracing::info!(
             count,
-            "sessions wait for their clients, as before the node stopped"
+            "restored saved sessions; their clients can resume"
         );
     }
 
@@ -146,7 +147,7 @@ impl SavedSessions {
         })
     }
 
-    /// Goes on with the sessions of an account that are not somebody else's by now: how many they are.
+    /// Restores the sessions of an account whose resources are still free, and returns their number.
     async fn bring_back(&self, mut account: SavedAccount, router: &Router) -> usize {
         if let Some(others) = &self.others {
             let asked = account
@@ -182,7 +183,7 @@ impl SessionTransfer for SavedSessions {
         })
     }
 
-    /// One whose home is on another node ends: what that knows is not here.
+    /// A session whose home is on another node is not saved, because its state is there.
     fn saves(&self, account: &BareJid) -> bool {
         let is_home = |others: &Arc<dyn Peers>| others.is_home_here(account);
         self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
@@ -226,8 +227,8 @@ impl SessionTransfer for SavedSessions {
 // === impl SessionsToSave ===
 
 impl SessionsToSave {
-    /// Waits until every session of the node has ended or waits for nothing but this. Who still waits for something else after
-    /// this time logs in anew.
+    /// Waits until every session has ended or is ready to be saved. Clients whose sessions are not ready in time must
+    /// log in again.
     pub async fn gather(&mut self, router: &Router, within: Duration) {
         let gathered = async {
             self.until_settled(router).await;
@@ -241,7 +242,7 @@ impl SessionsToSave {
         };
         if timeout(within, gathered).await.is_err() {
             tracing::info!(
-                "not all sessions can be kept: something that their clients sent is not settled"
+                "some sessions cannot be saved: timed out waiting for their stanzas to settle"
             );
         }
     }
@@ -260,7 +261,7 @@ impl SessionsToSave {
         }
     }
 
-    /// Asks those that were not asked yet, or have refused.
+    /// Asks the sessions that were not asked yet, or have refused.
     fn ask(&mut self) {
         // An answer before `finish` is a refusal: the session was about to move to another node.
         self.asked
@@ -274,17 +275,17 @@ impl SessionsToSave {
         }
     }
 
-    /// Writes them down, when nothing is under way any more: what goes into the file, and how many they are.
+    /// Serialises the sessions once nothing is in flight. Returns the file contents and the number of sessions.
     pub async fn finish(self, within: Duration) -> (Vec<u8>, usize) {
         self.saved.state.are_homes_final.set(()).unwrap_or_default();
         if self.saved.state.is_quiet.set(()).is_err() {
-            tracing::error!("the sessions of this node are written down twice");
+            tracing::error!("internal error: the sessions of this node were saved twice");
         }
         if timeout(within, join_all(self.asked.into_values()))
             .await
             .is_err()
         {
-            tracing::info!("some sessions are not written down in time");
+            tracing::info!("timed out saving some sessions; their clients must log in again");
         }
         let written = mem::take(&mut *self.saved.state.written.lock());
         let count = written.len();
@@ -330,13 +331,13 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<SavedAccount> {
         while !self.0.is_empty() {
             let Some(record) = self.record() else {
-                tracing::error!("the end of what was written down is missing");
+                tracing::error!("the saved sessions are truncated; the remaining clients must log in again");
                 return None;
             };
             match SavedAccount::from_record(&record) {
                 Ok(account) => return Some(account),
                 Err(error) => {
-                    tracing::error!(%error, "sessions are lost: their clients log in anew");
+                    tracing::error!(%error, "cannot decode saved sessions; their clients must log in again");
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! What the store answers.
+//! The store's results for the changes of one job.
 
 use std::collections::VecDeque;
 
@@ -8,25 +8,25 @@ use rookery_storage::{DataWritten, StoreError};
 
 use super::{Change, Stored, Survey};
 
-/// The store's answers to one job.
+/// The store's results for one job.
 #[derive(Debug, Default)]
 pub struct Answers {
     pub(crate) roster: Option<Result<bool, StoreError>>,
-    /// In order; nothing when it has failed. Consumed from the front.
+    /// Results of the appends, in order and consumed from the front. Empty if the append failed.
     pub appended: std::vec::IntoIter<Appended>,
     pub(crate) page: Option<Result<Vec<Row>, StoreError>>,
     pub(crate) survey: Option<Result<Box<Survey>, StoreError>>,
-    /// In order.
+    /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<DataWritten, StoreError>>,
     pub(crate) outcome: Option<Box<Outcome>>,
-    /// The epoch of the log, if it refused to append what says another one.
+    /// The epoch of the log, if it rejected an append from another epoch.
     pub fenced: Option<u64>,
-    /// What memory knows of the account may no longer be what the store has.
+    /// The account in memory may differ from the store.
     pub(crate) uncertain: bool,
 }
 
 impl Answers {
-    /// Whatever was asked, nothing is known of it.
+    /// The result of a job whose outcome is unknown.
     pub fn none() -> Self {
         Self {
             uncertain: true,
@@ -34,7 +34,7 @@ impl Answers {
         }
     }
 
-    /// Rows were appended, or refused.
+    /// The result of a job that only appended rows.
     pub fn appended(rows: Vec<Appended>) -> Self {
         let fenced = rows.iter().find_map(|row| match row {
             Appended::Fenced { epoch } => Some(*epoch),
@@ -49,7 +49,7 @@ impl Answers {
         }
     }
 
-    /// The answer to a change, asked in the order of the changes. What was not done has failed.
+    /// Takes the result for a change. Call it in the order of the changes. A change without a result has failed.
     pub(crate) fn next(&mut self, change: &Change) -> Stored {
         match change {
             Change::Roster(_) => match self.roster.take() {

@@ -1,13 +1,12 @@
-//! A message that goes into the account's log first: whatever it causes leaves when its row is durable.
+//! Appends messages to the account's log, and releases their effects once the row is durable.
 //!
-//! The row of a message that comes for the account is durable before a client gets it. What leaves then was planned
-//! before: later stanzas wait behind it, so that the order of the log is the order in which everybody sees the messages.
+//! An inbound message is durable before a client gets it. Its recipients are chosen before the write, and later
+//! stanzas queue behind it, so every client sees the messages in log order.
 //!
-//! A message that the account sends goes on to the home of its recipient at once, which has a row of its own to wait for:
-//! one sync takes both along. Its sender is told that it counts when both are durable. Three things go on only when the
-//! sender's row is durable: what leaves for a component, which has no log; what other clients of the sender get copies of,
-//! since an answer must not come before the copy; and, where there are several nodes, whatever this home may have to leave to
-//! another one.
+//! An outbound message is forwarded to the recipient's home at once, so that one sync covers the rows of both
+//! accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's row in three cases:
+//! the recipient is a component, which has no log; other clients of the sender get carbons, which a reply must not
+//! overtake; or the node is in a cluster, where another home may have to redo the work.
 
 use bytes::Bytes;
 use rookery_archive::{Push, Side, Treatment};
@@ -22,45 +21,45 @@ use super::waiting::is_call;
 use super::{Account, Context, Input, Standing, durable};
 use crate::labels::Outcome;
 
-/// A message to append to the account's log, and what happens then.
+/// A message to append to the account's log, with the action that follows.
 #[derive(Debug)]
 pub(crate) struct Append {
-    /// The message, without an id of the account's.
+    /// The message, without the account's stanza id.
     stanza: Stanza,
     ingress: IngressId,
     /// When it was received, in unix milliseconds.
     received: u64,
-    /// With whom it is exchanged.
+    /// The other party of the conversation.
     with: Jid,
     purpose: Purpose,
     treatment: Treatment,
     plan: Plan,
 }
 
-/// What happens when the row is durable.
+/// The action to take when the row is durable.
 #[derive(Debug)]
 enum Plan {
-    /// The message, which this session of the account sent, goes on to its recipient.
+    /// Forward the message, which this session sent, to its recipient.
     PassOn(SessionId),
-    /// The account's other clients hear of the message, which is on its way already.
+    /// Only send carbons: the message was forwarded already.
     Tell,
-    /// These sessions get it.
+    /// Deliver the message to these sessions.
     HandTo(Vec<SessionId>),
 }
 
-/// What ids the account gives to the messages that it sends (see [`IngressId`]).
+/// Generates the ids of the messages that the account sends (see [`IngressId`]).
 #[derive(Debug)]
 pub struct Ingress {
     session: u64,
     count: u64,
-    /// That of the message that is handled, if it has one.
+    /// The id of the current message, if it already has one.
     pub(super) given: Option<IngressId>,
 }
 
 // === impl Ingress ===
 
 impl Ingress {
-    /// Ids of a number that nobody else uses.
+    /// Creates a generator with a globally unique prefix.
     pub fn new(session: u64) -> Self {
         Self {
             session,
@@ -69,12 +68,12 @@ impl Ingress {
         }
     }
 
-    /// The number.
+    /// The prefix, which identifies this home.
     pub(super) fn home(&self) -> u64 {
         self.session
     }
 
-    /// That which the message has, or the next one.
+    /// Returns the current message's id if it has one, or else a new id.
     pub fn mint(&mut self) -> IngressId {
         if let Some(given) = self.given.take() {
             return given;
@@ -102,18 +101,18 @@ impl Append {
         }
     }
 
-    /// Whether the message of this row is another one, though it says the same.
+    /// Whether this is a new message, although `row` has the same content.
     pub(crate) fn is_new_beside(&self, row: RowId) -> bool {
         let since = self.received.saturating_sub(row.time());
         !self.ingress.is_repeat_after(since)
     }
 
-    /// The message, with whom it is exchanged, and when it was received, in unix milliseconds.
+    /// The message, the other party, and the time of receipt in unix milliseconds.
     pub(crate) fn parts(&self) -> (&Stanza, &Jid, u64) {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// How many messages are in flight as long as the row is not durable.
+    /// The number of messages in flight until the row is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.plan {
             Plan::Tell => 0,
@@ -126,17 +125,17 @@ impl Append {
         matches!(self.plan, Plan::PassOn(_))
     }
 
-    /// Another node is the home of the account: nothing has come of the message here, and it begins anew there. What comes
-    /// for the account is recognised by its ingress id, should it have been there before.
+    /// Handles a fenced append: the message has had no effect here, and the new home redoes it. The ingress id
+    /// deduplicates an inbound message that was there before.
     pub(super) fn fenced(self, step: &mut Step) {
         if let Plan::Tell = self.plan {
-            // There was another one, and this is the only one now. It knows its epoch since.
+            // This is the only node now, and it has just learned the log's epoch, so retry.
             return step.append_row(self);
         }
         let out = step.now();
         let input = match (self.plan, &self.stanza.from) {
             (Plan::PassOn(id), Some(from)) => {
-                // It is taken up once more.
+                // The message will be counted as accepted again.
                 out.settled(self.stanza.kind, Outcome::Node);
                 let jid = from.clone();
                 Input::Sent {
@@ -150,8 +149,8 @@ impl Append {
         out.push(Effect::Again(Box::new(input)));
     }
 
-    /// It could not be appended: its sender is told. If the message is on its way already, what becomes of it is for the home
-    /// of its recipient to say, and all that is missing here is a copy.
+    /// Handles a failed append by bouncing the message. If it was forwarded already, the recipient's home decides its
+    /// fate, and only the sender's archive copy is lost.
     pub(super) fn failed(self, out: &mut Effects) {
         match self.plan {
             Plan::Tell => out.push(Effect::Uncopied(self.stanza)),
@@ -163,8 +162,8 @@ impl Append {
 }
 
 impl Account {
-    /// What becomes of a message, as the message, the host and the account's preferences have it. Nothing is kept for
-    /// an anonymous account.
+    /// Decides how to store and copy a message, from its content, the host and the account's preferences. Nothing is
+    /// stored for an anonymous account.
     fn treatment(&self, stanza: &Stanza, side: Side, cx: &Context<'_>) -> Treatment {
         let treatment = Treatment::of(stanza, side);
         if treatment.archived && !self.archives(stanza, side, cx) {
@@ -173,7 +172,7 @@ impl Account {
         treatment
     }
 
-    /// Whether the account archives what it exchanges with the other side of this message.
+    /// Whether the account archives its conversation with the other party of this message.
     fn archives(&self, stanza: &Stanza, side: Side, cx: &Context<'_>) -> bool {
         let contact = match side {
             Side::Sender => &stanza.to,
@@ -188,7 +187,7 @@ impl Account {
         }
     }
 
-    /// A message to somebody else: into the archive of the account, if it belongs there.
+    /// Forwards a message to another entity, and archives it if it qualifies.
     pub(super) fn message_sent(
         &mut self,
         session: SessionId,
@@ -231,7 +230,7 @@ impl Account {
         }
     }
 
-    /// A message for these sessions, or for nobody who is there.
+    /// Handles an inbound message for these sessions, or with none, for offline storage.
     pub(super) fn message_for(
         &mut self,
         to: Vec<SessionId>,
@@ -247,7 +246,8 @@ impl Account {
             }
             return self.hand_over(&to, stanza, treatment, cx, step);
         }
-        // What somebody would get later has its place among what is in the archive, and keeps it (RFC 6120 §10.1).
+        // Where the conversation is archived, a message that may be delivered later needs a row to keep its order
+        // (RFC 6120 §10.1).
         let has_place = || treatment.owed && self.archives(&stanza, Side::Recipient, cx);
         if !treatment.archived && !self.has_to_keep(&to, cx) && !has_place() {
             return self.hand_over(&to, stanza, treatment, cx, step);
@@ -259,7 +259,7 @@ impl Account {
             if !treatment.archived {
                 return step.now().bounce(stanza, full()); // XEP-0160 §3, step 3
             }
-            // Whoever comes finds it in the archive, behind what was left before.
+            // Clients find it in the archive, after the earlier offline messages.
         }
         let routed = (treatment.owed && has_room).then(|| self.resources(&to));
         let Some(purpose) = Purpose::of(treatment.archived, routed) else {
@@ -280,14 +280,14 @@ impl Account {
         });
     }
 
-    /// Whether one more message may be left for whoever comes next.
+    /// Whether the offline limits allow one more message.
     fn has_room_for(&self, message: &Stanza, cx: &Context<'_>) -> bool {
         let limit = cx.rules.config.get().offline_limit();
         self.owed.has_room(message.size(), limit)
     }
 
-    /// Whether a message for these sessions, which is not archived, has to be durable before they get it: it is promised
-    /// to somebody, nobody sees it at once, or rows that are older are still to come before it.
+    /// Whether an unarchived message must be durable before delivery: its sender may get an acknowledgement, no
+    /// recipient is active, or older rows must be delivered first.
     fn has_to_keep(&self, to: &[SessionId], cx: &Context<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
@@ -304,8 +304,11 @@ impl Account {
         named.map(str::to_owned).collect()
     }
 
-    /// Whether this home has handed over a row that was there before: another node brings a message of another server once more. A home that
-    /// has fallen since has perhaps not come to it, and what the store was too slow for has not gone to all clients.
+    /// Whether this home has already delivered a duplicate row, which happens when another node resends a federated
+    /// message.
+    ///
+    /// Other rows do not count: a crashed home may not have delivered them, and a row whose write timed out has not
+    /// reached all clients.
     pub(super) fn has_handed(&self, append: &Append, row: RowId) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
@@ -313,13 +316,14 @@ impl Account {
         matches!(append.plan, Plan::HandTo(_)) && is_from_others && was_here
     }
 
-    /// Appends a message that says the same as an earlier one, and is another.
+    /// Appends, under a new id, a distinct message that has the same content as an earlier one.
     pub(super) fn append_anew(&mut self, mut append: Append, step: &mut Step) {
         append.ingress = self.ingress.mint();
         step.append_row(append);
     }
 
-    /// The row of a message is durable, and has this id. `is_repeat`: it was so before, and the message was resent after a crash.
+    /// Continues with a message whose row is durable. `is_repeat`: the row existed, and the message was resent after
+    /// a crash.
     pub(super) fn appended(
         &mut self,
         append: Append,
@@ -371,11 +375,11 @@ impl Account {
                 };
                 step.now().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have(row) {
-                    // Whoever it was for has left meanwhile.
+                    // Its recipient sessions have ended meanwhile.
                     gets_it.extend(self.next_heir());
                 }
                 self.copy_received((&own, copy), treatment, &gets_it, cx, step.now());
-                // Also for what is only in the archive, since no more may be owed, somebody is called.
+                // Also notify for a message that is only archived because the offline limit was reached.
                 let may_call = purpose.is_owed() || treatment.push != Push::No;
                 if may_call && (outcome == Outcome::Offline || self.may_go_unseen(&stanza, cx)) {
                     self.wait(&[(stanza, Some(row))], cx, step);
@@ -390,10 +394,10 @@ impl Account {
     }
 }
 
-/// What the sender of a message is told that can neither wait nor be archived.
+/// The error for a message that can be neither stored offline nor archived.
 fn full() -> StanzaError {
     let error = StanzaError::new(Condition::ServiceUnavailable);
-    error.with_text("nobody is there, and no more messages can wait for this account")
+    error.with_text("the recipient is offline and their offline storage is full")
 }
 
 // === impl Step ===

@@ -1,7 +1,8 @@
-//! Whether somebody looks at a client, so that no other device has to be called for what it gets (XEP-0357).
+//! Decides whether a user is attending a client, so that other devices need no push notification (XEP-0357).
 //!
-//! Some clients say so (XEP-0352). Most desktop clients do not, and stay connected when nobody is there: somebody is taken to
-//! look at such a one for a while after he has written on it. Nobody looks at a client that is away or extended away.
+//! Some clients report this (XEP-0352). Most desktop clients do not, and stay connected while the user is gone, so
+//! they count as attended only for a while after the user has written. A client that is `away` or `xa` is never
+//! attended.
 
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::client_state::ClientState;
@@ -11,22 +12,22 @@ use super::effect::{Effect, Step};
 use super::session::Session;
 use super::{Account, Context};
 
-/// What a message has in it when somebody writes or reads; clients send others by themselves, such as receipts.
+/// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const SIGNS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
-/// What is known of who looks at a client.
+/// The evidence that a user is attending a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attention {
-    /// The client has said once that nobody does: it says whenever that changes.
+    /// The client has reported `inactive` once, so it is trusted to report every change.
     pub(super) is_told: bool,
-    /// Until when somebody is taken to do so, in unix milliseconds.
+    /// Until when the client counts as attended, in unix milliseconds.
     until: u64,
 }
 
 // === impl Attention ===
 
 impl Attention {
-    /// There is a sign of somebody at the client.
+    /// Records user activity.
     fn seen(&mut self, cx: &Context<'_>) {
         let seconds = cx.rules.config.get().attention_seconds;
         let until = cx.now.saturating_add(seconds.saturating_mul(1000));
@@ -37,7 +38,7 @@ impl Attention {
 // === impl Session ===
 
 impl Session {
-    /// Whether somebody looks at its client.
+    /// Whether the user is attending this session's client.
     pub(super) fn is_attended(&self, cx: &Context<'_>) -> bool {
         let Attention { is_told, until } = self.attention;
         let is_believed = is_told && cx.rules.config.get().attention_seconds > 0;
@@ -45,7 +46,7 @@ impl Session {
         is_seen && self.is_looked_at() && !self.is_away()
     }
 
-    /// Whether it says that its user is not there (RFC 6121 §4.7.2.1).
+    /// Whether its presence is `away` or `xa` (RFC 6121 §4.7.2.1).
     fn is_away(&self) -> bool {
         let presence = self.presence.as_ref().map(|presence| &presence.stanza);
         let show = presence.and_then(|stanza| stanza.child("show", ns::CLIENT).ok().flatten());
@@ -56,7 +57,7 @@ impl Session {
 // === impl Account ===
 
 impl Account {
-    /// A client sent a message: perhaps somebody is there.
+    /// Records user activity if a message from the client shows any.
     pub(super) fn written(&mut self, id: SessionId, message: &Stanza, cx: &Context<'_>) {
         let mut children = message.names().iter();
         if children.any(|child| SIGNS.contains(&child.name()))
@@ -66,7 +67,7 @@ impl Account {
         }
     }
 
-    /// A client has these rows. If somebody looks at it, no other one is called for them.
+    /// Marks rows that an attended client has confirmed as seen, so that they cause no push notification.
     pub(super) fn read_by(&mut self, id: SessionId, rows: &[RowId], cx: &Context<'_>) {
         if self.owed.unseen.is_empty() {
             return;
@@ -79,7 +80,7 @@ impl Account {
         }
     }
 
-    /// The client of a session is back, or it says whether somebody looks at it.
+    /// Handles a resumption or a change of client state (XEP-0352).
     pub(super) fn connected(
         &mut self,
         id: SessionId,

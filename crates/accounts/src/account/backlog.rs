@@ -1,10 +1,10 @@
-//! What is still to come to a session out of the account's log, page by page (XEP-0160; XEP-0198 §4).
+//! Delivers the backlog of a session from the account's log, page by page (XEP-0160; XEP-0198 §4).
 //!
-//! Each session has its own place in the log. While it is behind, what comes for it is only appended, and comes in its
-//! turn, so that it sees all of it in the order of the log, whether it was sent to its own address or to that of the
-//! account: they are one recipient (RFC 6120 §10.1). What no session has, since nobody was there or whoever had it has
-//! ended, comes to one session at a time, the heir: the first that takes messages, and one with a connection rather than
-//! one without.
+//! Each session has its own position in the log. While it is behind, new messages are only appended and delivered in
+//! their turn. It thus gets messages to its full and bare JID in log order, as one recipient (RFC 6120 §10.1).
+//!
+//! Offline messages, the rows that no session has, go to one session at a time: the first that accepts messages,
+//! preferring one with a connection.
 
 use std::collections::BTreeMap;
 
@@ -17,58 +17,58 @@ use super::session::Session;
 use super::unlogged::Unlogged;
 use super::{Account, Context, Standing, durable};
 
-/// Rows read at once.
+/// Rows in one page.
 pub(crate) const PAGE: usize = 64;
 
-/// Bytes handed over at once; a page that has more is read in several goes.
+/// Bytes delivered at once. A larger page is read in several parts.
 const PAGE_BYTES: usize = 256 * 1024;
 
-/// Rows that may come for a session while it is behind; with more it ends, as one that leaves too much unacknowledged.
+/// New rows that may queue for a session while it is behind. Beyond that it is closed as a slow consumer.
 const OWN: usize = 10_000;
 
-/// How far a session has come in the log, while it is behind.
+/// The position and pending messages of a session that is behind in the log.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The last row that was read for it.
     pub(super) after: Option<RowId>,
-    /// The last of them that it was handed.
+    /// The last row that was delivered to it.
     pub(super) handed: Option<RowId>,
-    /// What came for it since it is behind, and whether the client of another session has it: nobody else gets these, and
-    /// they are owed until this session has them as well.
+    /// Rows routed to it while behind, each with whether another session's client has confirmed it. They go to no
+    /// other session, and stay owed until this one has them.
     pub(super) own: BTreeMap<RowId, bool>,
-    /// What came for it meanwhile and is in no log.
+    /// Messages that arrived meanwhile and are not in the log.
     pub(super) unlogged: Unlogged,
-    /// It has registered with this home: what was sent to its own address, and no session has, is for it.
+    /// The session has registered with this home, so unclaimed rows routed to its full JID are for it.
     pub(super) has_registered: bool,
 }
 
 // === impl Session ===
 
 impl Session {
-    /// Whether older rows are still to come to it.
+    /// Whether older rows must still be delivered to this session.
     pub(super) fn is_behind(&self) -> bool {
         self.backlog.is_some()
     }
 
-    /// Whether it was handed this row, or will be.
+    /// Whether this row was or will be delivered to it.
     pub(super) fn has(&self, row: RowId) -> bool {
         let backlog = self.backlog.as_ref();
         self.unconfirmed.contains(row) || backlog.is_some_and(|it| it.own.contains_key(&row))
     }
 
-    /// The rows that it was handed or will be, and that its client has not confirmed.
+    /// The unconfirmed rows that were or will be delivered to it.
     pub(super) fn handed(&self) -> impl Iterator<Item = RowId> {
         let own = self.backlog.iter().flat_map(|it| it.own.keys().copied());
         self.unconfirmed.iter().chain(own)
     }
 
-    /// Whether it will return what comes before all that others get.
+    /// Whether it is closing and will return rows, which other sessions must get first.
     fn is_leaving(&self) -> bool {
         let own = self.backlog.as_ref().map_or(0, |backlog| backlog.own.len());
         self.is_held() && self.unconfirmed.len() + own > 0
     }
 
-    /// Whether the next page may come: its client has what came of those before.
+    /// Whether its client has confirmed the previous pages, so that the next may be sent.
     fn is_ready(&self) -> bool {
         let has_read = |last: RowId| !self.unconfirmed.reaches(last);
         let backlog = self.backlog.as_ref();
@@ -76,19 +76,20 @@ impl Session {
         backlog.is_some_and(|backlog| backlog.handed.is_none_or(has_read))
     }
 
-    /// It is handed nothing more of the log until it goes on.
+    /// Stops deliveries from the log until the session continues.
     pub(super) fn suspend(&mut self) {
         self.suspended = true;
         self.backlog.get_or_insert_default();
     }
 
-    /// It has registered, and what is owed is looked through for it.
+    /// Rescans the owed rows from the start for a session that has registered.
     pub(super) fn look_through(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
     }
 
-    /// Leaves a row that came for it to its turn, if it is behind. `None`: it is too far behind.
+    /// Queues a row in the backlog if the session is behind, and returns whether it did. `None` if the backlog is
+    /// full.
     pub(super) fn await_turn(&mut self, row: RowId) -> Option<bool> {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
@@ -101,13 +102,13 @@ impl Session {
         })
     }
 
-    /// Hands over a row that is owed, unless the session takes nothing more; whether it has it now.
+    /// Delivers an owed row unless the session is closing. Returns whether the session has the row now.
     pub(super) fn hand(&mut self, stanza: Stanza, row: RowId, step: &mut Step) -> bool {
         if self.is_held() {
             return false;
         }
         if !self.unconfirmed.add(row) {
-            // Its sender's home has fallen, and the next one has sent it once more.
+            // A duplicate, resent after its sender's home crashed.
             return true;
         }
         if let Some(backlog) = &mut self.backlog {
@@ -126,7 +127,7 @@ impl Session {
 // === impl Account ===
 
 impl Account {
-    /// Reads on for a session that is behind. Called after all that happens to the account; one page is read at a time.
+    /// Reads the next page for a session that is behind. Called after every input; only one page is read at a time.
     pub(super) fn read_on(&mut self, step: &mut Step) {
         if !self.is_any_behind() {
             return;
@@ -147,12 +148,13 @@ impl Account {
         }
     }
 
-    /// Whether there is anything to read on for.
+    /// Whether any backlog or offline message is pending.
     pub(super) fn is_any_behind(&self) -> bool {
         self.owed.left || self.owed.heir.is_some() || self.sessions.iter().any(Session::is_behind)
     }
 
-    /// Who takes no messages any more holds up nobody else, nor does one without a connection while another has one.
+    /// Picks the session that receives offline messages. Replaces one that stops accepting messages, or is detached
+    /// while another is connected.
     pub(super) fn choose_heir(&mut self) {
         let next = self.taker(false).or_else(|| self.taker(true));
         if let Some(heir) = self.owed.heir {
@@ -171,31 +173,31 @@ impl Account {
         };
         session.backlog.get_or_insert_default().after = None;
         (self.owed.heir, self.owed.left) = (next, false);
-        // A page that is being read for it begins too late.
+        // A page that is being read for it would skip earlier rows.
         self.owed.is_outdated |= self.owed.reading == next;
     }
 
-    /// The session that gets what no other one has.
+    /// The session that receives, or would receive, offline messages.
     pub(super) fn next_heir(&self) -> Option<SessionId> {
         let next = || self.taker(false).or_else(|| self.taker(true));
         self.owed.heir.or_else(next).filter(|_| !self.is_withheld())
     }
 
-    /// The first session that takes messages, of those with a connection or of those without.
+    /// The first session that accepts messages, among the detached or the connected ones.
     fn taker(&self, detached: bool) -> Option<SessionId> {
         let mut sessions = self.sessions.iter();
         let first = sessions.find(|session| takes(session) && session.is_detached() == detached);
         first.map(|session| session.key.id)
     }
 
-    /// Whether a client takes by itself what is left (XEP-0013 §2.2).
+    /// Whether a client retrieves offline messages on demand (XEP-0013 §2.2).
     fn is_withheld(&self) -> bool {
         let mut sessions = self.sessions.iter();
         sessions.any(|session| session.follows(ns::FLEXIBLE_OFFLINE))
     }
 
-    /// The heir gets only what is its own from now on. One that goes to another node is handed nothing, and one that has registered
-    /// may have more of its own in the log.
+    /// Stops sending offline messages to a session. A suspended session keeps its backlog, as does one that has
+    /// registered and may have more rows in the log.
     fn disinherit(&mut self, heir: SessionId) {
         (self.owed.heir, self.owed.left) = (None, true);
         if let Some(session) = self.sessions.get_mut(heir) {
@@ -208,7 +210,7 @@ impl Account {
         }
     }
 
-    /// A page has been read.
+    /// Delivers a page that was read from the log.
     pub(super) fn page(&mut self, rows: Vec<Row>, cx: &Context<'_>, step: &mut Step) {
         let Some(session) = self.owed.reading.take() else {
             return;
@@ -234,7 +236,7 @@ impl Account {
         self.read_on(step);
     }
 
-    /// A session comes to this row: it gets it if it came for it, or if it is the heir and nobody else has it.
+    /// Delivers a row if it was routed to the session, or if it is an offline message that the session receives.
     fn pass_row(&mut self, id: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
         let is_left = self.is_missing(id, &row);
         let Some(session) = self.sessions.get_mut(id) else {
@@ -253,13 +255,13 @@ impl Account {
             self.hand_again(id, row, cx, step);
         }
         if own == Some(true) {
-            // The client of another session has it, which would get it again if this one left.
+            // Another client has confirmed it, and would get it again if this session ended.
             self.confirmed(vec![row_id], step);
         }
     }
 
-    /// Whether this session gets a row that did not come for it here: a former home may have routed that to it and to others. What
-    /// no session has or is about to get is for the heir.
+    /// Whether this session gets a row that this home did not route to it: one that a former home routed to it, or an
+    /// offline message that no other session has or expects.
     fn is_missing(&self, id: SessionId, row: &Row) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &Session| {
@@ -278,13 +280,13 @@ impl Account {
         }
     }
 
-    /// Hands over a row that was read, with the note of its delay.
+    /// Delivers a row from the log, with a delay stamp.
     fn hand_again(&mut self, session: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
         let (id, received) = (row.id, row.received);
         let stanza = match durable::read(row.payload) {
             Ok(stanza) => stanza,
             Err(error) => {
-                tracing::error!(account = %self.jid, row = %id, %error, "a message that is owed cannot be read");
+                tracing::error!(account = %self.jid, row = %id, %error, "stored message dropped: it cannot be parsed");
                 step.now().push(Effect::Unreadable);
                 return step.now().push(Effect::Confirm(vec![id]));
             }
@@ -300,7 +302,7 @@ impl Account {
         }
     }
 
-    /// Nothing more is to come to a session: it is handed what comes at once.
+    /// Ends the backlog of a session, so that new messages are delivered immediately.
     fn caught_up(&mut self, id: SessionId, step: &mut Step) {
         if self.owed.heir == Some(id) {
             self.owed.heir = None;
@@ -317,12 +319,13 @@ impl Account {
         }
     }
 
-    /// A page could not be read: the next thing that happens to the account has it read again.
+    /// Handles a failed read. The account's next input retries it.
     pub(super) fn page_failed(&mut self) {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 
-    /// Whether a row that a client has is still to come to another one. It is owed until then.
+    /// Marks a confirmed row in all backlogs, and returns whether any has it. It stays owed until those are
+    /// delivered.
     pub(super) fn is_still_to_come(&mut self, row: RowId) -> bool {
         let backlogs = self
             .sessions
@@ -335,8 +338,8 @@ impl Account {
         is_to_come
     }
 
-    /// This home leaves: rows that the clients of some sessions have, and that others would be handed when they have come to other
-    /// nodes. The next home does not know that, and they are owed no longer.
+    /// Takes the rows that one client has confirmed and a suspended session still expects. A leaving home confirms
+    /// them, because the next home would not know.
     pub fn take_had(&mut self) -> Vec<RowId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
@@ -349,7 +352,7 @@ impl Account {
         rows
     }
 
-    /// A session that is gone gets nothing more. What came for it is owed, unless another client has it.
+    /// Drops the backlog of an ended session. Its rows stay owed unless another client has confirmed them.
     pub(super) fn leave_backlog(&mut self, ended: &mut Session, step: &mut Step) {
         if self.owed.heir == Some(ended.key.id) {
             self.disinherit(ended.key.id);
@@ -357,7 +360,7 @@ impl Account {
         let Some(mut backlog) = ended.backlog.take() else {
             return;
         };
-        // What was sent to its own address before it registered was for nobody else.
+        // Rows routed to its full JID before it registered were reserved for it, and are offline messages now.
         self.owed.left |= backlog.has_registered;
         backlog.own.retain(|row, had| {
             if !*had {
@@ -369,12 +372,12 @@ impl Account {
     }
 }
 
-/// Whether a session takes messages for the account.
+/// Whether a session accepts messages to the bare JID.
 fn takes(session: &Session) -> bool {
     session.takes_messages() && !session.is_held() && !session.suspended
 }
 
-/// What a client has, and is to come to nobody else any more, is owed no longer.
+/// Confirms the rows of a finished backlog that another client has received.
 fn confirm_had(own: BTreeMap<RowId, bool>, step: &mut Step) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<RowId> = had.map(|(row, _)| row).collect();

@@ -1,4 +1,4 @@
-//! Resources come and go (RFC 6120 §7).
+//! Binding and unbinding of resources (RFC 6120 §7).
 
 use rookery_delivery::{BindTerms, Close, Delivery, Limit, Refusal, SessionId, SessionKey};
 use rookery_stanza::{ClientId, Condition, ErrorType, Jid, StanzaError, ns};
@@ -7,7 +7,7 @@ use super::effect::{Effect, Effects, Step};
 use super::{Account, Bind, Context, Standing};
 use crate::config::Conflict;
 
-/// A session that gets its resource once the session that has it is gone.
+/// A bind request that waits for the resource's current session to end.
 #[derive(Debug)]
 pub(super) struct Pending {
     pub(super) session: SessionId,
@@ -16,10 +16,10 @@ pub(super) struct Pending {
 }
 
 impl Account {
-    /// A client asks for a resource (§7.6, §7.7).
+    /// Handles a bind request (§7.6, §7.7).
     pub(super) fn bind(&mut self, bind: Bind, cx: &Context<'_>, step: &mut Step) {
         let (session, terms) = (bind.session, bind.terms);
-        // A home that fell with its node may have passed the wish on.
+        // The request may be a duplicate, resent after a home crashed.
         let is_known = self.sessions.get(session).is_some()
             || self
                 .pending
@@ -49,7 +49,7 @@ impl Account {
         }
     }
 
-    /// The full JID for a client, and the session that has to end first.
+    /// Chooses the full JID for a client, and returns it with the session that must end first.
     fn allot(
         &mut self,
         bind: Bind,
@@ -77,8 +77,8 @@ impl Account {
                 .map_err(|_| Condition::BadRequest)?,
         };
         let old = self.sessions.at(&jid);
-        // A client that comes back takes what it had, whatever becomes of others. §7.7.2.2 protects a client that is
-        // connected; one that has lost its connection has nothing to lose but the stream that it could resume.
+        // A returning client always gets its resource back. §7.7.2.2 protects only a connected client: a detached one
+        // loses nothing but the chance to resume.
         let gives_way = old.is_some_and(|old| {
             old.is_detached() || (old.client.is_some() && old.client == bind.terms.client)
         });
@@ -132,7 +132,7 @@ impl Account {
         }
     }
 
-    /// Ends the sessions of a client but this one.
+    /// Ends the sessions of a client, except `but`.
     pub(super) fn end_client(
         &mut self,
         client: ClientId,
@@ -163,7 +163,7 @@ impl Account {
         out.push(Effect::Revoke);
     }
 
-    /// Ends a session, which gets nothing more.
+    /// Closes a session and stops delivering to it.
     pub(super) fn displace(&mut self, old: SessionId, reason: Close, out: &mut Effects) {
         if let Some(session) = self.sessions.get_mut(old)
             && !session.is_held()
@@ -174,15 +174,15 @@ impl Account {
         out.push(Effect::Close(old, reason));
     }
 
-    /// The end of a session is queued behind other inputs. Those must not choose it any more, such as for the offline messages.
+    /// Stops choosing a session, for offline messages for example, while its end is queued behind other inputs.
     pub fn expect_end(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(id) {
             session.hold();
         }
     }
 
-    /// A session has ended. Contacts are told (RFC 6121 §4.5.2), whoever waited for the resource gets it,
-    /// and what the client did not get finds another way.
+    /// Handles the end of a session: notifies contacts (RFC 6121 §4.5.2), passes the resource to a waiting bind, and
+    /// reroutes undelivered stanzas.
     pub(super) fn unbound(
         &mut self,
         key: &SessionKey,
@@ -192,7 +192,7 @@ impl Account {
     ) {
         let mut ended = self.sessions.remove(key.id);
         let mut returned = undelivered;
-        // Also one that nobody here knows: its home may have fallen with another node, and its resource is to be free.
+        // Also for an unknown session: its home may have crashed, and its resource must be freed.
         step.now().push(Effect::Forget(key.id));
         if let Some(session) = &mut ended {
             returned.extend(session.take_loose());
@@ -224,8 +224,8 @@ impl Account {
         }
     }
 
-    /// A session did not take a batch. It gets nothing more, and its batch waits until it has unbound, so
-    /// that what it has queued already comes first.
+    /// Handles a batch that a session rejected. The session gets nothing more, and the batch is held until it
+    /// unbinds, so that its queued stanzas are rerouted first.
     pub(super) fn refused(
         &mut self,
         id: SessionId,
@@ -246,7 +246,7 @@ impl Account {
         }
     }
 
-    /// A session had its time to unbind; if it is still there, it never will.
+    /// Unbinds a session that has missed its deadline to do so.
     pub(super) fn expired(&mut self, id: SessionId, cx: &Context<'_>, step: &mut Step) {
         if let Some(session) = self.sessions.get(id) {
             let key = session.key.clone();

@@ -1,6 +1,7 @@
-//! XEP-0280: copies of what the account's clients send and receive, for those others that want them (§7, §8).
+//! Message carbons (XEP-0280 §7, §8): copies of sent and received messages for the account's other clients.
 //!
-//! A copy leaves when its message does, and nobody misses it: whoever did not get one finds the message in the archive.
+//! A carbon is sent together with its message. It may be lost, because the client can find the message in the
+//! archive.
 
 use rookery_archive::copied::CopiedMessages;
 use rookery_archive::{Copies, Side, Treatment};
@@ -12,7 +13,7 @@ use super::effect::Effects;
 use super::session::Session;
 use super::{Account, Context};
 
-/// Messages that an account remembers as copied, so that errors about them are copied as well (§6.1).
+/// How many copied messages are remembered, so that errors about them are copied too (§6.1).
 pub(super) const REMEMBERED: usize = 64;
 
 impl Account {
@@ -29,8 +30,7 @@ impl Account {
         others.any(|session| session.follows(ns::CARBONS))
     }
 
-    /// Sends a copy of a message that came to each client that enabled carbons, but to those sessions that the message
-    /// itself was for, and to those that it is hidden from.
+    /// Sends carbons of a received message, except to its own recipients and to sessions that a filter hides it from.
     pub(super) fn copy_received(
         &mut self,
         (message, custody): (&Stanza, Custody),
@@ -56,7 +56,7 @@ impl Account {
         );
     }
 
-    /// Sends a copy of a message to each client that enabled carbons, but to its sender and to these sessions.
+    /// Sends a carbon to each client that enabled carbons, except the sender and the sessions in `but`.
     pub(super) fn copy(
         &mut self,
         (message, custody): (&Stanza, Custody),
@@ -100,7 +100,7 @@ impl Account {
     }
 }
 
-/// A stanza that nobody misses.
+/// Wraps a stanza as a delivery that may be lost.
 pub(super) fn as_copy(stanza: Stanza) -> Delivery {
     Delivery {
         stanza,

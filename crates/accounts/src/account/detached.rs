@@ -1,8 +1,7 @@
-//! XEP-0198 §5: sessions whose clients have lost their connections, and may come back.
+//! Detached sessions, whose clients have lost their connections and may resume (XEP-0198 §5).
 //!
-//! Such a session stays bound, and gets what it would have got. But nobody is there to read it: its messages wait as those
-//! of an account without sessions do, its resource is no longer that of a connected client, and where there is a choice
-//! another session comes first.
+//! A detached session stays bound and keeps receiving stanzas. But its messages count as pending, like offline
+//! messages, its resource is not protected in a conflict, and connected sessions are preferred.
 
 use rookery_archive::{Side, Treatment};
 use rookery_delivery::{Delivery, SessionId};
@@ -13,7 +12,7 @@ use super::session::Session;
 use super::{Account, Context};
 
 impl Account {
-    /// A session has no connection. What waits with it is told to whoever may call its client.
+    /// Marks a session as detached, and reports its queued messages for push notifications.
     pub(super) fn detached(
         &mut self,
         id: SessionId,
@@ -22,7 +21,7 @@ impl Account {
         step: &mut Step,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
-            // It has been let go, and what it had is left.
+            // The session was unbound, and its rows are offline messages now.
             return;
         };
         self.owed.tell_again(session);
@@ -66,7 +65,7 @@ impl Account {
         })
     }
 
-    /// Whether a message that is not in the log, and is worth keeping, was handed to no client that somebody looks at.
+    /// Whether an unlogged message that is worth keeping has reached no attended client.
     fn is_only_with(&self, id: SessionId, message: &Stanza, cx: &Context<'_>) -> bool {
         let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
         let session = self.sessions.get(id).filter(|_| to_bare);

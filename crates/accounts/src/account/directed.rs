@@ -1,7 +1,8 @@
 //! Directed presence to other servers (RFC 6121 §4.6), such as to their rooms.
 //!
-//! Only a session and its home know who got it, and both may die with one node. So the account has a record for each recipient.
-//! The next home tells them that the session is gone (§4.6.3); after a crash of all nodes, at the account's next login.
+//! Only a session and its home know the recipients, and both may crash with one node. So the account stores a record
+//! for each recipient. The next home sends them unavailable presence (§4.6.3); after a crash of all nodes, at the
+//! account's next login.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +15,14 @@ use super::{Account, Context, Fallen};
 /// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between them.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
-/// The full JIDs of sessions, each with an address that it sent presence to. It may have ended that by now.
+/// Pairs of a session's full JID and a recipient of its directed presence. A pair may be out of date.
 #[derive(Debug, Default)]
 pub(super) struct Directed(BTreeSet<(Jid, Jid)>);
 
 // === impl Directed ===
 
 impl Directed {
-    /// What the records of an account say.
+    /// Builds the set from the records of an account.
     pub(super) fn read(account: &BareJid, records: &[Datum]) -> Self {
         let records = records.iter().filter(|record| record.kind == DIRECTED);
         let read = |record: &Datum| {
@@ -31,7 +32,7 @@ impl Directed {
         Self(records.filter_map(read).collect())
     }
 
-    /// Whom a session has sent presence.
+    /// The recipients of a session's directed presence.
     pub(super) fn of(&self, session: &Jid) -> impl Iterator<Item = Jid> {
         let its = self.0.iter().filter(move |(from, _)| from == session);
         its.map(|(_, to)| to.clone())
@@ -45,7 +46,7 @@ fn name((session, to): &(Jid, Jid)) -> String {
 // === impl Account ===
 
 impl Account {
-    /// A session is about to send presence to this address.
+    /// Records the recipient before a session sends directed presence to another server.
     pub(super) fn note_directed(
         &mut self,
         session: &Jid,
@@ -70,7 +71,7 @@ impl Account {
         }
     }
 
-    /// A session is gone, and its recipients are told.
+    /// Removes the records of an ended session whose recipients have been notified.
     pub(super) fn forget_directed(&mut self, session: &Jid, step: &mut Step) {
         let writes = self.take_ended(session);
         if !writes.is_empty() {
@@ -78,7 +79,7 @@ impl Account {
         }
     }
 
-    /// Tells the recipients of all sessions that are not here: these were lost in a crash.
+    /// Sends unavailable presence for the recorded sessions that are not bound, which were lost in a crash.
     pub(super) fn end_directed(&mut self, cx: &Context<'_>, step: &mut Step) {
         let sessions = self.directed.0.iter().map(|(session, _)| session);
         let lost: BTreeSet<&Jid> = sessions
@@ -92,7 +93,7 @@ impl Account {
         self.fallen(fallen.collect(), cx, step);
     }
 
-    /// Forgets the recipients who do not have the presence of this address any more.
+    /// Forgets the recipients that no longer have this session's presence, and returns the deletions.
     fn take_ended(&mut self, session: &Jid) -> Vec<DataWrite> {
         let shared = self.sessions.at(session).map(|session| &session.shared);
         let mut writes = Vec::new();

@@ -1,4 +1,4 @@
-//! What follows when the store has answered.
+//! Applies the results of store writes to the account.
 
 use bytes::Bytes;
 use rookery_extension::Outcome;
@@ -9,26 +9,26 @@ use super::effect::{Change, Effects, Step, Write};
 use super::survey::Survey;
 use super::{Account, Context};
 
-/// The store's answer to one change.
+/// The store's result for one change.
 #[derive(Debug)]
 pub(crate) enum Stored {
     /// It is durable.
     Done,
     /// The message is durable, and this is the id of its row.
     At(RowId),
-    /// The message was durable before.
+    /// The message is a duplicate of this row.
     Again(RowId),
     /// There is no room, or no such account.
     Refused,
     /// Another node is the home of the account by now. Nothing was appended.
     Fenced,
-    /// The store failed: the change was made or it was not.
+    /// The store failed, and the change may or may not have been made.
     Failed,
     /// The rows that were asked for.
     Page(Vec<Row>),
-    /// What the log holds.
+    /// A summary of the log.
     Surveyed(Box<Survey>),
-    /// What a feature found and did.
+    /// The outcome of a feature's own store access.
     Outcome(Box<Outcome>),
 }
 
@@ -80,7 +80,7 @@ impl Account {
                 self.concluded(*asking.request, *outcome, cx, step);
             }
             (Change::Data(update), Stored::Refused | Stored::Failed) => {
-                tracing::warn!(account = %update.account, "records of a feature were not written");
+                tracing::warn!(account = %update.account, "feature data not saved: the store refused or failed the write");
             }
             (_, Stored::Refused) => step.append(refused),
             (_, Stored::Done) => step.append(then),
@@ -90,7 +90,7 @@ impl Account {
 }
 
 impl Account {
-    /// What is to be done about a step while the store cannot be asked: each of its writes has failed.
+    /// Returns the effects of a step when the store is unavailable, treating each write as failed.
     pub(crate) fn not_stored(&mut self, asked: Step, cx: &Context<'_>) -> Effects {
         let mut step = Step {
             effects: asked.effects,
@@ -101,7 +101,7 @@ impl Account {
             self.stored(write, Stored::Failed, cx, &mut step);
             step.append(after);
         }
-        // Who is told of a failure does not ask the store again.
+        // Failure handlers do not write again.
         step.effects
     }
 }
@@ -113,14 +113,14 @@ impl Step {
     }
 }
 
-/// A stanza as it is stored: as it would be written to a client.
+/// Serialises a stanza for the store, in the form that a client would get.
 pub(super) fn write(stanza: &Stanza) -> Vec<u8> {
     let mut xml = Vec::with_capacity(stanza.size());
     stanza.write(&mut xml);
     xml
 }
 
-/// A stanza that was stored.
+/// Parses a stored stanza.
 pub(super) fn read(xml: impl Into<Bytes>) -> Result<Stanza, ParseError> {
     Stanza::parse_again(xml.into())
 }

@@ -1,4 +1,4 @@
-//! What an account wants done.
+//! The output of an account: effects, store writes, and the steps that order them.
 
 use std::fmt;
 
@@ -19,19 +19,19 @@ use crate::labels::{Outcome as Counted, SessionState};
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
 pub type Answered = Result<Option<Element>, StanzaError>;
 
-/// One thing to do.
+/// An action that an account requests from its shard.
 pub enum Effect {
-    /// Hand this to a session of the account.
+    /// Deliver a stanza to a session of the account.
     Deliver(SessionId, Delivery),
     /// Send this to the account in its `to`.
     Route(Stanza),
-    /// Send this message of the account to the account in its `to`, with what a repeat is recognised by.
+    /// Forward the account's message to its recipient, with an id for deduplication.
     PassOn(Stanza, IngressId),
-    /// Sends presence of this session to a service, which may have to tell it from a later one with the same address.
+    /// Send this session's presence to a service, which may have to tell it from a later session with the same JID.
     Introduce(Stanza, SessionId),
     /// Send this to each of these addresses.
     FanOut {
-        /// What; its `to` is replaced.
+        /// The stanza; its `to` is replaced.
         stanza: Stanza,
         /// The accounts.
         to: Vec<Jid>,
@@ -43,44 +43,43 @@ pub enum Effect {
         /// The accounts.
         to: Vec<Jid>,
     },
-    /// Return this message to its sender, who has written to nobody, if he may know that (RFC 6121 §8.5.1).
+    /// Bounce a message to a nonexistent account, if its sender may learn that (RFC 6121 §8.5.1).
     Unknown(Stanza),
     /// Return this to its sender with an error.
     Bounce(Stanza, Box<StanzaError>),
-    /// Return this to the session that sent it, past everything that filters what comes for the account.
+    /// Bounce a stanza to the session that sent it, bypassing the inbound filters.
     Return(SessionId, Stanza, Box<StanzaError>),
     /// Answer this request when the future is ready.
     Later(Box<Stanza>, BoxFuture<'static, Answered>),
     /// Send results to the session that sent this request, then answer it.
     Results(Box<Stanza>, Results),
-    /// A message was taken up.
+    /// Count a message as accepted.
     Accepted,
-    /// A stanza of this kind has left.
+    /// Count a stanza of this kind as settled.
     Settled(Kind, Counted),
     /// A stored message could not be read.
     Unreadable,
     /// The archive of the sender has no copy of this message.
     Uncopied(Stanza),
-    /// Nobody is owed these rows any more.
+    /// Mark these rows as no longer owed.
     Confirm(Vec<RowId>),
-    /// Something is refused, since it is beyond this limit.
+    /// Count a refusal caused by this limit.
     Limited(Limit),
     /// Answer a request to bind.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
-    /// Another node may be the home of the account: hand it this, or handle it here after all, before everything that
-    /// waits.
+    /// Redo this input ahead of the queue, on whichever node is the account's home by then.
     Again(Box<Input>),
     /// Ask a session to end.
     Close(SessionId, Close),
     /// Ask all sessions of the account to end, and read its data again.
     End(Close),
-    /// Whoever has logged in by now, and has no resource yet, gets none.
+    /// Refuse to bind for clients that have already authenticated.
     Revoke,
-    /// Tell the account when a session had its time to unbind.
+    /// Start the session's deadline to unbind.
     Expire(SessionId),
     /// The session has changed its state.
     State(SessionId, SessionState),
-    /// Hand nothing more to the session until it goes on.
+    /// Deliver nothing more to the session until it continues.
     Suspended(SessionId),
     /// The session is no longer bound.
     Forget(SessionId),
@@ -88,14 +87,14 @@ pub enum Effect {
     Online(bool),
 }
 
-/// Things to do, in order.
+/// Effects, in order.
 #[derive(Debug, Default)]
 pub struct Effects(pub Vec<Effect>);
 
-/// A change to the store, or a question to it, and what to do afterwards.
+/// A store operation, with the effects for each possible result.
 #[derive(Debug)]
 pub struct Write {
-    /// What the store shall do.
+    /// The operation.
     pub(crate) change: Change,
     /// When it is durable.
     pub then: Effects,
@@ -105,42 +104,41 @@ pub struct Write {
     pub failed: Effects,
 }
 
-/// What the store shall do.
+/// A store operation of an account.
 #[derive(Debug)]
 pub(crate) enum Change {
     /// Change the roster.
     Roster(RosterUpdate),
     /// Change records of features.
     Data(DataUpdate),
-    /// Let a feature ask the store about a request.
+    /// Run a feature's store access for a request.
     Ask(Asking),
     /// Append a message to the account's log.
     Append(Box<Append>),
     /// Read rows that are owed, those after this one.
     Read(Option<RowId>),
-    /// Wait until the log has noted the confirmations so far.
+    /// Wait until all earlier confirmations are persisted.
     AwaitConfirmations,
-    /// Survey the log for a session that has its resource now.
+    /// Summarise the log for a session that has just bound.
     Survey(SessionKey),
-    /// Survey the log for a request about offline messages.
+    /// Summarise the log for a request about offline messages.
     Offline(OfflineRequest),
 }
 
-/// A request, and what a feature does about it.
+/// An IQ request whose handler needs the store.
 pub(crate) struct Asking {
     /// The request.
     pub(crate) request: Box<Stanza>,
-    /// What the feature does; taken when it is begun.
+    /// The handler's future; taken when the job starts.
     pub(crate) outcome: Option<BoxFuture<'static, Outcome>>,
 }
 
-/// What an account wants done about one input: effects, then writes, each with the effects that came
-/// after it.
+/// The result of one input: immediate effects, then writes, each with the effects that must wait for it.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// At once.
+    /// The effects that wait for none of this step's writes.
     pub effects: Effects,
-    /// After the store has answered, in order.
+    /// The writes in order, each with the effects that follow it.
     pub writes: Vec<(Write, Effects)>,
     /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in order.
     pub(crate) redo: Option<Box<Input>>,
@@ -161,18 +159,18 @@ impl Effects {
         self.push(Effect::PassOn(message, ingress));
     }
 
-    /// Answers a request to bind: this session has its resource.
+    /// Answers a bind request with success.
     pub(crate) fn bound(&mut self, session: SessionKey, archive: Option<Metadata>) {
         let SessionKey { jid, id } = session;
         self.push(Effect::Bound(id, Ok(BoundResource { jid, archive })));
     }
 
-    /// Whether something in it goes to others.
+    /// Whether any effect sends a stanza to another entity.
     fn send(&self) -> bool {
         self.0.iter().any(Effect::sends)
     }
 
-    /// Returns a stanza to its sender. Whether it is one that may be answered at all is seen later.
+    /// Bounces a stanza. The shard checks later whether it may be answered with an error.
     pub(crate) fn bounce(&mut self, stanza: Stanza, error: impl Into<StanzaError>) {
         self.push(Effect::Bounce(stanza, Box::new(error.into())));
     }
@@ -187,7 +185,7 @@ impl Effects {
         self.push(Effect::Settled(kind, outcome));
     }
 
-    /// The stanza is ignored.
+    /// Counts the stanza as dropped.
     pub(crate) fn ignore(&mut self, stanza: &Stanza) {
         self.settled(stanza.kind, Counted::Dropped);
     }
@@ -207,7 +205,7 @@ impl Effects {
 // === impl Write ===
 
 impl Write {
-    /// A change that nothing follows.
+    /// A change without follow-up effects.
     pub(crate) fn new(change: Change) -> Self {
         Self {
             change,
@@ -217,7 +215,7 @@ impl Write {
         }
     }
 
-    /// Lets a feature ask the store before a request is answered.
+    /// A write that runs a feature's store access before the request is answered.
     pub(crate) fn asking(request: Stanza, outcome: BoxFuture<'static, Outcome>) -> Self {
         let write = Self::new(Change::Ask(Asking {
             request: Box::new(request.clone()),
@@ -226,7 +224,7 @@ impl Write {
         write.or_bounce(request, Condition::ResourceConstraint)
     }
 
-    /// What follows when the store failed, or was not asked.
+    /// The effects for when the write failed or was never started.
     pub fn into_failed(self) -> Effects {
         let mut failed = self.failed;
         if let Change::Append(append) = self.change {
@@ -235,7 +233,7 @@ impl Write {
         failed
     }
 
-    /// Returns `stanza` with an error when the store does not do it.
+    /// Bounces `stanza` if the store refuses or fails the write.
     pub(crate) fn or_bounce(mut self, stanza: Stanza, refused: Condition) -> Self {
         self.refused.bounce(stanza.clone(), refused);
         self.failed.bounce(stanza, Condition::ResourceConstraint);
@@ -246,7 +244,7 @@ impl Write {
 // === impl Change ===
 
 impl Change {
-    /// How many messages are in flight as long as it has not been made.
+    /// The number of messages in flight until the change is made.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -254,7 +252,7 @@ impl Change {
         }
     }
 
-    /// Whether what is handled next depends on what comes of it.
+    /// Whether later inputs depend on its result.
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
@@ -266,7 +264,7 @@ impl Change {
 // === impl Step ===
 
 impl Step {
-    /// Where the next effect goes: behind everything that was asked for so far.
+    /// The list for the next effect, which runs after all writes added so far.
     pub fn now(&mut self) -> &mut Effects {
         match self.writes.last_mut() {
             Some((_, after)) => after,
@@ -274,7 +272,7 @@ impl Step {
         }
     }
 
-    /// Asks the store.
+    /// Adds a write.
     pub fn write(&mut self, write: Write) {
         self.writes.push((write, Effects::default()));
     }
@@ -306,12 +304,12 @@ impl rookery_homes::Step for Step {
 }
 
 impl Effect {
-    /// Whether the account is to handle something before all that waits.
+    /// Whether this effect redoes an input.
     pub(crate) fn is_again(&self) -> bool {
         matches!(self, Self::Again(_))
     }
 
-    /// Whether a stanza goes to others with it.
+    /// Whether this effect sends a stanza to another entity.
     pub(crate) fn sends(&self) -> bool {
         matches!(
             self,
@@ -327,7 +325,7 @@ impl Effect {
         )
     }
 
-    /// How many messages are in flight as long as this has not been done.
+    /// The number of messages in flight until this effect is performed.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
@@ -344,7 +342,7 @@ impl Effect {
 }
 
 impl Step {
-    /// How many messages are in flight as long as this has not been done.
+    /// The number of messages in flight until this step is performed.
     pub fn messages(&self) -> i64 {
         let of = |effects: &Effects| effects.0.iter().map(Effect::messages).sum::<i64>();
         let written = |(write, after): &(Write, Effects)| write.change.messages() + of(after);
@@ -352,7 +350,7 @@ impl Step {
     }
 }
 
-/// Whether this is a message, as a number.
+/// Returns 1 for a message and 0 for other stanzas.
 pub fn messages(kind: Kind) -> i64 {
     match kind {
         Kind::Message(_) => 1,

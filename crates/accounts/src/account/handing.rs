@@ -1,4 +1,4 @@
-//! How sessions get a message: at once, or when its row is durable.
+//! Delivers messages to sessions, immediately or once their rows are durable.
 
 use rookery_archive::{Content, Push, Treatment};
 use rookery_delivery::{Custody, Refusal, SessionId};
@@ -12,7 +12,7 @@ use super::{Account, Context};
 use crate::labels::Outcome;
 
 impl Account {
-    /// Hands a message that is not kept to these sessions.
+    /// Delivers a message to these sessions without storing it.
     pub(super) fn hand_over(
         &mut self,
         to: &[SessionId],
@@ -22,7 +22,7 @@ impl Account {
         step: &mut Step,
     ) {
         if self.is_any_behind() {
-            // What others have left is on its way to one of them from now on.
+            // Start the delivery of offline messages first, so that this one does not overtake them.
             self.choose_heir();
         }
         self.copy_received(
@@ -54,15 +54,17 @@ impl Account {
         }
     }
 
-    /// Whether clients get a message, and nobody looks at any of them. One that has lost its connection says itself what
-    /// waits for it.
+    /// Whether all recipient sessions are connected but unattended. A detached session reports its pending messages
+    /// itself.
     fn is_unseen(&self, by: &[SessionId], cx: &Context<'_>) -> bool {
         let mut sessions = by.iter().filter_map(|id| self.sessions.get(*id));
         sessions.all(|session| !session.is_detached() && !session.is_attended(cx))
     }
 
-    /// Nobody is there, and nothing is kept. What would be, but for a hint (XEP-0334 §4), goes back (RFC 6121 §8.5.2.2.1),
-    /// if its sender may know that nobody is there.
+    /// Handles a message that has no recipient session and is not stored.
+    ///
+    /// If only a hint (XEP-0334 §4) prevented storing it, it bounces (RFC 6121 §8.5.2.2.1), provided that its sender
+    /// may see the account's presence.
     fn reach_nobody(&self, stanza: Stanza, out: &mut Effects) {
         let is_missed = matches!(
             stanza.kind,
@@ -75,8 +77,8 @@ impl Account {
         out.ignore(&stanza);
     }
 
-    /// A message with the id that the account gives to it: that of its row (XEP-0359 §3). Where there are archives, clients
-    /// ask them for ids that they have seen, and what is in none has no id (XEP-0313 §3.5).
+    /// Adds the row id as the account's stanza id (XEP-0359 §3). On a host with archives an unarchived message gets
+    /// none, because clients query the archive by id (XEP-0313 §3.5).
     pub(super) fn with_id(
         &self,
         mut message: Stanza,
@@ -90,7 +92,8 @@ impl Account {
         message
     }
 
-    /// Hands a row that is owed to those of these sessions that are still there. One that is behind gets it in its turn.
+    /// Delivers an owed row to those of these sessions that still exist. A session that is behind gets it in its
+    /// turn.
     pub(super) fn hand_row(
         &mut self,
         to: &[SessionId],
@@ -133,7 +136,7 @@ impl Account {
         sessions.map(|session| session.key.id).collect()
     }
 
-    /// Hands a row that is only in the archive to those of these sessions that are still there.
+    /// Delivers an archived row that is not owed to those of these sessions that still exist.
     pub(super) fn hand_archived(
         &mut self,
         to: &[SessionId],
@@ -151,7 +154,7 @@ impl Account {
     }
 }
 
-/// XEP-0163 §4.3.1, rule 4: what somebody publishes goes to the full address of each client that wants it.
+/// Addresses a PEP notification to the session's full JID (XEP-0163 §4.3.1, rule 4).
 fn for_session(stanza: Stanza, session: &Session) -> Stanza {
     let is_headline = stanza.kind == Kind::Message(MessageType::Headline);
     if is_headline && stanza.has("event", ns::PUBSUB_EVENT) {

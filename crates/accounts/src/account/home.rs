@@ -32,25 +32,25 @@ pub struct Home {
     pub scheduler: Scheduler<(Step, Cause), Answers>,
 }
 
-/// The account failed by a mistake of its own.
+/// The account's state machine has panicked.
 #[derive(Debug)]
 pub struct Broken;
 
-/// What is to be done since the store has answered.
+/// The work that follows a finished store job.
 #[derive(Debug)]
 pub struct Next {
     /// The steps that follow from the answer.
     pub steps: PendingSteps,
-    /// These ask the store again. What comes of `steps` is behind them.
+    /// A turn with the steps that need the store again. The writes of `steps` go after them.
     pub turn: Turn,
-    /// The account failed by a mistake of its own.
+    /// The account's state machine has panicked.
     pub is_broken: bool,
 }
 
 // === impl Home ===
 
 impl Home {
-    /// An account whose data have to be read first. A host has no account, and nothing to be read.
+    /// Creates a home that must load its account first. A host has no account and loads nothing.
     pub fn new(mut account: Account) -> Self {
         let is_host = account.jid().local().is_none();
         if is_host {
@@ -65,7 +65,7 @@ impl Home {
         }
     }
 
-    /// What the store has of the account.
+    /// Initialises the account from the store.
     pub fn loaded(&mut self, stored: Option<(AccountState, FeatureState, Tail)>, debt: Debt) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
@@ -82,8 +82,8 @@ impl Home {
         self.scheduler.is_stale = false;
     }
 
-    /// The account's data could not be read. Returns what is refused, and what is to be done about the rest, as far as is known.
-    /// The store is asked again with the next input.
+    /// Handles a failed load. Returns the refused inputs, and the effects of the others, handled with the state in
+    /// memory. The next input retries the load.
     pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<Waiting>, Vec<(Effects, Cause)>) {
         let waiting = self.waiting.take().into_iter();
         let is_refused = |(input, _): &Waiting| {
@@ -105,7 +105,7 @@ impl Home {
         (refused, handled)
     }
 
-    /// What may be handled now: `first`, and then what waits.
+    /// Takes the next input that may be handled now: `first`, and then the queue.
     #[inline]
     pub fn next(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
         if !self.scheduler.admits(turn) {
@@ -159,7 +159,7 @@ impl Home {
         self.waiting.remove(at)
     }
 
-    /// The account handles an input. What is to be done at once is in `step` then.
+    /// Runs an input through the account, and leaves the immediate effects in `step`.
     #[inline]
     pub fn handle(
         &mut self,
@@ -178,7 +178,7 @@ impl Home {
         Ok(())
     }
 
-    /// Leaves in a step what waits for nothing before it. The rest waits for the store.
+    /// Leaves in `step` the effects that depend on no pending write, and holds the rest in `turn`.
     #[inline]
     pub fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
         let (mut effects, redo) = (Effects::default(), step.redo.take());
@@ -203,7 +203,7 @@ impl Home {
         }
     }
 
-    /// Nothing more is handled for now.
+    /// Ends the turn, and requeues `first` if it was not handled.
     #[inline]
     pub fn end(&mut self, turn: Turn, first: Option<Waiting>) -> Then {
         if let Some(first) = first {
@@ -212,7 +212,7 @@ impl Home {
         self.scheduler.end(turn)
     }
 
-    /// Goes on with the steps of a job that the store has done.
+    /// Continues the steps of a finished store job.
     pub fn go_on(&mut self, done: Done, cx: &Context<'_>) -> Next {
         let Done {
             steps,
@@ -222,7 +222,7 @@ impl Home {
         } = done;
         self.scheduler.is_stale |= answers.uncertain;
         match answers.fenced {
-            // There is one node, and its store was that of several.
+            // A single node is using the store of a former cluster.
             Some(epoch) if cx.is_only_home => self.account.begin_epoch(epoch),
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
@@ -275,7 +275,7 @@ fn take_unordered(step: &mut Step, mut sends: bool) -> Vec<Effect> {
     step.effects.0.extract_if(.., passes).collect()
 }
 
-/// Runs a state machine; `false` when it failed by a mistake of its own. Where, the process has logged.
+/// Runs a state machine, and returns `false` if it panicked. The panic hook has logged the location.
 pub(crate) fn contained(run: impl FnOnce()) -> bool {
     catch_unwind(AssertUnwindSafe(run)).is_ok()
 }

@@ -1,5 +1,5 @@
-//! What comes for a host itself from elsewhere, such as a component (RFC 6120 §10.5.1, §10.5.2). What the
-//! host's own accounts send to it is handled at their homes.
+//! Stanzas to a host from elsewhere, such as a component (RFC 6120 §10.5.1, §10.5.2). Those from the host's own
+//! accounts are handled at their homes.
 
 use rookery_stanza::{Condition, Jid, Kind, Stanza};
 
@@ -9,7 +9,7 @@ use super::{Account, Context};
 use crate::labels::Outcome;
 
 impl Account {
-    /// Requests are answered; messages and presence are for features.
+    /// Answers a request to the host, or passes a message or presence to the features.
     pub(super) fn received_at_host(&self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         let Kind::Iq(kind) = stanza.kind else {
             return match self.send_for(&stanza, cx, step.now()) {
@@ -28,7 +28,7 @@ impl Account {
         }
     }
 
-    /// Sends what a feature makes of it.
+    /// Lets a feature handle the stanza, and routes the resulting messages.
     fn read_at_host(&self, stanza: Stanza, cx: &Context<'_>, out: &mut Effects) {
         let read = |host| cx.rules.features.received_at_host(&stanza, host);
         let Some(messages) = self.host(cx).and_then(read) else {

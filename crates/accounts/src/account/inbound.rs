@@ -1,4 +1,4 @@
-//! What comes for the account (RFC 6121 §8.5).
+//! Handles stanzas addressed to the account (RFC 6121 §8.5).
 
 use rookery_extension::Verdict;
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza};
@@ -10,7 +10,7 @@ use super::subscription::removed_contact;
 use super::{Account, Context};
 
 impl Account {
-    /// Whether the filters let a stanza in that came before: its sender may have been blocked since (XEP-0191 §3.3).
+    /// Whether the filters still pass an earlier stanza, whose sender may have been blocked since (XEP-0191 §3.3).
     pub(super) fn is_still_let_in(&self, stanza: &Stanza, cx: &Context<'_>) -> bool {
         let mut again = stanza.clone();
         let verdict = cx.rules.features.inbound(&mut again, self.view(cx));
@@ -35,7 +35,7 @@ impl Account {
         }
     }
 
-    /// Somebody sent a stanza to the account, to its bare or a full JID.
+    /// Filters and dispatches a stanza to the account's bare or full JID.
     pub(super) fn received(
         &mut self,
         mut stanza: Stanza,

@@ -1,4 +1,4 @@
-//! What happens to an account.
+//! The inputs of an account's state machine.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -10,7 +10,7 @@ use rookery_storage::message_log::IngressId;
 
 use super::effect::messages;
 
-/// Something that happens to an account; handled strictly one after the other.
+/// An event for an account. Inputs are handled strictly in order.
 #[derive(Debug)]
 pub enum Input {
     /// A client asks for a resource.
@@ -19,13 +19,12 @@ pub enum Input {
     Sent {
         /// The session that it came from.
         session: SessionKey,
-        /// What.
+        /// The stanza.
         stanza: Stanza,
-        /// What a message is recognised by, if it came to a home before.
+        /// The id for deduplication, if the message was sent to another home before.
         ingress: Option<IngressId>,
     },
-    /// Somebody sent this to the account; a message, with what a repeat is recognised by, if its sender's
-    /// home has said.
+    /// A stanza addressed to the account. A message may have an id for deduplication, set by its sender's home.
     Received(Stanza, Option<IngressId>),
     /// The server of a contact asks for presence, since the contact became available (RFC 6121 §4.3.1).
     Probed {
@@ -34,56 +33,56 @@ pub enum Input {
     },
     /// A session has ended.
     Unbound {
-        /// Which.
+        /// The session.
         session: SessionKey,
-        /// What its client did not get, in order.
+        /// The deliveries that its client did not get, in order.
         undelivered: Vec<Delivery>,
     },
     /// A session has lost its connection, and waits for its client (XEP-0198 §5).
     Detached {
-        /// Which.
+        /// The session.
         session: SessionId,
-        /// Messages of the account's log that wait with it, in order.
+        /// The logged messages queued in the session, in order.
         waiting: Vec<Delivery>,
     },
     /// The client of a session has a connection, and this state (XEP-0352).
     Connected(SessionId, ClientState),
     /// A session is about to go to another node.
     Suspend(SessionId),
-    /// A client has these rows of the account's log.
+    /// A client has received these rows of the account's log.
     Confirmed {
-        /// Which session's client.
+        /// The client's session.
         session: SessionId,
         /// The rows.
         rows: Vec<RowId>,
     },
-    /// A session did not take what was handed to it.
+    /// A session has rejected a batch.
     Refused {
-        /// Which.
+        /// The session.
         session: SessionId,
-        /// Why.
+        /// The reason.
         why: Refusal,
-        /// What it did not take, in order.
+        /// The rejected deliveries, in order.
         batch: Vec<Delivery>,
     },
-    /// A session that was asked to end, or that is gone, had its time to unbind.
+    /// A closed or vanished session has reached its deadline to unbind.
     Expired(SessionId),
     /// These sessions were bound before: they register with this home.
     Registered(Vec<Registration>),
-    /// Another node wants to know when everything before this has begun, or has been given back.
+    /// Another node waits until all its earlier inputs have been started or returned.
     Recall,
-    /// The account failed by a mistake, and these sessions with it.
+    /// These sessions were lost when the account's state machine panicked.
     Fallen(Vec<Fallen>),
 }
 
-/// A session that fell with its account, and whoever had its presence.
+/// A session that was lost in a crash, with the recipients of its presence.
 #[derive(Debug)]
 pub struct Fallen {
     /// Its full JID.
     pub jid: Jid,
-    /// Whether it was available, so that subscribers know.
+    /// Whether it was available, so that subscribers must be notified.
     pub(crate) was_available: bool,
-    /// Who got directed presence.
+    /// The recipients of its directed presence.
     pub shared: BTreeSet<Jid>,
 }
 
@@ -94,21 +93,21 @@ pub struct Bind {
     pub session: SessionId,
     /// The resource that the client asked for.
     pub resource: Option<String>,
-    /// A resource that nobody can guess, for when the server chooses (§7.6).
+    /// An unguessable resource, for when the server chooses (§7.6).
     pub random: String,
-    /// What comes along with the resource.
+    /// Options of the bind request.
     pub terms: BindTerms,
 }
 
 // === impl Input ===
 
 impl Input {
-    /// Whether it says that this session has ended.
+    /// Whether this input is the end of that session.
     pub fn ends(&self, id: SessionId) -> bool {
         matches!(self, Self::Unbound { session, .. } if session.id == id)
     }
 
-    /// Whether it keeps its place among what a session says.
+    /// Whether it must stay in order with the other inputs from its session.
     pub fn is_of_session(&self) -> bool {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
@@ -145,12 +144,12 @@ impl Input {
     #[inline]
     pub fn concerns_absent(&self) -> bool {
         match self {
-            // The log owes rows that were confirmed to a former home.
+            // The rows may have been delivered by a former home, and the log still owes them.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
             Self::Received(stanza, _) => match stanza.kind {
                 Kind::Message(MessageType::Error) => false,
-                // XEP-0163 §4.3: only who is there is told of what others publish.
+                // XEP-0163 §4.3: PEP notifications go only to online resources.
                 Kind::Message(MessageType::Headline) => !stanza.has("event", ns::PUBSUB_EVENT),
                 Kind::Message(_) => true,
                 Kind::Presence(_) if is_departure(stanza) => true,
@@ -163,7 +162,7 @@ impl Input {
                 }
                 Kind::Iq(kind) => matches!(kind, IqType::Get | IqType::Set),
             },
-            // Messages that a session returns find another way also when the account was let go.
+            // Returned messages must be rerouted even if the account was unloaded.
             Self::Unbound { undelivered, .. } => !undelivered.is_empty(),
             Self::Refused { batch, .. } => !batch.is_empty(),
             Self::Probed { .. }
@@ -176,7 +175,7 @@ impl Input {
         }
     }
 
-    /// About how many bytes of memory its stanza takes.
+    /// Approximate size of its stanza in memory, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => stanza.size(),
@@ -184,7 +183,7 @@ impl Input {
         }
     }
 
-    /// How many messages are in flight as long as this has not been handled: what a client sent is taken up then.
+    /// The number of messages in flight until it is handled. A client's own message counts only from then on.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
@@ -192,8 +191,7 @@ impl Input {
         }
     }
 
-    /// A copy of what has to be answered even if the account fails on it; cheap, since a stanza shares its
-    /// payload.
+    /// A copy of a stanza input, to answer it if the account panics. Cheap, because stanzas share their payload.
     #[inline]
     pub fn answerable(&self) -> Option<Self> {
         match self {
@@ -211,15 +209,16 @@ impl Input {
         }
     }
 
-    /// Whether it has waited too long: it is a stanza that was read before this moment, and is not settled. It is answered
-    /// with an error then, so that its sender is not left to wonder.
+    /// Whether it is a refusable stanza that was read before `before`. Such a stanza bounces, so that its sender
+    /// learns of the failure.
     pub fn is_overdue(&self, permit: Option<&Permit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 
-    /// Whether this may be refused when too much waits already: it can be answered with an error. The answer to a request
-    /// cannot, and its request has no other (RFC 6120 §8.2.3); nor can a message that was returned, of which its sender would
-    /// hear nothing then. How many of them wait is bounded by the credit of those who sent them.
+    /// Whether it may be refused with an error when the queue is full.
+    ///
+    /// An IQ reply may not, because its request gets no other (RFC 6120 §8.2.3). Nor may a bounced message, whose
+    /// sender would never learn of the failure. Their senders' credit bounds how many of these are queued.
     pub fn may_be_refused(&self) -> bool {
         match self {
             Self::Bind(_) | Self::Probed { .. } => true,
@@ -233,7 +232,8 @@ impl Input {
     }
 }
 
-/// Whether it says that one of the account's own resources is gone. A node says so when the home fell that knew the session.
+/// Whether the stanza reports that one of the account's own resources is gone. A node sends this after the session's
+/// home has crashed.
 pub(super) fn is_departure(stanza: &Stanza) -> bool {
     let (Some(from), Some(to), Kind::Presence(PresenceType::Unavailable)) =
         (&stanza.from, &stanza.to, stanza.kind)
@@ -243,7 +243,7 @@ pub(super) fn is_departure(stanza: &Stanza) -> bool {
     from.is_full() && !to.is_full() && from.bare_str() == to.bare_str()
 }
 
-/// Whether a client of another domain sent it to the account as a whole.
+/// Whether a client on another domain sent it to the account's bare JID.
 #[inline]
 pub(super) fn is_from_foreign_client(stanza: &Stanza) -> bool {
     let addresses = stanza.from.as_ref().zip(stanza.to.as_ref());

@@ -1,4 +1,4 @@
-//! What waits for an account, with what whoever caused it gets back.
+//! The input queue of an account.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -9,31 +9,31 @@ use rookery_telemetry::Span;
 
 use super::Input;
 
-/// What whoever caused something gets back.
+/// The origin of an input, and the credit that it holds.
 #[derive(Clone, Debug, Default)]
 pub struct Cause {
-    /// His credit, when all that comes of it is settled.
+    /// The originator's credit, released when all effects are settled.
     pub permit: Option<Permit>,
-    /// Where it came from, should it have to go back.
+    /// Where the input came from, in case it must be returned.
     pub source: Source,
 }
 
 /// An input with its cause.
 pub type Waiting = (Input, Cause);
 
-/// Inputs that wait, and how many bytes of stanzas they are.
+/// The input queue of an account, with the size of its stanzas.
 #[derive(Debug, Default)]
 pub struct Inputs {
     list: VecDeque<Waiting>,
     bytes: usize,
-    /// How many at the front are there once more.
+    /// How many inputs at the front are being redone.
     again: usize,
 }
 
 // === impl Cause ===
 
 impl Cause {
-    /// Whether somebody may be told that it is settled.
+    /// Whether the sender may get an acknowledgement when the input is settled.
     pub fn is_awaited(&self) -> bool {
         self.permit.as_ref().is_none_or(Permit::is_awaited)
     }
@@ -49,8 +49,7 @@ impl From<Option<Permit>> for Cause {
 // === impl Inputs ===
 
 impl Inputs {
-    /// Whether there is room for one more, of at most so many inputs and bytes. One that is larger than all
-    /// of the room may still wait alone.
+    /// Whether one more input fits within these limits. An oversized input fits into an empty queue.
     pub fn has_room(&self, input: &Input, inputs: usize, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(input.size()) <= bytes || self.list.is_empty();
         fits && self.list.len() < inputs
@@ -62,13 +61,13 @@ impl Inputs {
         self.list.push_back(waiting);
     }
 
-    /// Adds an input that comes next.
+    /// Adds an input at the front.
     pub fn push_front(&mut self, waiting: Waiting) {
         self.bytes += waiting.0.size();
         self.list.push_front(waiting);
     }
 
-    /// Sessions register before all else, and together: what some of them have is not left for the others.
+    /// Queues registrations at the front as one input, so that rows held by one session are not delivered to another.
     pub fn register(&mut self, sessions: Vec<Registration>) {
         if let Some((Input::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
@@ -86,14 +85,14 @@ impl Inputs {
         Some(session.key.id)
     }
 
-    /// One that was taken out comes again, behind those that did before it.
+    /// Requeues an input at the front, behind those requeued before it.
     pub(crate) fn push_again(&mut self, waiting: Waiting) {
         self.bytes += waiting.0.size();
         self.list.insert(self.again, waiting);
         self.again += 1;
     }
 
-    /// What is next.
+    /// The next input.
     #[inline]
     pub fn front(&self) -> Option<&Waiting> {
         self.list.front()
@@ -132,7 +131,7 @@ impl Inputs {
         self.list.iter().map(|(input, _)| input.messages()).sum()
     }
 
-    /// Whether there is none.
+    /// Whether the queue is empty.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
@@ -175,7 +174,7 @@ impl Inputs {
         taken
     }
 
-    /// Takes out what this session has refused.
+    /// Removes and returns the deliveries that this session has rejected.
     pub(crate) fn take_refused(&mut self, by: SessionId) -> Vec<Delivery> {
         let is_by = |(input, _): &Waiting| matches!(input, Input::Refused { session, .. } if *session == by);
         let mut refused = Vec::new();
@@ -191,7 +190,7 @@ impl Inputs {
         refused
     }
 
-    /// Gives memory back that an earlier crowd needed.
+    /// Frees spare capacity.
     pub fn shrink(&mut self) {
         self.list.shrink_to(0);
     }

@@ -93,8 +93,8 @@ impl Account {
         reply(request, answer, step);
     }
 
-    /// Where there is no account everybody is a stranger, and is told what strangers are told of those that
-    /// exist: `service-unavailable` (§8.5.1), unless a feature has another word for strangers.
+    /// The sender's relation to the account. Everyone is a stranger to a nonexistent account, and gets the same
+    /// answer as from an existing one: by default `service-unavailable` (§8.5.1).
     fn relation(&self, from: Option<&Jid>) -> Relation {
         match from {
             _ if !self.exists() => Relation::Stranger,
@@ -106,7 +106,7 @@ impl Account {
     }
 }
 
-/// What the installed features answer to a request; `service-unavailable` when none understands it.
+/// Passes a request to the installed features; `service-unavailable` if none understands it.
 fn ask(
     request: &Stanza,
     addressee: &Addressee,
@@ -140,7 +140,7 @@ fn ask(
     answer.unwrap_or_else(|| refusal(Condition::ServiceUnavailable))
 }
 
-/// Answers a request in one of the ways that hosts and accounts have in common.
+/// Handles the kinds of answer that are common to hosts and accounts.
 fn reply(request: Stanza, answer: Answer, step: &mut Step) {
     match answer {
         Answer::Now(result) => step.now().answer(request, result),

@@ -9,13 +9,13 @@ use super::effect::{Effect, Effects, Step};
 use super::session::Session;
 use super::{Account, Context};
 
-/// To whom a message goes by its address and its type.
+/// The recipients of a message, by its address and type.
 enum Recipients {
     /// To these sessions. If there are none, it is kept for later, or ignored.
     Sessions(Vec<SessionId>),
-    /// Back to its sender.
+    /// No recipient: bounce the message.
     Nobody,
-    /// Nowhere.
+    /// No recipient: drop the message.
     Ignored,
 }
 
@@ -85,7 +85,7 @@ impl Account {
         Recipients::Sessions(sessions.map(|session| session.key.id).collect())
     }
 
-    /// The sessions that a stanza for the account as a whole does not reach, where they are judged each for itself.
+    /// The sessions that a per-session filter hides a stanza to the bare JID from.
     pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &Context<'_>) -> Vec<SessionId> {
         let (features, account) = (&cx.rules.features, self.view(cx));
         if !features.judges_sessions(stanza, account) {
@@ -98,8 +98,8 @@ impl Account {
         hidden.collect()
     }
 
-    /// Whether a message that nobody takes is not kept either: it was hidden from one who would have taken it, or from
-    /// those who are to come.
+    /// Whether a filter also prevents storing an undelivered message: it was hidden from a session that accepts
+    /// messages, or from future sessions.
     fn is_kept_out(&self, message: &Stanza, hidden: &[SessionId], cx: &Context<'_>) -> bool {
         let mut hidden = hidden.iter().filter_map(|id| self.sessions.get(*id));
         let (features, account) = (&cx.rules.features, self.view(cx));

@@ -1,19 +1,20 @@
 //! The home of one account: everything that it sends and everything addressed to it, in one order.
 //!
-//! [`Account`] is a pure state machine. [`Account::handle`] takes what happened and answers with what to do
-//! ([`Step`]); nothing that depends on a write leaves before the write is durable. [`Home`] runs it.
+//! [`Account`] is a pure state machine. [`Account::handle`] turns an input into a [`Step`], in which every effect
+//! waits until the writes that it depends on are durable. [`Home`] runs it.
 //!
-//! * `outbound`: what the account's own clients send (RFC 6120 §10.3, RFC 6121 §4.6.3);
-//! * `host`: what comes for a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
-//! * `inbound`: what comes for the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
+//! * `outbound`: stanzas from the account's clients (RFC 6120 §10.3, RFC 6121 §4.6.3);
+//! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
+//! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
 //! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
-//! * `appending`: what goes into the account's log before it leaves; `handing`: how sessions get it; `owed`: what clients
-//!   have not confirmed (XEP-0160), `backlog`: how it comes to them, `unlogged`: what is in no log and waits behind that;
+//! * `appending`: writes to the account's log; `deliver`: delivery to sessions; `owed`: unconfirmed rows (XEP-0160);
+//!   `backlog`: their paged delivery; `unlogged`: messages outside the log that queue behind a backlog;
 //! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
-//! * `bind` (RFC 6120 §7), `survey` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: who is looked at;
+//! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: which
+//!   clients a user is attending;
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
 //! * `registration`: sessions that a new home learns of from their nodes;
-//! * `orders`: what features want done; `waiting`: what they are told of messages that wait.
+//! * `orders`: actions that features request; `notifications`: reports pending messages to features.
 
 mod anonymous;
 mod answers;
@@ -84,7 +85,7 @@ use owed::Owed;
 use roster::Roster;
 use sessions::Sessions;
 
-/// What accounts know of the world around them.
+/// The settings, hosts, features and services that all accounts share.
 #[derive(Debug)]
 pub struct Rules {
     /// The `[router]` settings.
@@ -97,20 +98,20 @@ pub struct Rules {
     pub services: rookery_delivery::Services,
 }
 
-/// The rules, and the time.
+/// The context in which an account handles one input.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// The rules.
+    /// The shared settings, hosts, features and services.
     pub rules: &'a Rules,
     /// Wall time in unix milliseconds.
     pub now: u64,
-    /// Somebody may be told that the stanza in hand is settled: it has to be durable then.
+    /// The sender may get an acknowledgement for the current stanza, which must be durable by then.
     pub promised: bool,
     /// No other home can open the account, so no write is ever fenced.
     pub is_only_home: bool,
 }
 
-/// Whether there is such an account.
+/// Whether and how the account exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
     /// Not known: the store was not asked, or failed.
@@ -119,7 +120,7 @@ enum Standing {
     Stored,
     /// An anonymous login (RFC 4505): it lives as long as its sessions, and nothing is stored for it.
     Guest,
-    /// There is none.
+    /// The account does not exist.
     Missing,
 }
 
@@ -133,12 +134,12 @@ pub struct Account {
     pending: Vec<Pending>,
     owed: Owed,
     directed: directed::Directed,
-    /// The messages of late that were copied to other clients, once there were any.
+    /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<CopiedMessages>>,
     ingress: Ingress,
     /// The epoch and the ids of its rows.
     pub(crate) writer: LogWriter,
-    /// What the features keep for it.
+    /// The features' state for the account.
     kept: FeatureState,
     /// How many roster pushes were made.
     pushes: u64,
@@ -149,8 +150,8 @@ pub struct Account {
 // === impl Account ===
 
 impl Account {
-    /// An account of which nothing is known yet. `ingress` is a number that no other account has or had, by
-    /// which the messages are recognised that it sends.
+    /// Creates an account that is not loaded yet. `ingress` is a globally unique number, the prefix of the ids of its
+    /// messages.
     pub fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             jid,
@@ -174,7 +175,7 @@ impl Account {
         &self.jid
     }
 
-    /// Takes what the store has for this account; `None` when there is no such account.
+    /// Loads the account's stored state; `None` if there is no such account.
     pub fn load(&mut self, stored: Option<(AccountState, FeatureState, Tail)>) {
         let is_removed = stored.is_none() && self.standing == Standing::Stored;
         self.standing = match (&stored, self.standing) {
@@ -182,7 +183,7 @@ impl Account {
             (None, Standing::Guest) => Standing::Guest,
             (None, _) => Standing::Missing,
         };
-        // The contacts of an account that was removed are still told.
+        // Keep the roster of a removed account, whose contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
             self.roster = Roster::from(state.roster);
@@ -193,7 +194,7 @@ impl Account {
         }
     }
 
-    /// Its log was opened with this epoch.
+    /// Sets the epoch with which its log was opened.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.writer.set_epoch(epoch);
     }
@@ -203,7 +204,7 @@ impl Account {
         self.writer = former.writer.clone();
     }
 
-    /// What its appends say of when this became its home.
+    /// The epoch of this home, which its appends carry.
     pub fn epoch(&self) -> u64 {
         self.writer.epoch()
     }
@@ -213,7 +214,7 @@ impl Account {
         self.standing != Standing::Unknown
     }
 
-    /// Whether it can be let go without loss: it has no session, and nobody waits to bind.
+    /// Whether it can be unloaded without loss: it has no session and no pending bind.
     pub fn is_idle(&self) -> bool {
         self.sessions.is_empty() && self.pending.is_empty()
     }
@@ -279,7 +280,7 @@ impl Account {
             } => self.refused(session, why, batch, cx, step),
             Input::Expired(session) => self.expired(session, cx, step),
             Input::Registered(sessions) => self.register(sessions, cx, step),
-            // Whoever runs the account answers it.
+            // The shard answers a recall.
             Input::Recall => {}
             Input::Fallen(sessions) => self.fallen(sessions, cx, step),
         }

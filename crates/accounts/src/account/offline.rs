@@ -1,7 +1,7 @@
 //! Requests about offline messages (XEP-0013 §2): the rows that the account is owed, and that no client has.
 //!
-//! The home lists them after the log has noted what clients have confirmed, and handles nothing else meanwhile. So the list has
-//! no row that a client got a moment ago.
+//! The home lists them after pending confirmations are persisted, and handles nothing else meanwhile. So the list has
+//! no row that a client has just received.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use rookery_storage::message_log::Header;
 use super::effect::{Change, Step, Write};
 use super::{Account, Context};
 
-/// A request, and what a feature answers when it has the list.
+/// A request about offline messages, with the function that answers it from their list.
 pub(crate) struct OfflineRequest {
     request: Box<Stanza>,
     answer: WithOffline,
@@ -21,7 +21,7 @@ pub(crate) struct OfflineRequest {
 // === impl Step ===
 
 impl Step {
-    /// Has the log list what is owed before a request is answered.
+    /// Lists the owed rows before a request is answered.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: WithOffline) {
         let write = Write::new(Change::Offline(OfflineRequest {
             request: Box::new(request.clone()),
@@ -34,7 +34,7 @@ impl Step {
 // === impl Account ===
 
 impl Account {
-    /// The log has listed what is owed.
+    /// Answers the request from the list of owed rows.
     pub(super) fn answer_offline(
         &mut self,
         OfflineRequest { request, answer }: OfflineRequest,

@@ -1,4 +1,4 @@
-//! What features want done at the account's home.
+//! Executes the actions that features request from the account's home.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl Account {
         }
     }
 
-    /// Sends a stanza of a feature. A request for a subscription is the account's own.
+    /// Sends a feature's stanza. A subscription request is handled as if a client had sent it.
     fn send(&mut self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         match (stanza.kind, stanza.to.clone()) {
             (_, Some(to)) if !self.may_send_to(&to, cx) => return,
@@ -48,7 +48,7 @@ impl Account {
         });
     }
 
-    /// A feature has answered a request after the store was asked.
+    /// Sends the answer, and runs the orders, of a request that needed the store.
     pub(super) fn concluded(
         &mut self,
         request: Stanza,
@@ -72,7 +72,7 @@ impl Account {
         self.obey(after, from.as_ref(), cx, step);
     }
 
-    /// Does what features want, in order. `asker` is whoever sent the request that brought it about.
+    /// Executes orders in sequence. `asker` is the sender of the request that caused them.
     pub(super) fn obey(
         &mut self,
         orders: Vec<Order>,
@@ -139,7 +139,7 @@ impl Account {
         }
     }
 
-    /// An IQ set for every session that is meant.
+    /// Sends an IQ set to every matching session.
     fn push_to(
         &mut self,
         payload: Element,
@@ -153,7 +153,7 @@ impl Account {
         }
     }
 
-    /// Asks the client of a session, unless it still has to answer the same question. The answer comes to the
+    /// Queries the client of a session, unless the same query is still unanswered. The reply is addressed to the
     /// account.
     fn ask_client(&mut self, question: Question, out: &mut Effects) {
         let Question {
@@ -174,8 +174,8 @@ impl Account {
         session.give(request.with_to(session.key.jid.clone()), out);
     }
 
-    /// A client's answer to a request of the server: to a question of a feature, or to a push, which
-    /// needs none.
+    /// Handles a reply to a request of the server. Replies to feature queries are passed on; replies to pushes are
+    /// ignored.
     pub(super) fn answered(&mut self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         step.now().ignore(&stanza);
         let (Some(from), Some(id)) = (&stanza.from, &stanza.id) else {
@@ -203,8 +203,7 @@ impl Account {
         self.obey(orders, Some(from), cx, step);
     }
 
-    /// Tells those whom the account shares presence with, as far as one of `items` names them, that every
-    /// available resource is unavailable.
+    /// Sends unavailable presence for every available resource to the presence recipients that match `items`.
     fn hide_from(&mut self, items: &[Jid], out: &mut Effects) {
         let subscribers = self.named_subscribers(items);
         for session in self.sessions.iter_mut() {
@@ -218,7 +217,7 @@ impl Account {
         }
     }
 
-    /// Sends the presence of every available resource to those subscribers whom one of `items` names.
+    /// Sends the presence of every available resource to the subscribers that match `items`.
     fn show_to(&mut self, items: &[Jid], cx: &Context<'_>, out: &mut Effects) {
         for to in self.named_subscribers(items) {
             if cx.rules.features.shares_presence(&to, self.view(cx)) {
@@ -227,7 +226,7 @@ impl Account {
         }
     }
 
-    /// The subscribers whom one of `items` names; of one who is named by a resource, only that.
+    /// The subscribers that match `items`. An item with a resource yields only that full JID.
     fn named_subscribers(&self, items: &[Jid]) -> BTreeSet<Jid> {
         let mut named = BTreeSet::new();
         for subscriber in self.roster.subscribers() {
@@ -256,8 +255,7 @@ fn send_to_many(stanza: Stanza, to: Vec<Jid>, out: &mut Effects) {
     out.push(Effect::FanOut { stanza, to });
 }
 
-/// Whether an item names an address: the full JID, any resource of the bare JID, anybody of the domain
-/// (XEP-0191 §6).
+/// Whether an item matches an address by full JID, bare JID or domain (XEP-0191 §6).
 fn names(item: &Jid, jid: &Jid) -> bool {
     item.domain() == jid.domain()
         && (item.local().is_none() || item.local() == jid.local())

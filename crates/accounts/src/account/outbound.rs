@@ -1,4 +1,4 @@
-//! What the account's own clients send (RFC 6120 §10.3 to §10.5; RFC 6121 §4.6.3).
+//! Handles stanzas from the account's own clients (RFC 6120 §10.3 to §10.5; RFC 6121 §4.6.3).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::decide::{Destination, decide};
 use crate::labels::Outcome;
 
 impl Account {
-    /// A client sent a stanza.
+    /// Handles a stanza from a client.
     pub(super) fn sent(
         &mut self,
         session: &SessionKey,
@@ -26,9 +26,9 @@ impl Account {
                 step.now().push(Effect::Accepted);
                 self.written(session.id, &stanza, cx);
             }
-            // Somebody waits for it.
+            // The requester waits for this reply, even if the session has ended.
             Kind::Iq(IqType::Result | IqType::Error) => {}
-            // The session was displaced, and its client is being told.
+            // The session was replaced, and is being closed.
             _ if self.sessions.get(session.id).is_none() => return step.now().ignore(&stanza),
             _ => {}
         }
@@ -36,7 +36,7 @@ impl Account {
         self.filter_sent(session, stanza, cx, step);
     }
 
-    /// Lets filters look at it first.
+    /// Runs the outbound filters, then dispatches the stanza.
     fn filter_sent(
         &mut self,
         session: &SessionKey,
@@ -58,7 +58,7 @@ impl Account {
         }
     }
 
-    /// To whom it is addressed.
+    /// Dispatches a stanza by its destination.
     fn dispatch(
         &mut self,
         session: &SessionKey,
@@ -77,7 +77,7 @@ impl Account {
         }
     }
 
-    /// RFC 6120 §10.3.
+    /// Handles a stanza without `to` (RFC 6120 §10.3).
     fn sent_to_nobody(
         &mut self,
         session: &SessionKey,
@@ -135,7 +135,7 @@ impl Account {
                 }
                 self.pass_on(stanza, to, cx, step);
             }
-            // The answer is still to come; that there is none tells nothing of whether there is such an account.
+            // The subscription request is unanswered. Silence does not reveal whether the account exists.
             Kind::Presence(PresenceType::Probe) if self.roster.waits_for(to) => {
                 step.now().ignore(&stanza);
             }
@@ -153,8 +153,8 @@ impl Account {
         }
     }
 
-    /// XEP-0114: what the account has to remember of it is the same; a request is the component's to answer,
-    /// whatever it asks for.
+    /// Handles a stanza to a component (XEP-0114) or another server. Messages and presence are tracked as for an
+    /// account; every request is forwarded.
     fn sent_to_component(
         &mut self,
         session: &SessionKey,
@@ -178,8 +178,8 @@ impl Account {
         }
     }
 
-    /// To the account itself at once, since the client's next stanza may change what becomes of this one
-    /// (RFC 6120 §10.1); to others on the way to their homes.
+    /// Routes a stanza. One to the account itself is handled at once, because the client's next stanza could change
+    /// its outcome (RFC 6120 §10.1).
     fn pass_on(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
         if self.is_own(to) {
             self.received(stanza, None, cx, step);
@@ -217,8 +217,8 @@ impl Account {
         }
     }
 
-    /// Sends what a feature made of a stanza to a host, as if the client had sent it. What is addressed to
-    /// a host again goes no further.
+    /// Sends a stanza that a host handler produced, as if the client had sent it. One addressed to a host again
+    /// bounces.
     fn send_copy(&mut self, session: &SessionKey, copy: Stanza, cx: &Context<'_>, step: &mut Step) {
         let copy = copy.with_from(session.jid.clone());
         if let Kind::Message(_) = copy.kind {
@@ -231,8 +231,8 @@ impl Account {
         self.filter_sent(session, copy, cx, step);
     }
 
-    /// RFC 6120 §10.4, where federation is off. What ends a subscription, or approves of one ahead (RFC 6121
-    /// §3.4), still changes the roster; errors and answers find nobody.
+    /// Handles a remote stanza while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of
+    /// subscriptions (RFC 6121 §3.4) still change the roster; errors and results are dropped.
     fn sent_abroad(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
         if let Kind::Presence(
             kind @ (PresenceType::Subscribed
@@ -246,8 +246,7 @@ impl Account {
     }
 }
 
-/// What a host does with messages and presence that no feature takes: it keeps no presence and reads no
-/// messages.
+/// Drops or bounces a message or presence to a host that no feature handles.
 pub(super) fn unread(stanza: Stanza, out: &mut Effects) {
     match stanza.kind {
         Kind::Presence(
@@ -261,7 +260,7 @@ pub(super) fn unread(stanza: Stanza, out: &mut Effects) {
     }
 }
 
-/// Removes notes of a delay that claim to come from this server (XEP-0203, security considerations).
+/// Removes delay stamps that claim to come from this server (XEP-0203, security considerations).
 fn without_forged_delay(stanza: Stanza, cx: &Context<'_>) -> Stanza {
     if !stanza.has(Delay::NAME, ns::DELAY) {
         return stanza;

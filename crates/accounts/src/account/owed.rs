@@ -1,7 +1,7 @@
-//! What the account is owed: rows of its log that no client has confirmed yet (XEP-0160; XEP-0198 §4).
+//! Tracks the owed rows of the account's log: those that no client has confirmed yet (XEP-0160; XEP-0198 §4).
 //!
-//! A row that some session was handed waits for that session, or for another that has it too. A row that no session has
-//! is left, and comes to one that takes messages: see `backlog`.
+//! A delivered row waits for confirmation from any session that has it. A row that no session has is an offline
+//! message, and goes to a session that accepts messages: see `backlog`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,69 +16,68 @@ use super::{Account, durable, waiting};
 use crate::config::OfflineLimit;
 use crate::labels::SessionState;
 
-/// Rows of which is remembered that they are nothing to read.
+/// How many rows are remembered as having no readable content.
 const QUIET: usize = 200;
 
-/// Rows of which is remembered that features have heard, also when a client has them: a session that ends may still return
-/// them. Of older ones they may hear again.
+/// How many notified rows are remembered, even after delivery, because an ending session may return them. Older ones
+/// may be notified again.
 const TOLD: usize = 200;
 
-/// Rows that clients have and the log could not note: of so many is remembered that they need not come again.
+/// How many unpersisted confirmations are remembered, so that their rows are not delivered again.
 const UNNOTED: usize = 1000;
 
-/// Rows that a session was handed and has not confirmed, in the order of the log.
+/// Rows that were delivered to a session and not confirmed, in log order.
 #[derive(Debug, Default)]
 pub struct Unconfirmed(VecDeque<RowId>);
 
-/// What is known of the rows that are owed and that no session has.
+/// The state of the account's offline messages: owed rows that no session has.
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     /// The last row of the log.
     pub(super) last: Option<RowId>,
-    /// The last one that there was when the home began, and the last one that it has handed over when it came.
+    /// The last row when the home opened, and the last row that it delivered live.
     pub(super) opened: Option<RowId>,
     pub(super) handed: Option<RowId>,
-    /// There may be some that nobody is about to get.
+    /// There may be offline messages that no session is about to get.
     pub(super) left: bool,
-    /// The session that gets them.
+    /// The session that receives offline messages.
     pub(super) heir: Option<SessionId>,
     /// The session for which a page is being read.
     pub(super) reading: Option<SessionId>,
-    /// That page is of no use any more.
+    /// That page is stale and must be discarded.
     pub(super) is_outdated: bool,
-    /// About how many there are.
+    /// The approximate number of offline messages.
     pub(super) rows: u64,
-    /// About how many bytes they have, as far as that is known: of those that were there before the account came into
-    /// memory it is not.
+    /// Their approximate size in bytes. Rows from before the account was loaded may be missing from it.
     pub(super) bytes: u64,
-    /// Rows that are nothing for a person to read, such as receipts; of the last ones, that is known.
+    /// Recent rows without readable content, such as receipts.
     pub(super) quiet: BTreeSet<RowId>,
-    /// Of the last rows that are something to read, who sent them.
+    /// The senders of recent rows with readable content.
     pub(super) senders: BTreeMap<RowId, BareJid>,
-    /// Rows for which features have called clients.
+    /// Rows for which features have sent push notifications.
     pub(super) told: BTreeSet<RowId>,
-    /// Rows that nobody saw when they came, while each device that could be called was there, or seemed to be. One that turns
-    /// out to be lost is called for them, also when another client has them.
+    /// Rows that no user saw and that caused no notification, because all devices seemed connected. A device that
+    /// turns out to be disconnected is notified, even if another client has them.
     pub(super) unseen: BTreeSet<RowId>,
     /// The latest messages that notified no device because an attended client was about to get them. It may end before that.
     pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
-    /// Rows that clients have, and that the log could not note yet.
+    /// Rows that clients have confirmed, but whose confirmation is not persisted yet.
     pub(super) unnoted: BTreeSet<RowId>,
 }
 
-/// What the rows are like that an account is owed when it comes into memory.
+/// A summary of the rows that an account is owed when it is loaded.
 #[derive(Debug, Default)]
 pub struct Debt {
-    /// How many bytes they have.
+    /// Their size in bytes.
     bytes: u64,
-    /// Those that are nothing for a person to read, as far as that is known.
+    /// The rows known to have no readable content.
     quiet: BTreeSet<RowId>,
 }
 
 // === impl Debt ===
 
 impl Debt {
-    /// Of so many bytes. What is in them is not known.
+    /// A summary with only the total size.
     pub(crate) fn of_bytes(bytes: u64) -> Self {
         Self {
             bytes,
@@ -86,7 +85,7 @@ impl Debt {
         }
     }
 
-    /// These rows.
+    /// Summarises these rows.
     pub(crate) fn of_rows(rows: Vec<Row>) -> Self {
         let bytes = rows.iter().map(|row| row.payload.len() as u64).sum();
         let quiet = rows.into_iter().filter_map(|row| {
@@ -108,9 +107,9 @@ impl Unconfirmed {
         self.0.iter().copied()
     }
 
-    /// Whether it was not among them.
+    /// Adds a row, and returns whether it is new.
     pub fn add(&mut self, row: RowId) -> bool {
-        // Mostly it is the last.
+        // Usually it is the newest.
         if self.0.back().is_none_or(|last| *last < row) {
             self.0.push_back(row);
             return true;
@@ -122,9 +121,9 @@ impl Unconfirmed {
         place.is_err()
     }
 
-    /// The client has confirmed this row.
+    /// Removes a row that the client has confirmed.
     pub fn remove(&mut self, row: RowId) {
-        // Mostly it is the first.
+        // Usually it is the oldest.
         if self.0.front() == Some(&row) {
             self.0.pop_front();
         } else if let Ok(at) = self.0.binary_search(&row) {
@@ -149,7 +148,7 @@ impl Unconfirmed {
 // === impl Owed ===
 
 impl Owed {
-    /// Notes what the end of the log says.
+    /// Updates the counts from the tail of the log.
     pub(super) fn found(&mut self, tail: Tail) {
         if self.last.is_none() {
             self.opened = tail.last;
@@ -162,8 +161,8 @@ impl Owed {
         }
     }
 
-    /// Sessions have registered that were handed some of these, or have them: the others are looked for. How many these are is only
-    /// about right, since the log may have noted of some that clients have them.
+    /// Schedules a scan for offline messages after sessions have registered. The count is approximate, because some
+    /// of their confirmations may be persisted already.
     pub(super) fn look_again(&mut self, is_first: bool, sessions: &Sessions, confirmed: &[RowId]) {
         if !is_first {
             self.left = true;
@@ -175,37 +174,37 @@ impl Owed {
         self.rows = self.rows.saturating_sub(known.len() as u64);
     }
 
-    /// About how many rows no session has.
+    /// The approximate number of offline messages.
     pub(super) fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// Whether a message of this size may be left as well.
+    /// Whether one more offline message of this size fits within the limit.
     pub(super) fn has_room(&self, size: usize, limit: OfflineLimit) -> bool {
         let bytes = self.bytes.saturating_add(size as u64);
         self.rows < limit.messages as u64 && bytes <= limit.bytes
     }
 
-    /// One of this size will be left.
+    /// Counts a new offline message of this size.
     pub(super) fn expect(&mut self, size: usize) {
         self.rows = self.rows.saturating_add(1);
         self.bytes = self.bytes.saturating_add(size as u64);
     }
 
-    /// One of this size is left no longer.
+    /// Uncounts an offline message that was delivered.
     pub(super) fn take(&mut self, size: usize) {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(size as u64);
     }
 
-    /// Everything that was left has found somebody.
+    /// Resets the counts if all offline messages were delivered.
     pub(super) fn settle(&mut self) {
         if !self.left {
             (self.rows, self.bytes) = (0, 0);
         }
     }
 
-    /// Somebody sent this row, which is something to read.
+    /// Records the sender of a row with readable content.
     pub(super) fn note_sender(&mut self, row: RowId, sender: BareJid) {
         self.senders.insert(row, sender);
         while self.senders.len() > QUIET {
@@ -213,7 +212,7 @@ impl Owed {
         }
     }
 
-    /// What somebody sent was shown on another client, up to this row: it is nothing to read any more.
+    /// Marks the messages of a chat as read up to this row, because another client has displayed them.
     pub(super) fn displayed(&mut self, chat: &Jid, last: RowId) {
         let read = self.senders.iter().take_while(|(row, _)| **row <= last);
         let read = read.filter(|(_, sender)| sender.as_str() == chat.bare_str());
@@ -222,7 +221,7 @@ impl Owed {
         self.note_quiet(read);
     }
 
-    /// Notes rows that are nothing for a person to read.
+    /// Records rows without readable content.
     pub(super) fn note_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.quiet.extend(rows);
         while self.quiet.len() > QUIET {
@@ -230,7 +229,7 @@ impl Owed {
         }
     }
 
-    /// No client was called for these.
+    /// Records rows that caused no push notification.
     pub(super) fn leave_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.unseen.extend(rows);
         while self.unseen.len() > TOLD {
@@ -238,12 +237,12 @@ impl Owed {
         }
     }
 
-    /// Whether features have called clients for this row.
+    /// Whether this row has caused a push notification.
     pub(super) fn is_told(&self, row: RowId) -> bool {
         self.told.contains(&row)
     }
 
-    /// They have for these.
+    /// Records rows that caused a push notification.
     pub(super) fn tell(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.told.extend(rows);
         while self.told.len() > TOLD {
@@ -251,7 +250,8 @@ impl Owed {
         }
     }
 
-    /// A client that nobody looked at goes with these. It has not been called for them, since it was there.
+    /// Allows new notifications for the rows of an inactive client that disconnects. It got none while it was
+    /// connected.
     pub(super) fn tell_again(&mut self, gone: &Session) {
         if gone.state() == SessionState::Inactive {
             for row in gone.unconfirmed.iter() {
@@ -260,28 +260,29 @@ impl Owed {
         }
     }
 
-    /// Whether a client has this row, and the log could not note it.
+    /// Whether this row is confirmed, but the confirmation is not persisted.
     pub(super) fn is_unnoted(&self, row: RowId) -> bool {
         self.unnoted.contains(&row)
     }
 }
 
 impl Account {
-    /// No session has this row (any more): the heir gets it, if he has not come so far, or else the next one.
+    /// Makes a row an offline message. The receiving session gets it if it has not read past it; otherwise a new scan
+    /// starts.
     pub(super) fn leave(&mut self, row: RowId) {
         let heir = self.owed.heir.and_then(|heir| self.sessions.get(heir));
         let backlog = heir.and_then(|heir| heir.backlog.as_ref());
         self.owed.left |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
     }
 
-    /// A row that a session did not pass on to its client: another session has it, or it is left.
+    /// Makes an undelivered row an offline message, unless another session has it.
     pub(super) fn not_confirmed(&mut self, row: RowId) {
         if !self.sessions.have(row) {
             self.leave(row);
         }
     }
 
-    /// A session that is gone will not confirm what it was handed.
+    /// Releases the unconfirmed rows and the backlog of an ended session.
     pub(super) fn leave_all(&mut self, ended: &mut Session, step: &mut Step) {
         self.leave_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
@@ -292,7 +293,7 @@ impl Account {
         }
     }
 
-    /// What the account is owed is like this, as the log says.
+    /// Sets the summary of the owed rows, as read from the log.
     pub(crate) fn owes(&mut self, debt: Debt) {
         self.weigh(debt.bytes);
         self.owed.quiet = debt.quiet;
@@ -303,12 +304,12 @@ impl Account {
         self.owed.left && !self.sessions.is_empty()
     }
 
-    /// What the account is owed has so many bytes, as the log says.
+    /// Sets the size of the owed rows, as read from the log.
     pub(super) fn weigh(&mut self, bytes: u64) {
         self.owed.bytes = bytes;
     }
 
-    /// A client has removed these rows from the log, which have so many bytes (XEP-0013 §2.5).
+    /// Forgets offline messages that a client has deleted, of this total size (XEP-0013 §2.5).
     pub(super) fn removed(&mut self, rows: &[RowId], bytes: u64) {
         for row in rows {
             self.owed.quiet.remove(row);
@@ -321,7 +322,7 @@ impl Account {
         self.owed.bytes = self.owed.bytes.saturating_sub(bytes);
     }
 
-    /// A client has these rows: nobody is owed them any more.
+    /// Handles a client's confirmation of these rows, which are then no longer owed.
     pub(super) fn confirmed(&mut self, mut rows: Vec<RowId>, step: &mut Step) {
         for row in &rows {
             self.owed.quiet.remove(row);
@@ -339,8 +340,8 @@ impl Account {
         }
     }
 
-    /// The log could not note that nobody is owed these rows any more: until it has, they are not handed over. Of too many
-    /// the oldest are, once more.
+    /// Records confirmations that could not be persisted, so that their rows are not delivered again. Beyond a limit,
+    /// the oldest are.
     pub fn not_noted(&mut self, rows: Vec<RowId>) {
         let unnoted = &mut self.owed.unnoted;
         unnoted.extend(rows);
@@ -349,19 +350,19 @@ impl Account {
         }
     }
 
-    /// Now it has.
+    /// Records that these confirmations are persisted now.
     pub fn noted(&mut self, rows: &[RowId]) {
         for row in rows {
             self.owed.unnoted.remove(row);
         }
     }
 
-    /// Whether there is something that the log could not note yet.
+    /// Whether any confirmation is not persisted yet.
     pub fn has_unnoted(&self) -> bool {
         !self.owed.unnoted.is_empty()
     }
 
-    /// What the log could not note yet: it is to be asked again.
+    /// The confirmations that must be written again.
     pub fn unnoted(&self) -> Vec<RowId> {
         self.owed.unnoted.iter().copied().collect()
     }

@@ -1,4 +1,4 @@
-//! Presence: broadcast, what a new resource learns, and what comes in (RFC 6121 §4).
+//! Presence broadcast, initial presence and inbound presence (RFC 6121 §4).
 
 use std::collections::BTreeSet;
 
@@ -12,12 +12,12 @@ use super::session::Session;
 use super::{Account, Context, Fallen};
 use crate::labels::Outcome;
 
-/// What there was to the presence of a session that ended.
+/// The presence state of a session that has become unavailable.
 struct Ended {
     was_available: bool,
-    /// Whom it sent directed presence.
+    /// The recipients of its directed presence.
     shared: BTreeSet<Jid>,
-    /// What features keep for the session.
+    /// The features' state for the session.
     kept: FeatureState,
 }
 
@@ -36,7 +36,7 @@ impl Ended {
 }
 
 impl Account {
-    /// Presence that a client sent to nobody in particular: to be broadcast (RFC 6120 §10.3.2).
+    /// Broadcasts presence without `to` (RFC 6120 §10.3.2).
     pub(super) fn broadcast(
         &mut self,
         session: &SessionKey,
@@ -48,7 +48,7 @@ impl Account {
         match kind {
             PresenceType::Available => self.available(session, stanza, cx, step),
             PresenceType::Unavailable => self.unavailable(session, stanza, cx, step),
-            // A request for nobody.
+            // A subscription stanza needs a recipient.
             PresenceType::Subscribe
             | PresenceType::Subscribed
             | PresenceType::Unsubscribe
@@ -73,8 +73,8 @@ impl Account {
         self.follow_presence(&key.jid, &stanza, initial, cx, step);
     }
 
-    /// What a resource that has become available is told: the presence of the account's other resources,
-    /// that of the contacts (§4.3.1), and the requests that wait for an answer (§3.1.3).
+    /// Sends a newly available resource the presence of the account's other resources and the pending subscription
+    /// requests (§3.1.3), and probes its contacts (§4.3.1).
     fn welcome(&mut self, key: &SessionKey, cx: &Context<'_>, out: &mut Effects) {
         let others: Vec<Stanza> = self
             .sessions
@@ -105,7 +105,7 @@ impl Account {
         }
     }
 
-    /// A client says that it is no longer available (§4.5.2).
+    /// Handles unavailable presence from a client (§4.5.2).
     fn unavailable(&mut self, key: &SessionKey, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
@@ -117,7 +117,7 @@ impl Account {
         self.tell_end(&key.jid, stanza, ended, cx, step);
     }
 
-    /// A resource went without saying so: everybody is told on its behalf (§4.5.2).
+    /// Sends unavailable presence on behalf of a session that ended without it (§4.5.2).
     pub(super) fn gone_offline(
         &mut self,
         session: &mut Session,
@@ -129,7 +129,7 @@ impl Account {
         let jid = &session.key.jid;
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
-            // Its address is that of another session by now, whose presence is newer.
+            // Another session has the JID by now, and its presence is newer.
             next.shared.append(&mut ended.shared);
             return;
         }
@@ -137,7 +137,7 @@ impl Account {
         self.forget_directed(jid, step);
     }
 
-    /// The sessions that have presence, when the account falls with all of them.
+    /// Consumes an account that has panicked, and returns its sessions that have sent presence.
     pub fn fall(mut self) -> Vec<Fallen> {
         let fallen = |session: &mut Session| {
             let (was_available, shared) = session.end_presence();
@@ -151,7 +151,7 @@ impl Account {
         self.sessions.iter_mut().filter_map(fallen).collect()
     }
 
-    /// The account failed, and has begun anew: everybody is told that its resources are gone (§4.5.2).
+    /// Sends unavailable presence for sessions that were lost in a crash (§4.5.2).
     pub(super) fn fallen(&mut self, sessions: Vec<Fallen>, cx: &Context<'_>, step: &mut Step) {
         for Fallen {
             jid,
@@ -164,7 +164,7 @@ impl Account {
             }
             let next = self.sessions.at_mut(&jid);
             if let Some(next) = next.filter(|next| next.presence.is_some()) {
-                // Its address is that of another session by now, whose presence is newer.
+                // Another session has the JID by now, and its presence is newer.
                 next.shared.append(&mut shared);
                 continue;
             }
@@ -179,8 +179,7 @@ impl Account {
         }
     }
 
-    /// Presence says that a resource of this account is gone: it fell with its home. Its contacts are told, unless a newer
-    /// session is available at that address.
+    /// Notifies contacts that a resource crashed with its home, unless a newer session is available at that JID.
     pub(super) fn departed(&mut self, jid: Jid, cx: &Context<'_>, step: &mut Step) {
         let fallen = Fallen {
             jid,
@@ -190,8 +189,8 @@ impl Account {
         self.fallen(vec![fallen], cx, step);
     }
 
-    /// Tells those who had presence of a resource that it ended: subscribers if the resource was available,
-    /// and whoever got directed presence (§4.6.3).
+    /// Sends unavailable presence to subscribers, if the resource was available, and to the recipients of its
+    /// directed presence (§4.6.3).
     fn tell_end(
         &mut self,
         session: &Jid,
@@ -213,8 +212,8 @@ impl Account {
         }
     }
 
-    /// Tells everybody who is subscribed, and the account's own available resources, what a session, for which
-    /// features keep this, broadcasts.
+    /// Broadcasts a session's presence to subscribers and to the account's available resources. `kept` is the
+    /// session's feature state.
     fn tell_subscribers(
         &mut self,
         stanza: Stanza,
@@ -245,13 +244,13 @@ impl Account {
         }
     }
 
-    /// What features keep for a session.
+    /// The features' state for a session.
     fn kept_for(&self, session: &SessionKey) -> FeatureState {
         let session = self.sessions.get(session.id);
         session.map_or_else(FeatureState::default, |session| session.view().kept.clone())
     }
 
-    /// Those of `contacts` whom no filter keeps presence from.
+    /// The `contacts` with whom the filters allow sharing presence.
     fn sharing(
         &self,
         contacts: impl Iterator<Item = Jid>,
@@ -261,7 +260,7 @@ impl Account {
         contacts.filter(move |jid| cx.rules.features.shares_presence(jid, view))
     }
 
-    /// Lets features follow presence that was broadcast.
+    /// Passes a presence broadcast to the features.
     fn follow_presence(
         &mut self,
         session: &Jid,
@@ -279,7 +278,7 @@ impl Account {
         self.obey(orders, Some(session), cx, step);
     }
 
-    /// Somebody sees the account's presence from now on: he gets it, and what features have for him.
+    /// Sends a new subscriber the account's presence and any messages from features.
     pub(super) fn introduce(&self, contact: &Jid, cx: &Context<'_>, out: &mut Effects) {
         self.show_presence(contact, cx, out);
         for message in cx.rules.features.admitted(contact, self.view(cx)) {
@@ -288,7 +287,7 @@ impl Account {
         }
     }
 
-    /// Sends the current presence of every available resource to somebody who may see it now (§3.1.5).
+    /// Sends the current presence of every available resource to a contact that may now see it (§3.1.5).
     pub(super) fn show_presence(&self, to: &Jid, cx: &Context<'_>, out: &mut Effects) {
         let (features, account) = (&cx.rules.features, self.view(cx));
         let shown = self
@@ -300,7 +299,7 @@ impl Account {
         }
     }
 
-    /// Tells somebody who may no longer see it that every resource is unavailable (§3.2.2, §3.3.3).
+    /// Sends unavailable presence for every resource to a former subscriber (§3.2.2, §3.3.3).
     pub(super) fn hide_presence(&self, to: &Jid, out: &mut Effects) {
         for (session, _) in self.sessions.available() {
             let gone = Stanza::presence(PresenceType::Unavailable);
@@ -308,7 +307,7 @@ impl Account {
         }
     }
 
-    /// Presence of somebody, or an error about earlier presence (§4.2.3, §4.4.3, §4.5.3, §8.5).
+    /// Delivers inbound presence or a presence error (§4.2.3, §4.4.3, §4.5.3, §8.5).
     pub(super) fn presence_received(
         &mut self,
         stanza: &Stanza,

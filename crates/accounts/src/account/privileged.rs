@@ -10,7 +10,7 @@ use super::effect::{Effect, Effects};
 use super::roster::item;
 use super::{Account, Context};
 
-/// What is said on streams of components (XEP-0114).
+/// The namespace of component streams (XEP-0114).
 const COMPONENT: &str = "jabber:component:accept";
 
 impl Account {
@@ -23,8 +23,8 @@ impl Account {
         })
     }
 
-    /// The state of the subscription that a component wants for one of its own contacts: who passes on people of another network knows
-    /// it. Of others, and by clients, only subscriptions change it (RFC 6121 §2.1.2.5).
+    /// The subscription state that a component sets for a contact on its own domain, as a gateway does. In all other
+    /// cases only subscription stanzas change it (RFC 6121 §2.1.2.5).
     pub(super) fn granted(
         &self,
         request: &Stanza,
@@ -43,7 +43,7 @@ impl Account {
         (contact.domain() == from.domain()).then_some(state)
     }
 
-    /// Tells components of a changed roster (§3.4).
+    /// Sends roster pushes to privileged components (§3.4).
     pub(super) fn push_to_components(
         &mut self,
         update: &RosterUpdate,
@@ -72,7 +72,8 @@ impl Account {
         }
     }
 
-    /// A message that a component has sent to the host, to be sent for an account or the host (§4.1). `None`: it is another one.
+    /// Sends a component's message on behalf of an account or the host (§4.1). `None` if the stanza is no such
+    /// request.
     pub(super) fn send_for(
         &self,
         stanza: &Stanza,

@@ -7,7 +7,7 @@ use super::{Account, Context};
 use crate::labels::Outcome;
 
 impl Account {
-    /// A contact at this server became available, and its home asks. Silence means unavailable.
+    /// Answers a probe from the home of a local contact that became available. No answer means unavailable.
     pub(super) fn probed(&mut self, from: &Jid, cx: &Context<'_>, out: &mut Effects) {
         let features = &cx.rules.features;
         if !self.exists() || !features.shares_presence(from, self.view(cx)) {
@@ -20,7 +20,7 @@ impl Account {
         }
     }
 
-    /// A probe that says what it wants to know is for a feature.
+    /// Handles a probe stanza. One with a payload is offered to the features first.
     pub(super) fn probe(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
         let is_mere = stanza.names().is_empty() || !self.exists();
         let asked = || cx.rules.features.probed(stanza, self.view(cx));
@@ -33,7 +33,7 @@ impl Account {
         }
     }
 
-    /// A probe that a client sent.
+    /// Answers a plain probe stanza.
     fn probe_received(&mut self, stanza: &Stanza, cx: &Context<'_>, out: &mut Effects) {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return out.ignore(stanza);
@@ -44,7 +44,7 @@ impl Account {
         }
         out.settled(stanza.kind, Outcome::Local);
         if !self.exists() || !self.may_see(from) {
-            // §4.6.6: whoever got directed presence may ask about that resource.
+            // §4.6.6: a recipient of directed presence may probe that resource.
             let shared = self
                 .sessions
                 .at(to)
@@ -97,7 +97,7 @@ impl Account {
     }
 }
 
-/// Presence that says nothing but its type.
+/// Builds presence without children.
 fn mere(kind: PresenceType, from: &Jid, to: &Jid) -> Stanza {
     Stanza::presence(kind)
         .with_from(from.clone())

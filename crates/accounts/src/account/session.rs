@@ -15,17 +15,17 @@ use super::effect::{Effect, Effects};
 use super::owed::Unconfirmed;
 use crate::labels::{Outcome, SessionState};
 
-/// Addresses that one session may send directed presence to at the same time; to further ones it is
-/// returned with an error, since they could not be told when the session ends.
+/// Maximum recipients of one session's directed presence. Further presence bounces, because its recipient could not
+/// be notified when the session ends.
 const SHARED_LIMIT: usize = 1000;
 
-/// Deliveries that wait for a session to unbind; further ones are returned to their senders.
+/// Maximum deliveries held until a session unbinds. Further ones bounce.
 const HELD_LIMIT: usize = 1000;
 
-/// Bytes of the deliveries that wait for a session to unbind.
+/// Maximum bytes held until a session unbinds.
 const HELD_BYTES: usize = 1024 * 1024;
 
-/// Questions that one client may leave unanswered.
+/// Maximum unanswered queries to one client.
 const QUESTIONS: usize = 4;
 
 /// A bound resource: a connected resource (RFC 6120 §7.1).
@@ -43,25 +43,25 @@ pub(crate) struct Session {
     pub(super) highest: i8,
     /// When it first became available, counted in changes of availability of the account.
     pub(super) available_since: Option<u64>,
-    /// Whom it sent directed presence (RFC 6121 §4.6).
+    /// The recipients of its directed presence (RFC 6121 §4.6).
     pub(super) shared: BTreeSet<Jid>,
-    /// What came for it since it takes nothing more; it will unbind.
+    /// Deliveries held since the session began to close.
     pub(super) held: Option<Box<HeldDeliveries>>,
     /// It has no connection, and waits for its client (XEP-0198 §5).
     pub(super) detached: bool,
-    /// Whether somebody looks at its client, while that has a connection (XEP-0352).
+    /// Whether its connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
-    /// What else is known of that.
+    /// Further evidence of user activity.
     pub(super) attention: Attention,
-    /// It is about to go to another node: what comes for it waits in the log until it has registered there, or stays.
+    /// It is moving to another node. Its messages wait in the log until it has registered there, or stays.
     pub(super) suspended: bool,
-    /// What features have to do with it; few sessions have any.
+    /// Its feature state, which few sessions have.
     pub(super) dialogue: Option<Box<Dialogue>>,
     /// The last row of the log when it was bound: older ones were not for it.
     pub(super) after: Option<RowId>,
-    /// What it was handed from the log, and its client may not have.
+    /// Delivered rows that its client has not confirmed.
     pub(super) unconfirmed: Unconfirmed,
-    /// What is still to come to it from there.
+    /// Rows that it has yet to receive from the log.
     pub(super) backlog: Option<Box<Backlog>>,
 }
 
@@ -72,14 +72,14 @@ pub(super) struct HeldDeliveries {
     bytes: usize,
 }
 
-/// What features have to do with a session.
+/// A session's push topics, pending queries and feature state.
 #[derive(Debug, Default)]
 pub(crate) struct Dialogue {
     /// The topics that it gets pushes about.
     pub(super) topics: Vec<Cow<'static, str>>,
     /// Questions that its client has not answered: their ids and tags.
     pub(super) questions: VecDeque<(Arc<str>, String)>,
-    /// What they keep for it.
+    /// The features' state for the session.
     pub(super) kept: FeatureState,
 }
 
@@ -118,7 +118,7 @@ impl Session {
         }
     }
 
-    /// Hands over a delivery, or keeps it back when the session takes nothing more.
+    /// Delivers a stanza, or holds it if the session is closing.
     pub(crate) fn give(&mut self, delivery: impl Into<Delivery>, out: &mut Effects) {
         let delivery = delivery.into();
         let Some(held) = &mut self.held else {
@@ -142,18 +142,18 @@ impl Session {
         }
     }
 
-    /// Hands over a stanza that was sent to the account, and counts it.
+    /// Delivers an inbound stanza, and counts it as settled.
     pub(crate) fn pass(&mut self, stanza: Stanza, out: &mut Effects) {
         out.settled(stanza.kind, Outcome::Local);
         self.give(stanza, out);
     }
 
-    /// Stops handing over; what comes from now on waits until the session has unbound.
+    /// Holds all further deliveries until the session has unbound.
     pub(crate) fn hold(&mut self) {
         self.held.get_or_insert_default();
     }
 
-    /// Whether it takes nothing more.
+    /// Whether it is closing and accepts no more deliveries.
     pub(crate) fn is_held(&self) -> bool {
         self.held.is_some()
     }
@@ -163,12 +163,12 @@ impl Session {
         self.detached
     }
 
-    /// Whether somebody who looks at its client sees what it gets.
+    /// Whether its client is connected and active.
     pub(crate) fn is_looked_at(&self) -> bool {
         self.state() == SessionState::Active
     }
 
-    /// How it is counted.
+    /// Its state, as the metrics count it.
     pub(crate) fn state(&self) -> SessionState {
         if self.detached {
             SessionState::Detached
@@ -177,7 +177,7 @@ impl Session {
         }
     }
 
-    /// Keeps back what the session refused.
+    /// Holds a batch that the session has rejected.
     pub(crate) fn hold_back(&mut self, batch: Vec<Delivery>, out: &mut Effects) {
         let held = self.held.get_or_insert_default();
         let is_missed = |delivery: &Delivery| !delivery.custody.is_copy();
@@ -190,7 +190,7 @@ impl Session {
         }
     }
 
-    /// What was kept back.
+    /// Takes the held deliveries.
     pub(crate) fn take_held(&mut self) -> Vec<Delivery> {
         let held = self.held.take().unwrap_or_default();
         held.deliveries
@@ -220,7 +220,7 @@ impl Session {
         self.shared.remove(with);
     }
 
-    /// Forgets those who got directed presence that this names, and gives them.
+    /// Removes and returns the matching recipients of directed presence.
     pub(crate) fn unshare_matching(&mut self, mut named: impl FnMut(&Jid) -> bool) -> Vec<Jid> {
         let gone: Vec<Jid> = self
             .shared
@@ -234,7 +234,7 @@ impl Session {
         gone
     }
 
-    /// As features see it.
+    /// The view of the session that features get.
     pub(crate) fn view(&self) -> SessionView<'_> {
         SessionView {
             jid: &self.key.jid,
@@ -245,7 +245,7 @@ impl Session {
         }
     }
 
-    /// What features have to do with it.
+    /// Its feature state, created on first use.
     pub(crate) fn dialogue(&mut self) -> &mut Dialogue {
         self.dialogue.get_or_insert_default()
     }
@@ -256,21 +256,21 @@ impl Session {
         dialogue.is_some_and(|dialogue| dialogue.topics.iter().any(|followed| followed == topic))
     }
 
-    /// It gets no pushes about a topic any more.
+    /// Unsubscribes it from pushes about a topic.
     pub(crate) fn unfollow(&mut self, topic: &str) {
         if let Some(dialogue) = &mut self.dialogue {
             dialogue.topics.retain(|followed| followed != topic);
         }
     }
 
-    /// The tag of the question with this id, which its client has answered now.
+    /// Removes the pending query with this id, and returns its tag.
     pub(crate) fn answered(&mut self, id: &str) -> Option<String> {
         let questions = &mut self.dialogue.as_mut()?.questions;
         let at = questions.iter().position(|(asked, _)| &**asked == id)?;
         questions.remove(at).map(|(_, tag)| tag)
     }
 
-    /// Ends its presence: whether it was available, and who else got directed presence.
+    /// Ends its presence. Returns whether it was available, and the recipients of its directed presence.
     pub(crate) fn end_presence(&mut self) -> (bool, BTreeSet<Jid>) {
         (
             self.presence.take().is_some(),
@@ -307,7 +307,7 @@ impl HeldDeliveries {
 // === impl Dialogue ===
 
 impl Dialogue {
-    /// The session gets pushes about this topic from now on.
+    /// Subscribes the session to pushes about a topic.
     pub(crate) fn follow(&mut self, topic: impl Into<Cow<'static, str>>) {
         let topic = topic.into();
         if !self.topics.contains(&topic) {
@@ -316,18 +316,17 @@ impl Dialogue {
         }
     }
 
-    /// A feature keeps something else for it.
+    /// Applies an update of the feature state.
     pub(crate) fn keep(&mut self, keep: Keep) {
         self.kept.apply(keep);
     }
 
-    /// Whether the client was asked this, and has not answered.
+    /// Whether a query with this tag is unanswered.
     pub(crate) fn is_asked(&self, tag: &str) -> bool {
         self.questions.iter().any(|(_, asked)| asked == tag)
     }
 
-    /// The client was asked. The oldest question that it left unanswered is forgotten when there are too
-    /// many.
+    /// Records a query. At the limit, forgets the oldest unanswered one.
     pub(crate) fn asked(&mut self, id: Arc<str>, tag: String) {
         if self.questions.len() >= QUESTIONS {
             self.questions.pop_front();
@@ -336,8 +335,8 @@ impl Dialogue {
     }
 }
 
-/// Answers a request for a session that takes nothing more (RFC 6121 §8.5.3.2.3). It must not wait here: its sender's node counts it
-/// as settled, and would not answer it if this node crashed.
+/// Bounces a request to a closing session (RFC 6121 §8.5.3.2.3). It must not be held: its sender's node counts it as
+/// settled, and would not answer it if this node crashed.
 pub(super) fn refuse_request(request: Stanza, out: &mut Effects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {

@@ -44,9 +44,9 @@ impl Sessions {
         self.push(Session::new(key));
     }
 
-    /// Adds one that was bound before.
+    /// Adds a session that is already bound.
     pub(super) fn push(&mut self, session: Session) {
-        // Most accounts have one, and room for more is not worth its memory.
+        // Most accounts have one session, so spare capacity would waste memory.
         self.list.reserve_exact(1);
         self.list.push(session);
     }
@@ -82,7 +82,7 @@ impl Sessions {
         self.list.iter().find(|session| session.key.jid == *jid)
     }
 
-    /// Whether one of them was handed this row, or will be.
+    /// Whether this row was or will be delivered to any session.
     pub(super) fn have(&self, row: RowId) -> bool {
         self.list.iter().any(|session| session.has(row))
     }
@@ -134,13 +134,13 @@ impl Sessions {
         before.is_none()
     }
 
-    /// Whether every message to the bare JID that `ended` was given was given to another session as well,
-    /// which is still there: one that all the while had at least the priority of `ended`.
+    /// Whether a remaining session also got every message to the bare JID that `ended` got, because its priority was
+    /// never lower.
     pub(crate) fn cover(&self, ended: &Session) -> bool {
         self.covering(ended).next().is_some()
     }
 
-    /// The other sessions that were given every message to the bare JID that this one was given.
+    /// The other sessions that got every message to the bare JID that `given` got.
     pub(crate) fn covering(&self, given: &Session) -> impl Iterator<Item = &Session> {
         let (id, highest) = (given.key.id, given.highest.max(0));
         let covers = move |(session, presence): &(&Session, &Presence)| {

@@ -1,8 +1,7 @@
-//! A client that reads from the archive what it missed (XEP-0386 §"Performing the bind"): it learns where that ends at the
-//! moment when its resource is bound, and is not owed what it finds there.
+//! Archive catch-up at bind (XEP-0386 §"Performing the bind"): the client learns where the archive ends, and archived
+//! messages are no longer owed.
 //!
-//! What is in no archive stays owed, and is handed over when a resource takes messages; so does what another session was
-//! handed.
+//! Unarchived messages stay owed until a resource accepts messages, as do rows that another session has.
 
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};
@@ -13,7 +12,7 @@ use super::effect::{Change, Step, Write};
 use super::session::Session;
 use super::{Account, Context, Standing};
 
-/// What the log of an account holds.
+/// The range of an account's archive, and its owed rows.
 #[derive(Debug)]
 pub(crate) struct Survey {
     /// The ends of the archive.
@@ -25,7 +24,7 @@ pub(crate) struct Survey {
 // === impl Step ===
 
 impl Step {
-    /// Tells a session that it is bound once the log was surveyed. If it cannot be, everything stays owed.
+    /// Answers a bind request after the log was summarised. If that fails, everything stays owed.
     pub(super) fn survey(&mut self, session: SessionKey) {
         let mut write = Write::new(Change::Survey(session.clone()));
         write.failed.bound(session, None);
@@ -42,7 +41,7 @@ impl Account {
         self.standing == Standing::Stored && host.is_some_and(|host| host.archive)
     }
 
-    /// The log was surveyed.
+    /// Confirms the archived offline messages, and answers the bind request with the archive's metadata.
     pub(super) fn surveyed(&mut self, session: SessionKey, survey: Survey, step: &mut Step) {
         let Survey { span, owed } = survey;
         if !self.sessions.iter().any(Session::is_behind) {
@@ -63,8 +62,8 @@ impl Account {
         step.now().bound(session, Some(metadata(span)));
     }
 
-    /// Whether another client has this row. Earlier sessions of the same one are about to end, and what they had it reads in the
-    /// archive as well.
+    /// Whether another client has this row. Earlier sessions of the same client do not count: they are ending, and it
+    /// reads their rows from the archive.
     fn others_have(&self, row: RowId, session: SessionId) -> bool {
         let client = self.sessions.get(session).and_then(|it| it.client);
         let is_earlier = |it: &Session| it.is_held() && client.is_some() && it.client == client;

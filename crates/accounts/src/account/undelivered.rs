@@ -1,4 +1,4 @@
-//! What a session returns when it ends, since its client did not get it.
+//! Reroutes the stanzas that an ending session returns undelivered.
 
 use rookery_delivery::{Custody, Delivery};
 use rookery_stanza::payload::delay::Delay;
@@ -10,7 +10,7 @@ use super::{Account, Context};
 use crate::labels::Outcome;
 
 impl Account {
-    /// Finds another way for all that was returned, in order.
+    /// Reroutes all returned deliveries, in order.
     pub(super) fn all_returned(
         &mut self,
         returned: Vec<Delivery>,
@@ -34,8 +34,8 @@ impl Account {
         self.wait(&rows, cx, step);
     }
 
-    /// Finds another way for what was returned: a message is treated as if it came now (RFC 6121 §8.5),
-    /// with a delay stamp; a request is answered with an error; the rest has lost its meaning.
+    /// Reroutes one delivery. A message is handled as new (RFC 6121 §8.5), with a delay stamp; a request bounces; the
+    /// rest is dropped.
     fn returned(
         &mut self,
         delivery: Delivery,
@@ -82,7 +82,7 @@ impl Account {
         self.message(stanza, kind, None, cx, step);
     }
 
-    /// Notes in a message that this server kept it since `received`, in unix milliseconds, unless that stands there already.
+    /// Adds this server's delay stamp for `received`, in unix milliseconds, unless the message has one.
     pub(super) fn note_delay(&self, message: &mut Stanza, received: u64) {
         let is_ours = |delay: &Delay| {
             let from = delay.from.as_ref();
@@ -97,7 +97,7 @@ impl Account {
         }
     }
 
-    /// The note that this server kept something since `received`, in unix milliseconds.
+    /// This server's delay stamp for `received`, in unix milliseconds.
     pub(super) fn delay(&self, received: u64) -> Delay {
         let received = i64::try_from(received).unwrap_or(i64::MAX);
         match Jid::from_parts(None, self.jid.domain(), None) {

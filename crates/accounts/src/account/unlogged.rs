@@ -1,5 +1,5 @@
-//! Messages that are in no log, for a session that is behind with the log: they wait until it has come so far, so that they
-//! do not overtake what was sent before them (RFC 6120 §10.1).
+//! Queues unlogged messages for a session that is behind in the log, so that they do not overtake earlier messages
+//! (RFC 6120 §10.1).
 
 use std::collections::VecDeque;
 
@@ -10,11 +10,12 @@ use super::Account;
 use super::effect::Effects;
 use super::session::Session;
 
-/// So many may wait, and so many bytes of them. With more, all of them come at once: better early than never.
+/// Limits of the queue, in messages and bytes. Beyond them all messages are delivered at once, early rather than
+/// never.
 const LIMIT: usize = 1000;
 const BYTES: usize = 1024 * 1024;
 
-/// Messages that wait for their turn, in order.
+/// Messages outside the log that queue behind a session's backlog, in order.
 #[derive(Debug, Default)]
 pub(super) struct Unlogged {
     /// Each with the first row for the session that came after it, once there is one.
@@ -25,7 +26,7 @@ pub(super) struct Unlogged {
 // === impl Unlogged ===
 
 impl Unlogged {
-    /// As they were written down.
+    /// Restores a saved queue.
     pub(super) fn of(messages: impl Iterator<Item = (Option<RowId>, Stanza)>) -> Self {
         let messages: VecDeque<_> = messages.collect();
         Self {
@@ -51,7 +52,7 @@ impl Unlogged {
         self.messages.push_back((None, message));
     }
 
-    /// A row comes for the session, behind all of them.
+    /// Records that `row` follows all queued messages.
     pub(super) fn precede(&mut self, row: RowId) {
         let unmarked = self.messages.iter_mut().rev();
         let unmarked = unmarked.take_while(|(before, _)| before.is_none());
@@ -71,8 +72,10 @@ impl Unlogged {
 // === impl Session ===
 
 impl Session {
-    /// Hands over a message that is in no log, behind the rows that are still to come. What a room says keeps its place among
-    /// the presence there, which waits for nothing; nor does an error, since the client may take what it is about for delivered.
+    /// Delivers an unlogged message behind the session's backlog.
+    ///
+    /// Room messages skip the queue, to stay in order with the room's presence. So do errors, or the client might
+    /// assume that its message was delivered.
     pub(super) fn give_in_turn(&mut self, message: Stanza, out: &mut Effects) {
         let comes_at_once = matches!(
             message.kind,
@@ -83,7 +86,7 @@ impl Session {
             if backlog.unlogged.has_room(&message) {
                 return backlog.unlogged.push(message);
             }
-            // All of them come now, in order.
+            // The queue is full: flush it in order.
             for earlier in self.take_loose() {
                 self.give(earlier, out);
             }
@@ -91,7 +94,7 @@ impl Session {
         self.give(message, out);
     }
 
-    /// The session comes to this row: it gets what came before that.
+    /// Delivers the queued messages that precede this row.
     pub(super) fn give_loose_before(&mut self, row: RowId, out: &mut Effects) {
         while let Some(message) = self
             .backlog
@@ -102,7 +105,7 @@ impl Session {
         }
     }
 
-    /// What waited, for whoever decides what becomes of it.
+    /// Takes all queued messages.
     pub(super) fn take_loose(&mut self) -> impl Iterator<Item = Delivery> + use<> {
         let unlogged = self
             .backlog
@@ -116,7 +119,7 @@ impl Session {
 // === impl Account ===
 
 impl Account {
-    /// What a session has returned before this row comes before it to the next one as well.
+    /// Keeps messages that a session returned before this row ahead of it for the next session too.
     pub(super) fn returned_before(&mut self, row: RowId) {
         let heir = self.owed.heir.and_then(|heir| self.sessions.get_mut(heir));
         if let Some(backlog) = heir.and_then(|heir| heir.backlog.as_mut()) {

@@ -1,4 +1,4 @@
-//! Telling features of messages that wait, so that they can call a client (XEP-0357).
+//! Reports pending messages to features, so that they can send push notifications (XEP-0357).
 
 use std::cell::LazyCell;
 
@@ -15,8 +15,8 @@ use super::{Account, Context};
 const MAX_EXPECTED: usize = 16;
 
 impl Account {
-    /// These messages wait: their rows are durable and owed, or a session has them that has no connection, or whose client
-    /// nobody looks at. Of those that nobody sees on another client features hear, and of calls.
+    /// Reports pending messages: offline ones, or those of a detached or unattended session. Features get incoming
+    /// calls, and messages that no attended client sees.
     pub(super) fn wait(
         &mut self,
         messages: &[(Stanza, Option<RowId>)],
@@ -38,7 +38,7 @@ impl Account {
             let waits = |row| is_call(stanza) || !self.is_near(row, cx);
             row.is_none_or(|row| !self.owed.is_told(row) && waits(row))
         };
-        // Mostly it is one, and nobody is to be called for it.
+        // Usually there is one message, and it needs no notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
         for (stanza, row) in messages.iter().filter(is_new) {
             told.push(WaitingMessage {
@@ -75,7 +75,7 @@ impl Account {
         }
     }
 
-    /// Whether a client that somebody looks at was handed this row, or is about to be.
+    /// Whether an attended client has this row, or is about to get it.
     fn is_near(&self, row: RowId, cx: &Context<'_>) -> bool {
         let takes = |session: &Session| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
@@ -86,8 +86,8 @@ impl Account {
         }
     }
 
-    /// About how many messages wait that are something to read: those that no session has, and those that wait with a session
-    /// without a connection. Sessions mostly have the same.
+    /// The approximate number of unread messages: the offline ones, plus the longest queue of a detached session.
+    /// Sessions mostly have the same rows.
     fn waiting(&self) -> u64 {
         let quiet = &self.owed.quiet;
         let detached = self.sessions.iter().filter(|session| session.is_detached());
@@ -104,7 +104,7 @@ impl Account {
         left.saturating_add(most as u64)
     }
 
-    /// Somebody who is not of the account answers a request that it sent.
+    /// Passes another entity's IQ reply to the features.
     pub(super) fn answered_from_outside(
         &mut self,
         stanza: &Stanza,
@@ -127,12 +127,12 @@ impl Account {
     }
 }
 
-/// Whether a message that waits is nothing for a person to read: a receipt, a marker, a reaction.
+/// Whether a message has no readable content, such as a receipt, marker or reaction.
 pub(super) fn is_quiet(message: &Stanza) -> bool {
     Treatment::of(message, Side::Recipient).push == Push::No
 }
 
-/// Whether somebody calls the account, and not one of its clients.
+/// Whether the message is an incoming call to the bare JID.
 pub(super) fn is_call(message: &Stanza) -> bool {
     let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
     to_bare && Treatment::of(message, Side::Recipient).push == Push::Call

@@ -35,7 +35,7 @@ struct Job<S, A> {
 impl<S: Step, A> Jobs<S, A> {
     pub(super) fn new() -> Self {
         Self {
-            // Mostly there is one. Room for four would be too large for the fast path of the allocator.
+            // Usually there is one job. Capacity for four would miss the allocator's fast path.
             running: VecDeque::with_capacity(1),
             retries: Vec::new(),
             blocked: Vec::new(),

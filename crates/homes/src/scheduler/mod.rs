@@ -51,7 +51,7 @@ enum Phase<S, A> {
     Writing(Jobs<S, A>),
 }
 
-/// Inputs that are handled in one go.
+/// A batch of inputs that are handled together.
 #[derive(Debug)]
 pub struct Turn<S> {
     /// The steps that wait for the store.
@@ -124,12 +124,12 @@ impl<S: Step, A> Default for Scheduler<S, A> {
 }
 
 impl<S: Step, A> Scheduler<S, A> {
-    /// The store is opening the entity.
+    /// Records that the store has begun to open the entity.
     pub fn begin_opening(&mut self) {
         self.phase = Phase::Opening;
     }
 
-    /// The store has opened the entity, or has failed to. It stays stale until the shell says otherwise.
+    /// Records that opening has succeeded or failed. The entity stays stale until the shell clears the flag.
     pub fn end_opening(&mut self) {
         self.phase = Phase::Idle;
     }
@@ -183,7 +183,7 @@ impl<S: Step, A> Scheduler<S, A> {
         }
     }
 
-    /// The store has been given a job for these steps. No other job starts beside an exclusive one.
+    /// Records a new store job for these steps. No other job starts beside an exclusive one.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
         if !matches!(self.phase, Phase::Writing(_)) {
             self.phase = Phase::Writing(Jobs::new());
@@ -193,7 +193,7 @@ impl<S: Step, A> Scheduler<S, A> {
         }
     }
 
-    /// The store has finished a job.
+    /// Records the store's answer to a job.
     pub fn answered(&mut self, number: u64, answer: A) {
         if let Phase::Writing(jobs) = &mut self.phase {
             jobs.answered(number, answer);

@@ -271,7 +271,7 @@ impl<E: Entity> HomeActor<E> {
         self.work(Vec::new(), context);
     }
 
-    /// The store has failed, and nothing has come of these stanzas. Memory may be ahead of the store, so the entity is dropped.
+    /// Handles a store failure for these stanzas. Memory may be ahead of the store, so the entity is dropped.
     fn failed(&mut self, error: &StoreError, stanzas: Vec<ForService>) {
         (self.entity, self.scheduler.is_stale, self.is_backing_off) = (None, true, true);
         self.scheduler.is_fenced = *error == StoreError::Fenced;
@@ -281,7 +281,7 @@ impl<E: Entity> HomeActor<E> {
             }
             return;
         }
-        tracing::warn!(entity = %self.key, %error, "the store failed; the entity is opened again");
+        tracing::warn!(entity = %self.key, %error, "store operation for a room or pubsub service failed; reloading it");
         let now = self.homes.environment.clock.now().into_std();
         for stanza in stanzas {
             let kind = stanza.stanza.kind;

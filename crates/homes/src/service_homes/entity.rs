@@ -72,16 +72,17 @@ pub trait Entity: Sized + Unpin + 'static {
     /// Whether its home is needed while no input waits.
     fn usage(&self) -> Usage;
 
-    /// Its home has moved or the node stops, and no write is pending. Called until it returns [`Closing::Done`].
+    /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
+    /// returns [`Closing::Done`].
     fn close(&mut self) -> Closing<Self::Step> {
         Closing::Done
     }
 
-    /// It is closed, and its home is on another node.
+    /// Called after closing, if the home has moved to another node.
     fn moved(self) {}
 }
 
-/// An entity as the store has it.
+/// An entity's stored state and write handle.
 #[derive(Debug)]
 pub struct Opened {
     /// Writes the entity.

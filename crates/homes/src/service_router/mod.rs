@@ -43,7 +43,7 @@ pub trait Accounting: Send + Sync + fmt::Debug {
     fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()>;
 }
 
-/// What a [`ServiceRouter`] is made of.
+/// The dependencies of a [`ServiceRouter`].
 #[derive(Debug)]
 pub struct Parts {
     /// The services of this node.
@@ -52,7 +52,7 @@ pub struct Parts {
     pub nodes: Arc<dyn Nodes>,
     /// Owns the task that watches moving outboxes.
     pub scope: TaskScope,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
     /// Stanzas that wait in outboxes.
     pub held: Gauge,
@@ -129,7 +129,7 @@ impl ServiceRouter {
         })
     }
 
-    /// Sets who counts and bounces stanzas.
+    /// Sets the handler that counts and bounces stanzas.
     pub fn open(&self, accounting: Arc<dyn Accounting>) {
         self.accounting.get_or_init(|| accounting);
     }
@@ -193,7 +193,8 @@ impl ServiceRouter {
         if route.outbox.owner() != owner || route.outbox.is_moving() {
             return self.hold(state, key, stanza);
         }
-        // A bounce has the permit of its cause: a fan-out that the room's former home waits for, while the next home waits for that one.
+        // A bounce carries the permit of the fan-out that caused it. Holding it would deadlock: the room's former
+        // home waits for the fan-out, and the next home waits for the former.
         let is_bounce = stanza.stanza.is_error() && self.parts.services.has_rooms(key.domain());
         let permit = stanza.permit.take().filter(|_| !is_bounce);
         let now = || self.parts.clock.now().into_std();

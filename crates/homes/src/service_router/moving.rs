@@ -21,7 +21,7 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long after it was read a stanza is still resent. This ends a search for an owner that returns everything.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often moving outboxes are looked at.
+/// How often moving outboxes are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl Held ===
@@ -95,7 +95,7 @@ impl ServiceRouter {
         let spawned = self.parts.scope.spawn("service-outboxes", task);
         state.is_watched = spawned.is_ok();
         if let Err(error) = spawned {
-            tracing::warn!(%error, "stanzas for a moved home are held until the next one is sent");
+            tracing::warn!(%error, "cannot start the resend task; stanzas for a moved home are held until the next stanza is sent");
         }
     }
 
@@ -132,7 +132,7 @@ impl ServiceRouter {
         state.is_watched.then(|| std::mem::take(&mut state.refused))
     }
 
-    /// Sends everything that an outbox has to the present owner.
+    /// Sends the contents of an outbox to the current owner.
     fn resend(&self, state: &mut State, key: &BareJid) {
         let route = state.routes.remove(key);
         let now = self.parts.clock.now().into_std();

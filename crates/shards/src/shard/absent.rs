@@ -1,7 +1,7 @@
-//! Accounts that are not in memory, and those that are no more.
+//! Checks whether probed accounts that are not in memory exist.
 //!
-//! Who logs in asks for the presence of his contacts (RFC 6121 §4.3.1). No answer means that one is away. But if there is no
-//! such account, the subscription has to end (§4.3.2): so the store is asked, once for each account.
+//! A login probes the user's contacts (RFC 6121 §4.3.1), and no answer means offline. But a subscription to a
+//! nonexistent account must end (§4.3.2), so the store is queried once for each account.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -17,18 +17,18 @@ use super::Hop;
 use super::store_jobs::StoreJobs;
 use crate::removal::Removal;
 
-/// Accounts of which is remembered that they are there. With more, all are forgotten, and the store is asked again.
+/// The capacity of the cache of existing accounts. A full cache is cleared.
 const KNOWN: usize = 65_536;
 
-/// Who was asked for presence and is not in memory.
+/// Probed accounts that are not in memory, and may not exist.
 #[derive(Debug, Default)]
 pub(super) struct Absent {
-    /// Each with who asked.
+    /// Each account with the sender of the probe.
     asked: Vec<(BareJid, Jid)>,
     known: Arc<Known>,
 }
 
-/// Accounts that there were when the store was asked, by their hashes.
+/// A cache of the hashes of accounts that are known to exist.
 #[derive(Debug, Default)]
 struct Known {
     hashes: Mutex<HashSet<u64>>,
@@ -55,7 +55,7 @@ impl Known {
 // === impl StoreJobs ===
 
 impl StoreJobs {
-    /// Somebody wants to know the presence of an account that is not in memory.
+    /// Queues an existence check for a probed account that is not in memory.
     pub(super) fn probed_in_vain(&mut self, account: &BareJid, from: Jid, rules: &Rules) {
         let is_here = rules.hosts.get(account.domain()).is_some();
         if is_here && account.local().is_some() && !self.absent.known.has(account) {
@@ -63,7 +63,7 @@ impl StoreJobs {
         }
     }
 
-    /// Asks the store whether there are the accounts that were probed.
+    /// Queries the store for the queued accounts.
     pub(super) fn look_for_absent(&mut self) {
         if self.absent.asked.is_empty() {
             return;
@@ -82,7 +82,7 @@ impl StoreJobs {
                         let home = shards.index_of(&from);
                         shards.tell(home, nobody(&account, &from)).await;
                     }
-                    // Whoever asks next may learn it.
+                    // The next probe retries.
                     Err(_) => return,
                 }
             }
@@ -90,7 +90,7 @@ impl StoreJobs {
         self.tasks.spawn_here("account-exists", task);
     }
 
-    /// The sessions of an account were asked to end. If it is removed, its contacts lose it.
+    /// Notifies the contacts of an account whose sessions were closed, if it was removed.
     pub(super) fn tell_contacts(&self, account: BareJid, rules: &Rules, clock: &Clock) {
         let removal = Removal {
             shards: Arc::clone(&self.tasks.shards),
@@ -108,7 +108,7 @@ impl StoreJobs {
     }
 }
 
-/// What ends the subscriptions between somebody and an account that there is not.
+/// The stanzas that end the subscriptions between `to` and a nonexistent account.
 fn nobody(account: &BareJid, to: &Jid) -> Hop {
     let ends = [PresenceType::Unsubscribed, PresenceType::Unsubscribe];
     let ends = ends.map(|kind| Stanza::presence(kind).with_from(account.to_jid()));

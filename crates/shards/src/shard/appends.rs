@@ -1,8 +1,7 @@
-//! Appends of many accounts that the log gets as one: the same sync takes them along, and they have one task, one timer and one
-//! answer, so that all that comes of them is handed over together.
+//! Batches small log appends of many accounts, so that they share one sync, task, timer and reply.
 //!
-//! They are gathered while the thread handles what is in the mailbox. Each is small: nobody waits for room that another account
-//! needs. A large one waits for room by itself, and nothing of its account begins beside it.
+//! Appends collect while the thread drains the mailbox. Only small ones are batched, so no account waits for capacity
+//! that another needs. A large append runs alone, and no other job of its account starts beside it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,10 +16,10 @@ use super::message::{Answered, Written};
 use super::slots::SlotIndex;
 use super::store_jobs::{STORE_TIME, StoreJobs};
 
-/// From how many bytes on a batch takes no more. What comes of it is handled in one go, and may be for one session.
+/// The size in bytes at which a batch is closed. Its effects are handled in one go, and may all be for one session.
 const FULL: usize = 64 * 1024;
 
-/// What has been gathered: a batch for each task that has not begun.
+/// The collected appends: one batch for each task that has not started.
 #[derive(Debug, Default)]
 pub(super) struct Appends(Mutex<VecDeque<Batch>>);
 
@@ -28,11 +27,11 @@ pub(super) struct Appends(Mutex<VecDeque<Batch>>);
 struct Batch {
     messages: Vec<NewRow>,
     bytes: usize,
-    /// Whose they are, in order.
+    /// The jobs that the messages belong to, in order.
     parts: Vec<Part>,
 }
 
-/// The messages of one job.
+/// One job's share of a batch.
 #[derive(Debug)]
 struct Part {
     place: SlotIndex,
@@ -84,7 +83,7 @@ impl StoreJobs {
 // === impl Appends ===
 
 impl Appends {
-    /// Adds the messages of a job. Whether there is a task for them; otherwise they have begun a batch that needs one.
+    /// Adds the messages of a job. Returns false if they start a new batch, which needs a task.
     fn add(&self, part: Part, mut messages: Vec<NewRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);
@@ -105,12 +104,12 @@ impl Appends {
         false
     }
 
-    /// Takes the batch that is first, as tasks begin in order.
+    /// Takes the oldest batch, because tasks start in order.
     fn first(&self) -> Option<Batch> {
         self.0.lock().pop_front()
     }
 
-    /// Takes back the batch that was begun last.
+    /// Takes back the newest batch.
     fn last(&self) -> Option<Batch> {
         self.0.lock().pop_back()
     }
@@ -120,7 +119,7 @@ fn size(rows: &[NewRow]) -> usize {
     rows.iter().map(|row| row.message.payload.len()).sum()
 }
 
-/// What each job is told: what became of its rows, or that nothing is known of them.
+/// Splits the result of a batch among its jobs. With `None`, their outcome is unknown.
 fn written(parts: Vec<Part>, appended: Option<Vec<Appended>>) -> Written {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {

@@ -1,15 +1,14 @@
-//! Maps by sessions.
+//! A hash map keyed by session id.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use rookery_delivery::SessionId;
 
-/// A map by sessions. Their ids are random numbers of this server, which nobody else chooses: they are their own
-/// hashes.
+/// A map keyed by session id. The ids are random and chosen by this server, so they serve as their own hashes.
 pub(super) type BySession<V> = HashMap<SessionId, V, BuildHasherDefault<OwnHash>>;
 
-/// The hash of a number is the number.
+/// A hasher that returns a `u64` key unchanged.
 #[derive(Debug, Default)]
 pub(super) struct OwnHash(u64);
 

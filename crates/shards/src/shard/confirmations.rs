@@ -1,7 +1,7 @@
-//! What clients have, and the log is to note. Nothing waits for it but who reads what is owed.
+//! Persists clients' confirmations in the log. Only reads of owed rows wait for these writes.
 //!
-//! On a server that runs alone it is gathered for a moment, so that one job of the log does for many messages. Where there are
-//! several nodes the home may have to leave at any moment, and it is noted at once.
+//! A single node batches confirmations briefly, so that one log job covers many messages. In a cluster they are
+//! written at once, because the home may have to move at any moment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,39 +19,39 @@ use super::slot::Slot;
 use super::store_jobs::StoreJobs;
 use super::todo::{Todo, Todos};
 
-/// How long it is gathered. After a crash, clients get once more what they had said in this time that they have.
+/// How long confirmations are batched. After a crash, clients get the messages confirmed in this window again.
 const MOMENT: Duration = Duration::from_millis(20);
 
-/// What is to be noted, by account, until a task takes it.
+/// The confirmations that wait for the next write task, by account.
 #[derive(Debug, Default)]
 pub(super) struct Gathered {
     accounts: Mutex<BTreeMap<BareJid, Noting>>,
     hurry: Notify,
 }
 
-/// What clients of one account have.
+/// The confirmed rows of one account.
 #[derive(Debug)]
 struct Noting {
     rows: Vec<RowId>,
-    /// Whether the log could not note it before.
+    /// Whether this is a retry of a failed write.
     again: bool,
-    /// Who reads what is owed waits for this.
+    /// Blocks reads of owed rows until the write is done.
     _confirming: Option<OwnedRwLockReadGuard<()>>,
 }
 
 // === impl Gathered ===
 
 impl Gathered {
-    /// Somebody waits for it to be noted.
+    /// Flushes the batch early, because a read waits for it.
     pub(super) fn hurry(&self) {
         if !self.accounts.lock().is_empty() {
             self.hurry.notify_one();
         }
     }
 
-    /// Takes what has come within a moment.
+    /// Waits for the batching delay, then takes the batch.
     async fn next(&self) -> BTreeMap<BareJid, Noting> {
-        // In time or before it, the moment is over.
+        // The timeout and an early flush both end the wait.
         drop(tokio::time::timeout(MOMENT, self.hurry.notified()).await);
         std::mem::take(&mut *self.accounts.lock())
     }
@@ -60,7 +60,7 @@ impl Gathered {
 // === impl StoreJobs ===
 
 impl StoreJobs {
-    /// Has the log note what clients have.
+    /// Persists confirmed rows, in a batch on a single node.
     pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut Todos) {
         if self.is_clustered {
             return self.note(slot, rows, false);
@@ -90,7 +90,7 @@ impl StoreJobs {
         }
     }
 
-    /// Has the log note what clients of one account have, at once.
+    /// Persists the confirmed rows of one account immediately.
     fn note(&self, slot: &mut Slot, rows: Vec<RowId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, noting) = (
@@ -113,7 +113,7 @@ impl LocalHomes {
         }
     }
 
-    /// The log has noted what clients have, at the second attempt, or has not.
+    /// Handles a confirmation write that failed, or that succeeded on retry.
     pub(super) fn noted(&mut self, noted: Noted) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
@@ -125,7 +125,7 @@ impl LocalHomes {
         self.unnoted.insert(noted.account);
     }
 
-    /// Asks the log once more to note what it could not.
+    /// Retries the confirmations that could not be persisted.
     pub(super) fn confirm_again(&mut self) {
         for account in std::mem::take(&mut self.unnoted) {
             let Some(slot) = self.slots.of(&account) else {
@@ -135,7 +135,7 @@ impl LocalHomes {
             if rows.is_empty() {
                 continue;
             }
-            // Not while it is at it, nor while it reads: what it noted in between would be handed over again.
+            // Not during another write or a read: rows persisted in between would be delivered again.
             if !slot.home.scheduler.is_busy() && !slot.confirms() {
                 self.store.note(slot, rows, true);
             }
@@ -155,7 +155,8 @@ impl Noting {
         }
     }
 
-    /// Has the log note it. The account hears of it when that fails, or works at last, before anybody reads what it is owed.
+    /// Writes the confirmations. Reports a first failure or a successful retry to the account before any read of owed
+    /// rows.
     async fn note<T: Future<Output = ()>>(
         self,
         account: BareJid,
@@ -164,7 +165,7 @@ impl Noting {
     ) {
         let noted = log.confirm(&account, self.rows.clone()).await;
         if let Err(error) = &noted {
-            tracing::warn!(%account, %error, "what clients have could not be noted");
+            tracing::warn!(%account, %error, "cannot persist delivery confirmations in the message log; will retry");
         }
         let is_noted = noted.is_ok();
         if is_noted == self.again {

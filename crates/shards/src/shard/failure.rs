@@ -1,5 +1,5 @@
-//! A mistake in the state machine of an account: it costs that account its sessions, and nobody else
-//! anything. Whoever had presence of the sessions is told that they are gone.
+//! Recovers from a panic in an account's state machine. Only that account's sessions end, and their contacts get
+//! unavailable presence.
 
 use rookery_accounts::{Account, Cause, Effect, Effects, Input, PendingSteps, Write};
 use rookery_delivery::{Close, Permit, SessionId};
@@ -10,9 +10,8 @@ use super::slots::SlotIndex;
 use crate::metrics::{Actor, Fault};
 
 impl LocalHomes {
-    /// The account failed on an input. What it has in memory is not to be trusted any more: its sessions
-    /// are closed, and everything is read again from the store for what waits and what comes next.
-    /// `input` and the steps that had not yet reached the store are refused.
+    /// Resets an account that panicked: closes its sessions and reloads it from the store. Refuses `input` and the
+    /// steps that had not reached the store.
     pub(super) fn broken(
         &mut self,
         place: SlotIndex,
@@ -39,7 +38,7 @@ impl LocalHomes {
                 .waiting
                 .push_front((Input::Fallen(fallen), Cause::default()));
         }
-        tracing::error!(%account, sessions = sessions.len(), "an account failed; its sessions end");
+        tracing::error!(%account, sessions = sessions.len(), "account state machine panicked; closing its sessions");
         self.end_sessions(account, sessions, binding);
         for (step, cause) in steps {
             let failed =
@@ -68,7 +67,7 @@ impl LocalHomes {
             self.perform(account, Effect::Close(*session, Close::Internal), None);
             self.perform(account, Effect::Forget(*session), None);
         }
-        // One that has its resource may not know it yet.
+        // A bound session may not have received its bind result yet.
         for session in sessions.into_iter().chain(binding) {
             let error = StanzaError::new(Condition::InternalServerError);
             self.perform(account, Effect::Bound(session, Err(Box::new(error))), None);

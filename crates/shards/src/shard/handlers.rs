@@ -1,4 +1,4 @@
-//! The mailbox of a shard.
+//! The actor message handlers of a shard.
 
 use std::time::Duration;
 
@@ -22,12 +22,12 @@ use crate::metrics::Mailbox;
 /// How soon a hop to a shard whose mailbox was full is tried again.
 const RETRY: Duration = Duration::from_millis(5);
 
-/// Messages that are handled at least before the rest of the thread has its turn. Sessions then pass on what
-/// came of them, and it does not pile up.
+/// Minimum messages that a shard handles before it yields. Sessions then write out the results, so that these do not
+/// pile up.
 const TURN: usize = 64;
 
-/// Messages that are handled in one turn when so many wait: in each pass a part of them all, so that those
-/// who send cannot be faster for long, and wait for their credit before the mailbox is full.
+/// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
+/// the mailbox fills.
 fn turn(waiting: i64) -> usize {
     usize::try_from(waiting / 4).map_or(TURN, |part| part.max(TURN))
 }
@@ -45,13 +45,13 @@ impl Actor for HomeShard {
 }
 
 impl HomeShard {
-    /// Takes one message out of the mailbox and handles it to its end.
+    /// Counts a message as dequeued, and handles it.
     pub(super) fn take(&mut self, context: &mut Context<Self>, work: impl FnOnce(&mut Self)) {
         self.local.metrics.waiting.of(Mailbox::Shard).add(-1);
         self.handle_with(context, work);
     }
 
-    /// Does something to its end.
+    /// Runs `work` and all its follow-up work.
     pub(super) fn handle_with(
         &mut self,
         context: &mut Context<Self>,
@@ -69,8 +69,7 @@ impl HomeShard {
         self.give_turn(context);
     }
 
-    /// Lets the rest of the thread have its turn when there were many messages: a mailbox is emptied in one
-    /// go otherwise.
+    /// Yields to the thread's other actors after many messages. Otherwise actix drains the mailbox in one go.
     fn give_turn(&mut self, context: &mut Context<Self>) {
         self.handled += 1;
         if self.handled >= turn(self.local.metrics.waiting.of(Mailbox::Shard).get()) {
@@ -79,7 +78,7 @@ impl HomeShard {
         }
     }
 
-    /// Sees to it that hops which a full mailbox refused are tried again.
+    /// Sets the retry timer if stanzas wait for another shard or node.
     fn try_again(&mut self, context: &mut Context<Self>) {
         let is_waiting = || self.local.remote.as_ref().is_some_and(|it| it.is_waiting());
         if self.has_timer || !(self.local.dispatcher.is_waiting || is_waiting()) {
@@ -392,7 +391,7 @@ impl Handler<CountSessions> for HomeShard {
         if self.local.remote.is_none() {
             return self.local.sessions.ports.len();
         }
-        // Each is counted where it lives.
+        // A session is counted on its own node.
         let ports = self.local.sessions.ports.values();
         ports.filter(|port| port.far.is_none()).count()
     }
@@ -421,7 +420,7 @@ impl Handler<WaitsForNodes> for HomeShard {
     }
 }
 
-/// A resource that nobody can guess: 128 random bits (RFC 6120 §7.5, §7.6).
+/// An unguessable resource: 128 random bits (RFC 6120 §7.5, §7.6).
 fn random_resource() -> Option<String> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).ok()?;

@@ -1,4 +1,4 @@
-//! Reading the data of an account, and what becomes of what waits for it when they cannot be read.
+//! Handles the result of loading an account from the store.
 
 use rookery_accounts::{Context, Input, PendingSteps};
 use rookery_stanza::BareJid;
@@ -10,7 +10,7 @@ use super::message::Loaded;
 use super::slots::SlotIndex;
 
 impl LocalHomes {
-    /// The store has an account's data, or has not.
+    /// Continues with a loaded account, or handles the failure.
     pub(super) fn loaded(&mut self, loaded: Loaded) {
         let Loaded { account, state } = loaded;
         let Some(place) = self.slots.find(&account) else {
@@ -40,14 +40,14 @@ impl LocalHomes {
                 self.work(place, None, PendingSteps::new());
             }
             Err(error) => {
-                tracing::warn!(%account, %error, "an account's data could not be read");
+                tracing::warn!(%account, %error, "cannot load an account from the store");
                 self.load_failed(&account, place);
             }
         }
     }
 
-    /// Refuses what waits. What cannot be refused is handled with what is known; the store is asked again
-    /// with the next input.
+    /// Refuses the queued inputs, and handles the unrefusable ones with the state in memory. The next input retries
+    /// the load.
     fn load_failed(&mut self, account: &BareJid, place: SlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -59,7 +59,7 @@ impl LocalHomes {
             is_only_home: self.remote.is_none(),
         };
         if slot.is_leaving() {
-            // What waits is for the next home.
+            // The next home handles the queue.
             return;
         }
         if self.remote.is_some() && !slot.home.account.is_loaded() {

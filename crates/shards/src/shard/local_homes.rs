@@ -21,7 +21,7 @@ use super::tasks::Tasks;
 use crate::homes::Shards;
 use crate::metrics::Metrics;
 
-/// The accounts of one shard whose home is this node, with what they work with.
+/// The accounts of one shard whose home is on this node, with their dependencies.
 pub(super) struct LocalHomes {
     pub(super) rules: Arc<Rules>,
     pub(super) shards: Arc<Shards>,
@@ -33,21 +33,21 @@ pub(super) struct LocalHomes {
     pub(super) dispatcher: Dispatcher,
     pub(super) store: StoreJobs,
     pub(super) revoked: Revoked,
-    /// Accounts whose sessions end when everything in hand has been handed over.
+    /// Accounts whose sessions are closed once all pending deliveries are sent.
     pub(super) ending: Vec<(BareJid, Close)>,
-    /// Accounts of which the log could not note what clients have.
+    /// Accounts with confirmations that could not be persisted.
     pub(super) unnoted: BTreeSet<BareJid>,
-    /// Accounts that could not be read, and for which something waits.
+    /// Accounts that failed to load and have queued inputs.
     pub(super) unread: BTreeSet<BareJid>,
-    /// Wall time of the message in hand, in unix milliseconds.
+    /// Wall time of the current message, in unix milliseconds.
     pub(super) now: u64,
-    /// An empty step, whose memory is used again.
+    /// An empty step, kept to reuse its allocation.
     pub(super) scratch: Step,
-    /// What is known of other nodes, if there are any.
+    /// The cluster state; `None` on a single node.
     pub(super) remote: Option<Box<Remote>>,
 }
 
-/// Makes numbers that nobody else has.
+/// Generates random, practically unique numbers.
 #[derive(Debug, Default)]
 pub(super) struct Numbers {
     hasher: RandomState,

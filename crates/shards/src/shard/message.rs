@@ -1,4 +1,4 @@
-//! What a shard is told.
+//! The actor messages of a shard.
 
 use actix::Message;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub(crate) struct Unbind {
     pub(crate) undelivered: Vec<Delivery>,
 }
 
-/// A session has lost its connection, or was handed something while it has none.
+/// A session has lost its connection, or has received messages while detached.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Detached {
@@ -52,7 +52,7 @@ pub(crate) struct Detached {
 #[rtype(result = "()")]
 pub(crate) struct Connected(pub(crate) SessionKey, pub(crate) ClientState);
 
-/// A client has these rows.
+/// A client has confirmed these rows.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Confirmed {
@@ -60,13 +60,13 @@ pub(crate) struct Confirmed {
     pub(crate) rows: Vec<RowId>,
 }
 
-/// The log was asked to note that clients have these rows.
+/// The result of persisting the confirmation of these rows.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Noted {
     pub(super) account: BareJid,
     pub(super) rows: Vec<RowId>,
-    /// Whether it has.
+    /// Whether the write succeeded.
     pub(super) is_noted: bool,
 }
 
@@ -75,12 +75,12 @@ pub(super) struct Noted {
 #[rtype(result = "()")]
 pub(crate) struct Hop(pub(crate) Vec<Routed>);
 
-/// Which session has a full JID here.
+/// Looks up the session that is bound to a full JID.
 #[derive(Debug, Message)]
 #[rtype(result = "Option<SessionId>")]
 pub(crate) struct SessionAt(pub(crate) Jid);
 
-/// The store's answer about an account that was not in memory: its data, the end of its log, and how many bytes it is owed.
+/// The result of loading an account: its data, the tail of its log and a summary of its owed rows.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Loaded {
@@ -88,17 +88,17 @@ pub(crate) struct Loaded {
     pub(super) state: Result<(Opening, Debt), StoreError>,
 }
 
-/// Jobs that the store has done, or has not.
+/// The results of finished store jobs.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Written(pub(super) Vec<Answered>);
 
-/// The store's answers to a job.
+/// The result of one store job.
 #[derive(Debug)]
 pub(super) struct Answered {
-    /// Whose it is.
+    /// The slot of the job's account.
     pub(super) place: SlotIndex,
-    /// Which job. Should another account have the place by now, it has none of this number.
+    /// The job's number. An account that has reused the slot has no job with this number.
     pub(super) number: u64,
     pub(super) answers: Answers,
 }
@@ -112,12 +112,12 @@ pub(crate) struct Replied {
     pub(crate) permit: Option<Permit>,
 }
 
-/// All sessions shall end.
+/// Closes all sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloseAll(pub(crate) Close);
 
-/// The sessions of an account shall end, and its data are to be read again.
+/// Closes the sessions of an account and reloads its data.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloseAccount(pub(crate) BareJid, pub(crate) Close);
@@ -135,7 +135,7 @@ pub(crate) struct FromNode {
 #[rtype(result = "()")]
 pub(crate) struct Suspend(pub(crate) SessionKey);
 
-/// A session of another node lives here from now on.
+/// A session has moved to this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Arrives {
@@ -143,18 +143,18 @@ pub(crate) struct Arrives {
     pub(crate) written: Bytes,
 }
 
-/// A session lives on another node from now on.
+/// A session has moved to another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Leaves(pub(crate) SessionKey);
 
-/// A session that was written down when this node stopped goes on.
+/// Restores a session that was saved when this node stopped.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Wake {
     pub(crate) session: SessionKey,
     pub(crate) written: Bytes,
-    /// What an earlier version has written down of it with its account.
+    /// Its state, if an earlier version saved that with the account.
     pub(crate) known: Option<Registration>,
 }
 
@@ -163,12 +163,12 @@ pub(crate) struct Wake {
 #[rtype(result = "()")]
 pub(crate) struct HomeMoved(pub(crate) BareJid);
 
-/// The nodes of the cluster are others now.
+/// The cluster membership has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct NodesChanged;
 
-/// A node is gone: what it has not settled of this shard's peer messages, in order.
+/// A node is down. Holds this shard's unsettled peer messages to it, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct NodeFell {
@@ -176,30 +176,30 @@ pub(crate) struct NodeFell {
     pub(crate) unsettled: Vec<Envelope>,
 }
 
-/// A session fell with its node. The home of its account is to know, wherever that is now.
+/// A session crashed with its node. The current home of its account must be informed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Departed(pub(crate) Jid);
 
-/// How many sessions are bound?
+/// Returns the number of bound sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "usize")]
 pub(crate) struct CountSessions;
 
-/// Does anything wait for other nodes?
+/// Returns whether anything is queued for other nodes.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct WaitsForNodes;
 
 impl Hop {
-    /// How many messages it is.
+    /// The number of `<message/>` stanzas in the batch.
     pub(crate) fn messages(&self) -> i64 {
         self.0.iter().map(Routed::messages).sum()
     }
 }
 
 impl Written {
-    /// One job.
+    /// The result of a single job.
     pub(super) fn one(place: SlotIndex, number: u64, answers: Answers) -> Self {
         Self(vec![Answered {
             place,

@@ -1,6 +1,7 @@
-//! The home of one arbiter's part of the accounts: the actor around their state machines.
+//! The shard: the actor that runs the account state machines of one arbiter.
 //!
-//! A message is handled to its end before anything leaves. Then each session and each other shard gets one batch. Calls go downwards:
+//! A message is handled completely before anything is sent. Then each session and each other shard gets one batch.
+//! Calls go downwards:
 //!
 //! * [`HomeShard`]: the mailbox, timers and metrics;
 //! * `NodeProtocol`: finds the home of an input, and moves homes between nodes;
@@ -9,7 +10,7 @@
 //!   * `Sessions`: the ports and batches of sessions;
 //!   * `Dispatcher`: routing to other accounts, shards and services;
 //!   * `StoreJobs`: reads and writes in the background;
-//!   * `Remote`: what is known of other nodes.
+//!   * `Remote`: the cluster state.
 
 mod absent;
 mod appends;
@@ -58,7 +59,7 @@ pub(crate) use message::{
 use remote::NodeProtocol;
 use todo::Todo;
 
-/// How often the shard looks after sessions that do not unbind, and idle accounts.
+/// How often the shard checks for sessions that do not unbind, and for idle accounts.
 const TICK: Duration = Duration::from_secs(1);
 
 /// How long an account without a session is kept in memory.
@@ -69,13 +70,13 @@ pub(crate) struct HomeShard {
     local: LocalHomes,
     /// A timer is set to retry what waits for another shard or node.
     has_timer: bool,
-    /// How many messages were handled since the rest of the thread had its turn.
+    /// Messages handled since the shard last yielded.
     handled: usize,
-    /// What the metrics say of this shard.
+    /// This shard's last contribution to the gauges.
     measured: Measured,
 }
 
-/// What a shard is made of.
+/// The dependencies of a shard.
 pub(crate) struct ShardParts {
     pub(crate) index: usize,
     pub(crate) rules: Arc<Rules>,
@@ -87,12 +88,12 @@ pub(crate) struct ShardParts {
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
 }
 
-/// What a shard has in memory.
+/// A sample of a shard's gauges.
 #[derive(Clone, Copy, Debug, Default)]
 struct Measured {
     accounts: usize,
     waiting: usize,
-    /// For one account.
+    /// The longest input queue of any account.
     most_waiting: usize,
     messages: i64,
 }
@@ -114,8 +115,8 @@ impl HomeShard {
         NodeProtocol { local }
     }
 
-    /// Lets sessions go that had their time to unbind, asks those again that shall end, and lets accounts go
-    /// that nobody needs.
+    /// Runs periodic maintenance: expires sessions that did not unbind, repeats close requests and unloads idle
+    /// accounts.
     fn tick(&mut self) {
         for (session, reason) in self.local.sessions.take_closing() {
             self.local.close(session, reason);
@@ -133,7 +134,7 @@ impl HomeShard {
         self.measure();
     }
 
-    /// Tells the metrics what has changed.
+    /// Updates the gauges.
     fn measure(&mut self) {
         let waiting = || {
             self.local
@@ -164,7 +165,7 @@ impl HomeShard {
             .add(now.messages - before.messages);
     }
 
-    /// How many messages lie here.
+    /// The number of messages in flight inside this shard.
     fn messages(&self) -> i64 {
         let slots: i64 = self
             .local
@@ -176,7 +177,7 @@ impl HomeShard {
         slots + self.local.dispatcher.messages() + posted
     }
 
-    /// Does everything that is to be done, and hands over what came of it.
+    /// Runs all follow-up work, and sends the resulting batches.
     fn finish(&mut self) {
         loop {
             while let Some(todo) = self.local.dispatcher.todo.pop_front() {
@@ -197,7 +198,7 @@ impl HomeShard {
             if let Some(remote) = &mut self.local.remote {
                 remote.send_back();
             }
-            // Whatever is still on its way to a session that is to end comes first.
+            // Finish pending deliveries before any session is closed.
             if !self.local.dispatcher.todo.is_empty() || !self.local.sessions.touched.is_empty() {
                 continue;
             }
@@ -224,7 +225,7 @@ impl HomeShard {
     }
 }
 
-/// Gives memory back that an earlier crowd needed.
+/// Shrinks a map that is less than a quarter full.
 fn give_back<K: Eq + Hash, V, S: BuildHasher>(map: &mut HashMap<K, V, S>) {
     if map.len() < map.capacity() / 4 {
         map.shrink_to(map.len() * 2);

@@ -1,4 +1,4 @@
-//! Carrying out what an account wants done.
+//! Performs the effects of an account.
 
 use rookery_accounts::{Effect, Input};
 use rookery_delivery::{
@@ -13,11 +13,11 @@ use super::todo::Todo;
 use crate::metrics::Outcome;
 
 impl LocalHomes {
-    /// Does one thing that `account` wants done.
+    /// Performs one effect of `account`.
     pub(super) fn perform(&mut self, account: &BareJid, effect: Effect, permit: Option<&Permit>) {
         match effect {
             Effect::Deliver(session, mut delivery) => {
-                // What was kept is not from just now.
+                // Delayed stanzas do not count towards delivery latency.
                 if !delivery.stanza.has(Delay::NAME, ns::DELAY) {
                     delivery.since = permit.map(Permit::since);
                 }
@@ -39,7 +39,7 @@ impl LocalHomes {
                         .deliver(account, session, reply.into(), permit, todo);
                 }
             }
-            // Not before what the account was told has been handed over.
+            // Deferred until the account's pending deliveries are sent.
             Effect::End(reason) => self.ending.push((account.clone(), reason)),
             Effect::Revoke => self.revoked.revoke(account, self.now),
             Effect::Expire(session) => self.sessions.expire(account, session, self.clock.now()),
@@ -86,13 +86,13 @@ impl LocalHomes {
         self.sessions.bound(account, session, bound, permit, todo);
     }
 
-    /// Asks a session to end, once it has what it was given before.
+    /// Flushes a session's batch, then asks it to close.
     pub(super) fn close(&mut self, session: SessionId, reason: Close) {
         self.hand_over_to(session);
         self.sessions.close(session, reason);
     }
 
-    /// A session goes to another node: it is handed its batch and its state, and then nothing more.
+    /// Suspends a session for a move: sends its batch and its state, and then nothing more.
     fn suspend(&mut self, account: &BareJid, session: SessionId, permit: Option<&Permit>) {
         self.hand_over_to(session);
         let slot = self.slots.of(account);
@@ -101,7 +101,7 @@ impl LocalHomes {
             .suspend(session, state.unwrap_or_default().0, permit);
     }
 
-    /// A session is no longer bound.
+    /// Removes a session that has unbound.
     fn forget(&mut self, account: &BareJid, id: SessionId, permit: Option<&Permit>) {
         let known = self.sessions.remove(id).map(|port| {
             if !port.outgoing.is_empty() {
@@ -130,7 +130,7 @@ impl LocalHomes {
         }
     }
 
-    /// The same, but returns the batch of a session that has gone to another node.
+    /// Sends a session its batch. Returns the batch if the session has moved to another node.
     pub(super) fn try_hand_over(&mut self, session: SessionId) -> Option<(BareJid, Vec<Delivery>)> {
         let (account, Refused { why, batch }, permit) = match self.sessions.hand_over(session) {
             Handed::Nothing => return None,
@@ -155,8 +155,7 @@ impl LocalHomes {
         None
     }
 
-    /// Asks all sessions of an account to end, those that wait for a resource too, and has its data read
-    /// again before they are used again.
+    /// Closes all sessions of an account, including those still binding, and marks its data for reloading.
     pub(super) fn close_account(&mut self, account: &BareJid, reason: Close) {
         self.revoked.revoke(account, self.now);
         let Some(slot) = self.slots.of(account) else {

@@ -1,7 +1,7 @@
-//! Answers that come with messages of their own: as fast as the client takes them, past everybody else.
+//! Streams query results to a session as fast as its client reads them.
 //!
-//! Results go from the task that makes them to the session, and hold up nothing of the account. The answer follows
-//! through the home, behind them. They take part of the room of the session's queue, and wait while that is taken.
+//! Results go directly from their task to the session, without blocking the account. The IQ answer follows through
+//! the home. Results use only part of the session's queue, and wait while that part is full.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,38 +17,38 @@ use tokio::time::{Instant, sleep};
 use super::message::Replied;
 use super::{LocalHomes, Todo};
 
-/// Bytes that may wait for a client when it is handed more: a page of chat messages, and far less than what
-/// ends its session.
+/// Maximum bytes that results may queue for a client: a page of chat messages, and far below the limit that closes
+/// its session.
 const MARK: usize = 128 * 1024;
 
-/// The same for one that has lost its connection: what it asked for before is settled, and it resumes its stream without
-/// waiting for that.
+/// The limit for a detached session. It is higher so that earlier queries settle, and resumption need not wait for
+/// them.
 const AWAY_MARK: usize = 512 * 1024;
 
-/// With so few bytes in the queue anything fits. A client with stream management (XEP-0198) is not asked whether it has
-/// less than that.
+/// Below this queue size any batch is sent, because a client with stream management (XEP-0198) is not asked to
+/// acknowledge less.
 const LITTLE: usize = 32 * 1024;
 
-/// Bytes that are handed over at once.
+/// Bytes in one batch of results.
 const BATCH: usize = 16 * 1024;
 
-/// When a client that has enough to read is looked at again: in the time that it takes for a batch at 100 Mbit/s, or, as
-/// long as it is slower, in twice the time that it was waited for before.
+/// The first delay before a full queue is checked again: the time of one batch at 100 Mbit/s. It doubles with each
+/// check.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The longest such time.
+/// The longest delay between checks.
 const LONG_PAUSE: Duration = Duration::from_millis(50);
 
-/// Queries of one session that may wait for their turn: more than a client has that asks about each of its contacts at once.
-/// Whoever has more does not read the answers.
+/// Maximum queued queries of one session: more than a client needs to query all its contacts at once. A client with
+/// more is not reading the answers.
 const QUERIES: usize = 64;
 
-/// How long a client may read nothing of what waits for it.
+/// How long a client's queue may make no progress before the query fails.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A session that takes results.
+/// Sends query results to one session.
 pub(super) struct Reader {
-    /// Its end is not held up.
+    /// Weak, so that a query does not keep the session alive.
     port: Weak<dyn SessionPort>,
 }
 
@@ -72,7 +72,7 @@ impl LocalHomes {
         let turn = port
             .results
             .get_or_insert_with(|| Arc::new(Semaphore::new(1)));
-        // Each that waits has a clone.
+        // Each queued query holds a clone.
         if Arc::strong_count(turn) > QUERIES {
             self.metrics.shared.exceeded(Limit::Tasks);
             let error = Condition::ResourceConstraint.into();
@@ -135,7 +135,7 @@ impl Reader {
                 (least, since) = (queued, Instant::now());
             } else if since.elapsed() >= PATIENCE {
                 let error = StanzaError::new(Condition::ResourceConstraint);
-                return Err(error.with_text("what was sent before is not read"));
+                return Err(error.with_text("the client is not reading earlier results"));
             }
             sleep(pause).await;
             pause = LONG_PAUSE.min(pause * 2);
@@ -166,7 +166,7 @@ impl Asker for Reader {
     }
 }
 
-/// Nobody misses a result that its session did not take.
+/// Wraps a result as a delivery that may be lost.
 fn copy(stanza: Stanza) -> Delivery {
     Delivery {
         stanza,
@@ -175,7 +175,7 @@ fn copy(stanza: Stanza) -> Delivery {
     }
 }
 
-/// Nobody reads what a session gets that has ended.
+/// The error for a query whose session has ended. No client receives it.
 fn gone() -> StanzaError {
     Condition::RecipientUnavailable.into()
 }

@@ -1,36 +1,36 @@
-//! Logins that count no more: since they began, their account was removed, or got another password.
+//! Revokes logins that began before their account was removed or its password changed.
 //!
-//! Sessions end with that. But whoever has logged in and has no resource yet has no session, and must not get one: the name may be
-//! somebody else's by now.
+//! Such a change closes existing sessions. A client that has authenticated but not bound has no session yet, and must
+//! not get one: the name may have a new owner.
 
 use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 
-/// How long it is remembered, in milliseconds: no connection takes so long until it has a resource.
+/// How long a revocation is remembered, in milliseconds. No connection takes longer to bind.
 const REMEMBERED: u64 = 5 * 60 * 1000;
-/// How far the clocks of two nodes may be apart, in milliseconds.
+/// The tolerated clock skew between nodes, in milliseconds.
 const APART: u64 = 250;
 
-/// Since when logins count, for accounts where that is not long ago; in unix milliseconds.
+/// The time of each account's recent revocation, in unix milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct Revoked(HashMap<BareJid, u64>);
 
 // === impl Revoked ===
 
 impl Revoked {
-    /// Logins of this account that have begun by now count no more.
+    /// Revokes the logins of this account that began before `now`.
     pub(super) fn revoke(&mut self, account: &BareJid, now: u64) {
         self.0.insert(account.clone(), now);
     }
 
-    /// Whether the login of a client that connected at this time counts no more.
+    /// Whether the login of a client that connected at this time is revoked.
     pub(super) fn includes(&self, account: &BareJid, connected: Option<u64>) -> bool {
         let since = self.0.get(account);
         since.is_some_and(|since| connected.is_some_and(|at| at.saturating_add(APART) < *since))
     }
 
-    /// Forgets what is long ago.
+    /// Drops expired revocations.
     pub(super) fn forget(&mut self, now: u64) {
         self.0
             .retain(|_, since| now < since.saturating_add(REMEMBERED));

@@ -8,22 +8,22 @@ use rookery_delivery::{InFlight, NodeId, Permit, SessionId};
 use rookery_stanza::BareJid;
 use tokio::sync::RwLock;
 
-/// What a home has to do with other nodes. There is none of it where there is one node.
+/// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     /// The epoch of a later home that has opened the log; 0 if none was seen.
     pub(super) fenced_by: u64,
-    /// Until all sessions of the account have registered.
+    /// Present until all sessions of the account have registered.
     pub(super) gathering: Option<Gathering>,
-    /// What the sessions that live here have sent.
+    /// Counts the stanzas in flight from local sessions.
     pub(super) sent: InFlight,
-    /// What is known of sessions has changed, and their nodes are to know.
+    /// Session state has changed and must be sent to the sessions' nodes.
     pub(super) is_changed: bool,
-    /// Of whoever has changed it.
+    /// The permits of the inputs that changed it.
     pub(super) changed: Vec<Permit>,
 }
 
-/// What a home that begins still waits for.
+/// The session registrations that a new home waits for.
 #[derive(Debug)]
 pub(super) struct Gathering {
     /// The nodes that have yet to register the sessions that live there.
@@ -40,10 +40,10 @@ pub(super) struct Slot {
     pub(super) home: Home,
     /// Since when it has done nothing, in unix milliseconds.
     pub(super) idle_since: u64,
-    /// It is looked at when those are let go that are idle.
+    /// Whether it is on the list that the idle sweep checks.
     pub(super) watched: bool,
-    /// Shared by confirmations that the log has not answered yet. Who reads what is owed waits for them, so
-    /// that nothing is handed over again that was confirmed.
+    /// Pending confirmation writes hold this lock. Reads of owed rows wait for it, so that no confirmed row is
+    /// delivered again.
     confirming: Option<Arc<RwLock<()>>>,
     shared: Option<Box<Shared>>,
 }
@@ -59,13 +59,13 @@ impl Slot {
         }
     }
 
-    /// Begins to handle what waits, as far as the store and other nodes allow.
+    /// Begins a turn, if the store allows. It admits no input while sessions are registering.
     pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<Turn> {
         let is_gathering = self.is_gathering();
         self.home.scheduler.begin(steps, is_gathering)
     }
 
-    /// What it has to do with other nodes.
+    /// Its cluster state, created on first use.
     pub(super) fn shared(&mut self) -> &mut Shared {
         self.shared.get_or_insert_default()
     }
@@ -101,42 +101,42 @@ impl Slot {
         self.may_begin() && !self.home.scheduler.is_opening()
     }
 
-    /// Whether nodes of sessions are to be told what is known of these.
+    /// Whether session state must be sent to the sessions' nodes.
     pub(super) fn has_changed(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.is_changed)
     }
 
-    /// Whether it can be let go: no session, nothing waits, the store does nothing for it.
+    /// Whether it can be unloaded: no session, no queued input and no pending store work.
     pub(super) fn is_idle(&self) -> bool {
         self.is_done() && !self.home.account.has_unnoted() && self.home.account.is_idle()
     }
 
-    /// Whether it may be let go since another node is the home: the store does nothing for it.
+    /// Whether it has no pending store work, and so can move to another node.
     pub(super) fn may_leave(&self) -> bool {
         !self.home.scheduler.is_busy() && !self.confirms()
     }
 
-    /// Whether nothing waits, and the store does nothing for it.
+    /// Whether it has no queued input and no pending store work.
     pub(super) fn is_done(&self) -> bool {
         !self.home.scheduler.is_busy() && self.home.waiting.is_empty() && !self.confirms()
     }
 
-    /// What confirmations share, and who reads what is owed waits for.
+    /// The lock that orders reads of owed rows after confirmation writes.
     pub(super) fn confirming(&mut self) -> Arc<RwLock<()>> {
         Arc::clone(self.confirming.get_or_insert_default())
     }
 
-    /// Whether a confirmation has not been answered.
+    /// Whether a confirmation write is pending.
     pub(super) fn confirms(&self) -> bool {
         let confirming = self.confirming.as_ref();
         confirming.is_some_and(|lock| lock.try_write().is_err())
     }
 
-    /// It has nothing to do, and gives memory back that it needed while it had.
+    /// Marks the home as idle, and frees spare memory.
     pub(super) fn rest(&mut self, now: u64) {
         self.idle_since = now;
         self.home.waiting.shrink();
-        // Whoever had it is done.
+        // Drop the lock if no task holds it.
         self.confirming.take_if(|lock| Arc::strong_count(lock) == 1);
     }
 }

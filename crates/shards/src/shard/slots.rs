@@ -1,4 +1,4 @@
-//! The accounts in memory: found by their address once for each input, and by their place from then on.
+//! The accounts in memory. Each input looks up its account by JID once, and by index from then on.
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -9,8 +9,7 @@ use rookery_stanza::BareJid;
 
 use super::slot::Slot;
 
-/// Where an account is. It is good as long as its input is handled: the place of one that was let go may be given
-/// to another.
+/// The index of an account's slot. Valid while one input is handled; the slot of an unloaded account may be reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotIndex(u32);
 
@@ -18,18 +17,18 @@ pub(super) struct SlotIndex(u32);
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     places: HashMap<BareJid, SlotIndex>,
-    /// Boxed, since places are spare.
+    /// Boxed, so that empty slots are small.
     list: Vec<Option<Box<Slot>>>,
     free: Vec<SlotIndex>,
-    /// Who was found last, and before that. A batch is mostly for one account, and a request goes to another and back.
+    /// The last two lookups. A batch is mostly for one account, and a request goes to another and back.
     last: [Option<SlotIndex>; 2],
-    /// Those that had something to do since the last [`sweep`](Self::sweep), wait for the store, or have no session.
-    /// Nothing lies with any other, and none can be let go: sessions that do nothing are not looked at.
+    /// Accounts that were active since the last [`sweep`](Self::sweep), wait for the store, or have no session. The
+    /// others hold no messages and cannot be unloaded, so sweeps skip them.
     watched: Vec<SlotIndex>,
 }
 
 impl Slots {
-    /// Where the account is.
+    /// Looks up the index of an account.
     pub(super) fn find(&mut self, account: &BareJid) -> Option<SlotIndex> {
         let is_it = |slot: &Slot| slot.home.account.jid() == account;
         for place in self.last.into_iter().flatten() {
@@ -44,12 +43,12 @@ impl Slots {
         found
     }
 
-    /// The account at a place.
+    /// The account at an index.
     pub(super) fn get(&self, place: SlotIndex) -> Option<&Slot> {
         self.list.get(place.0 as usize)?.as_deref()
     }
 
-    /// The account at a place.
+    /// The account at an index.
     pub(super) fn get_mut(&mut self, place: SlotIndex) -> Option<&mut Slot> {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
@@ -64,7 +63,7 @@ impl Slots {
         self.places.len()
     }
 
-    /// The accounts with which something may lie.
+    /// The accounts that may hold messages.
     pub(super) fn watched(&self) -> impl Iterator<Item = &Slot> {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
@@ -86,7 +85,7 @@ impl Slots {
         overdue
     }
 
-    /// The account has something to do.
+    /// Marks an account as active.
     pub(super) fn watch(&mut self, place: SlotIndex) {
         let slot = self.list.get_mut(place.0 as usize);
         if let Some(slot) = slot.and_then(Option::as_deref_mut)
@@ -96,7 +95,7 @@ impl Slots {
         }
     }
 
-    /// Lets accounts go that have been idle since before `since`.
+    /// Unloads the accounts that have been idle since before `since`.
     pub(super) fn sweep(&mut self, since: u64) {
         let mut watched = std::mem::take(&mut self.watched);
         watched.retain(|place| {
@@ -117,7 +116,7 @@ impl Slots {
         super::give_back(&mut self.places);
     }
 
-    /// Takes up an account that is not there.
+    /// Adds an account that is not in memory.
     pub(super) fn add(&mut self, slot: Slot) -> SlotIndex {
         let account = slot.home.account.jid().clone();
         let slot = Some(Box::new(slot));
@@ -132,11 +131,11 @@ impl Slots {
         place
     }
 
-    /// Lets an account go.
+    /// Unloads an account.
     pub(super) fn remove(&mut self, place: SlotIndex) {
         if let Some(slot) = self.list.get_mut(place.0 as usize).and_then(Option::take) {
             self.places.remove(slot.home.account.jid());
-            // One that is watched is free once that has been seen.
+            // The next sweep frees a watched slot.
             if !slot.watched {
                 self.free.push(place);
             }

@@ -19,10 +19,10 @@ use super::slots::SlotIndex;
 use super::tasks::Tasks;
 use super::todo::{Todo, Todos};
 
-/// How long the store may take. Whatever waits for it then goes back to its sender with an error.
+/// The timeout of a store job. When it expires, the stanzas that wait for the job bounce.
 pub(super) const STORE_TIME: Duration = Duration::from_secs(15);
 
-/// The store's side of one shard.
+/// Starts and batches the store jobs of one shard.
 pub(super) struct StoreJobs {
     pub(super) entities: Entities,
     pub(super) tasks: Tasks,
@@ -65,7 +65,7 @@ impl StoreJobs {
         let task = async move {
             let read = open_account(&entities, &asked, fence, features.data_kinds());
             let state = timeout(STORE_TIME, read).await;
-            let state = state.unwrap_or_else(|_| unavailable("it takes too long"));
+            let state = state.unwrap_or_else(|_| unavailable("timed out loading the account"));
             drop(span);
             let account = asked;
             shards.tell(index, Loaded { account, state }).await;

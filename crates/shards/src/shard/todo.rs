@@ -8,20 +8,21 @@ use rookery_stanza::BareJid;
 
 use super::message::{Loaded, Noted, Replied, Written};
 
-/// What is to be done next. What is rare is boxed: everything that is passed on is moved through here.
+/// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
+/// type.
 #[derive(Debug)]
 pub(super) enum Todo {
     /// Hand a stanza to accounts of this shard.
     Receive(Routed),
     /// Hand an input to an account.
     Input(BareJid, Input, Option<Permit>),
-    /// Route again what a session was not handed before it went to another node.
+    /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, Vec<Delivery>),
-    /// The store could not be asked.
+    /// A load could not be started.
     Loaded(Box<Loaded>),
-    /// The store could not be asked.
+    /// A write could not be started.
     Written(Written),
-    /// The store could not be asked.
+    /// A confirmation write could not be started.
     Noted(Box<Noted>),
     /// A feature has answered.
     Replied(Box<Replied>),

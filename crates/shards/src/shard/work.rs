@@ -1,4 +1,4 @@
-//! Handling the inputs of an account one after the other, with the store in between.
+//! Runs the inputs of an account in order, interleaved with its store jobs.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use super::slot::Slot;
 use super::slots::SlotIndex;
 use crate::metrics::{Outcome, Queue};
 
-/// How long a stanza may wait before the store is asked about it. It goes back then, too: a home settles whatever comes
-/// to it within half a minute.
+/// How long a stanza may be queued before it bounces. With the store's timeout, a home settles every stanza within 30
+/// seconds.
 const WAIT_TIME: Duration = Duration::from_secs(15);
 
-/// The same for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
+/// The queue timeout for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
 const FAILOVER_TIME: Duration = Duration::from_secs(25);
 
 impl LocalHomes {
-    /// Something happens to an account whose home is here.
+    /// Handles or queues an input for an account whose home is on this node.
     pub(super) fn enter(&mut self, account: &BareJid, input: Input, cause: Cause) {
         if let Input::Bind(bind) = &input
             && self.revoked.includes(account, bind.terms.connected)
@@ -74,14 +74,14 @@ impl LocalHomes {
         }
     }
 
-    /// Whether something is for sessions of an account that live on other nodes, and have yet to register with its home here.
+    /// Whether the input may concern remote sessions that have yet to register with a home here.
     fn concerns_elsewhere(&self, account: &BareJid, input: &Input) -> bool {
         let is_over = matches!(input, Input::Unbound { .. } | Input::Expired(_));
         let remote = self.remote.as_ref().filter(|_| !is_over);
         remote.is_some_and(|remote| remote.has_sessions(account))
     }
 
-    /// The home of an account begins here.
+    /// Creates the home of an account on this node.
     pub(super) fn open(&mut self, account: &BareJid) -> SlotIndex {
         let mut slot = Slot::new(account.clone(), self.numbers.next());
         if let Some(remote) = &mut self.remote {
@@ -93,7 +93,7 @@ impl LocalHomes {
         place
     }
 
-    /// Lets all idle accounts go when there are too many.
+    /// Unloads all idle accounts when there are too many.
     fn make_room(&mut self) {
         if self.slots.len()
             > self
@@ -106,7 +106,7 @@ impl LocalHomes {
         }
     }
 
-    /// Handles `first` and then what waits, as far as the store allows. `steps` wait for the store already.
+    /// Handles `first` and then the queue, as far as the store allows. `steps` already wait for the store.
     pub(super) fn work(
         &mut self,
         place: SlotIndex,
@@ -172,7 +172,7 @@ impl LocalHomes {
         }
     }
 
-    /// Goes on with an account, unless it waits for the store.
+    /// Continues with an account's queue, unless it waits for the store.
     pub(super) fn go_on_with(&mut self, account: &BareJid) {
         if let Some(place) = self.slots.find(account)
             && self
@@ -184,14 +184,14 @@ impl LocalHomes {
         }
     }
 
-    /// Does what a step says, which waits for nothing.
+    /// Performs the immediate effects of a step.
     fn perform_all(&mut self, account: &BareJid, step: &mut Step, cause: &Cause) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
         }
     }
 
-    /// An account has nothing to do.
+    /// Handles an account that has run out of work.
     fn rest(&mut self, place: SlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -205,14 +205,14 @@ impl LocalHomes {
         }
     }
 
-    /// The store has done jobs, or has not.
+    /// Handles the results of store jobs.
     pub(super) fn written(&mut self, written: Written) {
         for done in written.0 {
             self.answered(done);
         }
     }
 
-    /// The store has done a job of an account, or has not.
+    /// Handles the result of one store job.
     fn answered(&mut self, answered: Answered) {
         let Answered {
             place,
@@ -230,7 +230,7 @@ impl LocalHomes {
         }
     }
 
-    /// Goes on with the steps of a job that the store has done.
+    /// Continues the steps of a finished store job.
     fn go_on_after(&mut self, place: SlotIndex, done: Done) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
@@ -275,7 +275,7 @@ impl LocalHomes {
         else {
             return;
         };
-        // What was read before a node was declared dead may have waited for that node.
+        // Stanzas read before a node was declared dead may have waited for that node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
         let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIME > now + WAIT_TIME);
         let before = if has_failed_over { long_before } else { before };
@@ -295,7 +295,7 @@ impl LocalHomes {
         }
     }
 
-    /// Refuses an input with an error to whoever caused it.
+    /// Refuses an input with an error to its sender.
     pub(super) fn refuse(&mut self, input: Input, condition: Condition, permit: Option<&Permit>) {
         let error = || condition.into();
         match input {
@@ -324,7 +324,7 @@ impl LocalHomes {
                     .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
             }
             Input::Probed { from } => self.store.probed_in_vain(account, from, &self.rules),
-            // Its home may have fallen with another node: its resource is free for others all the same.
+            // Its home may have crashed with another node, but its resource must still be freed.
             Input::Unbound { session, .. } => {
                 self.perform(account, Effect::Forget(session.id), permit);
             }
@@ -333,7 +333,7 @@ impl LocalHomes {
     }
 }
 
-/// What a client says of itself may change what the node of its session is to know.
+/// Marks session state as changed if the input may change it, so that it is sent to the sessions' nodes.
 fn note_change(slot: &mut Slot, input: &Input, cause: &Cause) {
     let is_change = match input {
         Input::Sent { stanza, .. } => !matches!(stanza.kind, Kind::Message(_)),

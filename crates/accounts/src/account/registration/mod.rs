@@ -1,9 +1,10 @@
-//! Sessions that a new home of their account learns of from the nodes where they live.
+//! Registers existing sessions with a new home of their account.
 //!
-//! A home begins with what the store has. What no store has is known of each session: a home says it to the session's node
-//! whenever it changes ([`Account::state`]), and that node says it again to the next home. So nothing is lost with a home.
+//! A home starts from the store, which has no session state. So a home sends that state to the session's node
+//! whenever it changes ([`Account::state`]), and the node passes it to the next home. Losing a home thus loses no
+//! state.
 //!
-//! `record` is the format, with golden bytes; `session` is one session in it.
+//! `record` defines the format, with golden bytes; `session` converts a session to and from it.
 
 mod record;
 mod session;
@@ -18,7 +19,7 @@ use super::effect::{Effect, Step};
 use super::{Account, Context, Standing};
 use record::{AccountMessage, KeptMessage, SessionMessage};
 
-/// The sessions that earlier versions have written down with their account.
+/// Decodes the sessions that earlier versions saved in one record for the account.
 pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
     let AccountMessage { sessions, kept } = AccountMessage::from_record(known)?;
     let read = |mut message: SessionMessage| {
@@ -40,7 +41,7 @@ pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, St
 }
 
 impl Account {
-    /// What is known of a session and no store has, and the rows that its client has not confirmed.
+    /// The serialised state of a session, and the rows that its client has not confirmed.
     pub fn state(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
         let session = self.sessions.get(id)?;
         let mut message = session::write(session, &self.kept, self.pushes);
@@ -49,26 +50,26 @@ impl Account {
         Some((state.into(), session.unconfirmed.iter().collect()))
     }
 
-    /// Whether a session is about to go to another node, and takes nothing.
+    /// Whether a session is suspended for a move to another node.
     pub fn is_suspended(&self, id: SessionId) -> bool {
         self.sessions.get(id).is_some_and(|it| it.suspended)
     }
 
-    /// Whether any session is.
+    /// Whether any session is suspended.
     pub fn has_suspended(&self) -> bool {
         self.sessions.iter().any(|it| it.suspended)
     }
 
-    /// What waits for sessions to unbind, which take nothing more.
+    /// Takes the deliveries that are held for closing sessions.
     pub fn take_held(&mut self) -> Vec<(SessionId, Vec<Delivery>)> {
         let held = self.sessions.iter_mut().filter(|session| session.is_held());
         held.map(|session| (session.key.id, session.take_held()))
             .collect()
     }
 
-    /// Sessions register with this home. Those that it knows have been handed more by another one meanwhile.
+    /// Registers sessions with this home. A known session gets the rows that another home has delivered meanwhile.
     ///
-    /// What a filter needs and cannot be read ends the session that it is about: its client binds again.
+    /// If state that a filter needs cannot be read, the session is closed and its client binds again.
     pub(super) fn register(
         &mut self,
         sessions: Vec<Registration>,
@@ -112,14 +113,14 @@ impl Account {
         }
     }
 
-    /// Takes up a session. One that has no account any more, or of which too little is known, gets nothing and ends.
+    /// Adds a registered session. Closes it if the account is gone or its state is unreadable.
     fn take_up(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>, step: &mut Step) {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
             self.standing = Standing::Guest;
         }
         let (id, mut end) = (key.id, (!self.exists()).then_some(Close::NotAuthorized));
         if let Err(error) = self.read(key.clone(), state, cx) {
-            tracing::error!(session = %key.jid, %error, "what is known of a session cannot be read; it ends");
+            tracing::error!(session = %key.jid, %error, "closing a session: its state from the previous home cannot be decoded");
             if self.sessions.get(id).is_none() {
                 self.sessions.add(key);
             }
@@ -133,10 +134,10 @@ impl Account {
         }
     }
 
-    /// Reads a session, and then what features keep for it and for the account.
+    /// Restores a session, and then the feature state of the session and the account.
     fn read(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>) -> Result<(), StoreError> {
         if state.is_empty() {
-            // Its home fell before it said anything.
+            // Its home crashed before it sent any state.
             self.sessions.add(key);
             return Ok(());
         }

@@ -1,12 +1,12 @@
-//! The records, as protobuf. New fields do not raise their versions: an older server passes over them.
+//! The protobuf records of session state. New fields do not raise the version, because older servers skip them.
 
 use prost::Message;
 use rookery_extension::{FeatureState, WrittenDown};
 use rookery_stanza::RowId;
 use rookery_storage::record::{Record, RecordError};
 
-/// What earlier versions write down when a node stops that runs is_only_home: all sessions of an account in one record. Its other fields
-/// are found again in the store.
+/// All sessions of an account in one record, as earlier versions saved them when a single node stopped. The record's
+/// other fields are reloaded from the store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AccountMessage {
     /// In the order in which they were bound.
@@ -16,7 +16,7 @@ pub(super) struct AccountMessage {
     pub(super) kept: Vec<KeptMessage>,
 }
 
-/// What the home of an account knows of a session.
+/// The state that the home of an account keeps for a session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SessionMessage {
     /// Only in an [`AccountMessage`].
@@ -46,13 +46,13 @@ pub(super) struct SessionMessage {
     /// Only in an [`AccountMessage`].
     #[prost(message, repeated, tag = "14")]
     pub(super) unconfirmed: Vec<RowMessage>,
-    /// Nothing while it has all that came for it.
+    /// Absent unless the session is behind in the log.
     #[prost(message, optional, tag = "15")]
     pub(super) backlog: Option<BacklogMessage>,
-    /// Nobody looks at its client.
+    /// Its client is inactive (XEP-0352).
     #[prost(bool, tag = "16")]
     pub(super) inactive: bool,
-    /// What features keep for the account, and no store has.
+    /// The account's feature state that is not in the store.
     #[prost(message, repeated, tag = "17")]
     pub(super) of_account: Vec<KeptMessage>,
     /// How many roster pushes its account has made.
@@ -82,10 +82,10 @@ pub(super) struct QuestionMessage {
     pub(super) tag: String,
 }
 
-/// What is still to come to a session.
+/// The backlog of a session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct BacklogMessage {
-    /// Rows that came for it: those that no client has, and those that one has.
+    /// Rows routed to the session: `own` if no client has confirmed them, `had` if one has.
     #[prost(message, repeated, tag = "2")]
     pub(super) own: Vec<RowMessage>,
     #[prost(message, repeated, tag = "3")]
@@ -126,7 +126,7 @@ pub(super) struct KeptMessage {
 // === impl SessionMessage ===
 
 impl Record for SessionMessage {
-    const NAME: &'static str = "what the home of an account knows of a session";
+    const NAME: &'static str = "session state at the account's home";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
@@ -141,7 +141,7 @@ impl Record for SessionMessage {
 // === impl AccountMessage ===
 
 impl Record for AccountMessage {
-    const NAME: &'static str = "what the home of an account knows";
+    const NAME: &'static str = "account state at its home";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
@@ -173,7 +173,7 @@ impl From<RowMessage> for RowId {
 // === impl KeptMessage ===
 
 impl KeptMessage {
-    /// What no store has of it.
+    /// Serialises the feature state that is not in the store.
     pub(super) fn all(kept: &FeatureState) -> Vec<Self> {
         let written = kept.write_down().into_iter();
         let message = |it: WrittenDown| Self {
@@ -198,7 +198,7 @@ impl KeptMessage {
 mod tests {
     use super::*;
 
-    /// As earlier versions have written it: all fields, of which the session and the last are read.
+    /// A record from an earlier version with all fields, of which only the sessions and the feature state are read.
     const OF_AN_ACCOUNT: &[u8] =
         b"\x08\x01\x12\xfc\x01\x08\x01\x12\x9c\x01\x0a\x05a@b/c\x11\x02\0\0\0\0\0\0\0\x1a\x10\x03\
         \x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x20\x01*\x11\x0a\x0b<presence\

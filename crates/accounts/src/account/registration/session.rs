@@ -1,4 +1,4 @@
-//! A session in the record.
+//! Converts a session to and from its protobuf record.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ use crate::account::durable;
 use crate::account::session::Session;
 use crate::account::unlogged::Unlogged;
 
-/// What is known of a session and its client says no second time. `of_account` is what features keep for its account.
+/// Serialises the session state that its client will not send again. `of_account` is the account's feature state.
 pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -> SessionMessage {
     let dialogue = session.dialogue.as_deref();
     let questions = dialogue.iter().flat_map(|it| &it.questions);
@@ -54,7 +54,7 @@ pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -
     }
 }
 
-/// Reads a session. What features keep for it is still to be read.
+/// Restores a session, and returns it with its still serialised feature state.
 pub(super) fn read(
     key: SessionKey,
     message: SessionMessage,
@@ -106,7 +106,7 @@ fn write_loose((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessage {
     }
 }
 
-/// It reads the log from its beginning.
+/// Restores a backlog, which rereads the log from the start.
 fn read_backlog(message: BacklogMessage) -> Result<Backlog, RecordError> {
     let own = message.own.into_iter().map(|row| (row.into(), false));
     let had = message.had.into_iter().map(|row| (row.into(), true));
@@ -124,27 +124,27 @@ fn read_loose(message: UnloggedMessage) -> Result<(Option<RowId>, Stanza), Recor
 }
 
 pub(super) fn address(jid: &str) -> Result<Jid, RecordError> {
-    Jid::parse(jid).map_err(|_| RecordError::Field("an address in it cannot be read"))
+    Jid::parse(jid).map_err(|_| RecordError::Field("invalid JID"))
 }
 
 fn stanza(xml: Vec<u8>) -> Result<Stanza, RecordError> {
-    durable::read(xml).map_err(|_| RecordError::Field("a stanza in it cannot be read"))
+    durable::read(xml).map_err(|_| RecordError::Field("invalid stanza"))
 }
 
 fn priority(priority: i32) -> Result<i8, RecordError> {
-    i8::try_from(priority).map_err(|_| RecordError::Field("a priority in it is none"))
+    i8::try_from(priority).map_err(|_| RecordError::Field("presence priority out of range"))
 }
 
 fn client(client: Option<Vec<u8>>) -> Result<Option<ClientId>, RecordError> {
     let bytes = client.map(<[u8; 16]>::try_from).transpose();
-    let bytes = bytes.map_err(|_| RecordError::Field("a client in it has no id"))?;
+    let bytes = bytes.map_err(|_| RecordError::Field("invalid client id"))?;
     Ok(bytes.map(ClientId::new))
 }
 
 // === impl Session ===
 
 impl Session {
-    /// Features keep this for it, as they did.
+    /// Restores the session's feature state.
     pub(super) fn keep_again(&mut self, kept: FeatureState) {
         if !kept.is_empty() {
             self.dialogue().kept = kept;

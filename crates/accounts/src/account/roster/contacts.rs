@@ -1,4 +1,4 @@
-//! The contacts of a roster in memory, as small as they can be: an account that does nothing is mostly these.
+//! Compact in-memory storage of roster contacts, which dominate the memory of an idle account.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -6,24 +6,24 @@ use std::hash::{Hash, Hasher};
 use rookery_stanza::BareJid;
 use rookery_storage::{RosterItem, Subscription};
 
-/// Ends a text. XML has no such character (XML 1.0 §2.2), so no text has it.
+/// Terminates a string. XML does not allow this character (XML 1.0 §2.2), so no string contains it.
 const END: char = '\0';
 
 /// Contacts and requests, in the order of their addresses.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     entries: Vec<Entry>,
-    /// Of each contact the address, the name and the groups, each with its end, and one more end. No name is
-    /// an empty one (RFC 6121 §2.4.1), and no group is empty (§2.3.3).
+    /// For each contact: the JID, name and groups, each terminated, then one more terminator. A missing name is empty
+    /// (RFC 6121 §2.4.1), and groups are never empty (§2.3.3).
     texts: String,
-    /// The requests that wait for an answer, and whose they are.
+    /// Pending subscription requests, by sender.
     requests: BTreeMap<BareJid, Vec<u8>>,
 }
 
-/// What is known of a contact besides its texts.
+/// The fixed-size fields of a contact.
 #[derive(Debug)]
 struct Entry {
-    /// Where its texts begin.
+    /// The offset of its strings in `texts`.
     start: u32,
     subscription: Subscription,
     pending_out: bool,
@@ -59,7 +59,7 @@ impl Contacts {
         self.requests.values()
     }
 
-    /// Puts an item in the place of the one with its address, if any.
+    /// Inserts an item, or replaces the one with its JID.
     pub(super) fn put(&mut self, item: RosterItem) {
         self.remove(&item.jid);
         self.add(item);
@@ -80,7 +80,7 @@ impl Contacts {
         }
     }
 
-    /// Adds an item that is not there.
+    /// Inserts an item whose JID is not present.
     fn add(&mut self, item: RosterItem) {
         let (Ok(at) | Err(at)) = self.find(item.jid.as_str());
         let (start, texts) = (self.start(at), texts(&item));
@@ -107,13 +107,13 @@ impl Contacts {
         self.texts.shrink_to_fit();
     }
 
-    /// Where the contact of this address is, or would be.
+    /// The index of this JID, or the index at which to insert it.
     fn find(&self, jid: &str) -> Result<usize, usize> {
         self.entries
             .binary_search_by(|entry| self.view(entry).jid().cmp(jid))
     }
 
-    /// Where the texts of the contact at this place begin, or would begin.
+    /// The offset of the strings of the contact at this index, or the end.
     fn start(&self, at: usize) -> usize {
         let entry = self.entries.get(at);
         entry.map_or(self.texts.len(), Entry::start)
@@ -139,7 +139,7 @@ impl From<Vec<RosterItem>> for Contacts {
     }
 }
 
-/// The texts of an item as they are kept.
+/// Encodes the strings of an item.
 fn texts(item: &RosterItem) -> String {
     let name = item.name.as_deref().unwrap_or_default();
     let groups = item.groups.iter().map(String::as_str);
@@ -153,7 +153,7 @@ fn texts(item: &RosterItem) -> String {
     texts
 }
 
-/// A place among the texts; the limits on rosters keep them far below 4 GiB.
+/// Converts an offset into `texts`. The roster limits keep it far below 4 GiB.
 fn offset(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
@@ -209,7 +209,7 @@ impl<'a> Contact<'a> {
         self.labels().skip(1)
     }
 
-    /// Everything that clients see of it.
+    /// Hashes the fields that clients see.
     pub(super) fn hash(self, hasher: &mut impl Hasher) {
         let entry = self.entry;
         let subscription = match entry.subscription {

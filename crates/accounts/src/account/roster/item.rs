@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use crate::config::Config;
 
-/// What a roster set asks for (§2.1.5).
+/// A parsed roster set (§2.1.5).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
     /// Add or update a contact.
@@ -15,7 +15,7 @@ pub(super) enum Wanted {
     Remove(BareJid),
 }
 
-/// What a client says of a contact.
+/// A contact, as given in a roster set.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Contact {
     /// Its address.
@@ -26,7 +26,7 @@ pub(super) struct Contact {
     pub(super) groups: Vec<String>,
 }
 
-/// Reads a roster set, or says which rule of §2.3.3 it breaks.
+/// Parses a roster set, or returns the error for the rule of §2.3.3 that it breaks.
 pub(super) fn parse_set(query: &Element, config: &Config) -> Result<Wanted, StanzaError> {
     let mut items = query
         .children()
@@ -70,7 +70,7 @@ fn parse_groups(item: &Element, config: &Config) -> Result<Vec<String>, StanzaEr
             return Err(not_acceptable("the name of a group is too long"));
         }
         if groups.contains(&group) {
-            return Err(StanzaError::new(Condition::BadRequest).with_text("a group is there twice"));
+            return Err(StanzaError::new(Condition::BadRequest).with_text("duplicate group"));
         }
         if groups.len() >= config.roster_groups {
             return Err(not_acceptable("too many groups"));
@@ -100,7 +100,7 @@ pub(in crate::account) fn to_element(item: &RosterItem) -> Element {
     element
 }
 
-/// The `<item/>` that tells of a removal (§2.5.2).
+/// The `<item/>` that announces a removal (§2.5.2).
 pub(in crate::account) fn removal(jid: &BareJid) -> Element {
     Element::new("item", ns::ROSTER)
         .with_attribute("jid", jid.as_str().to_owned())

@@ -1,7 +1,7 @@
-//! The roster in memory (RFC 6121 §2): contacts, requests that wait, and what was removed.
+//! The roster in memory (RFC 6121 §2): contacts, pending requests and tombstones.
 //!
-//! Changes are prepared as a [`RosterUpdate`], made durable by somebody else, and only then applied, so
-//! that memory never runs ahead of the store.
+//! A change is prepared as a [`RosterUpdate`] and applied only after the store has made it durable, so memory never
+//! runs ahead of the store.
 
 mod contacts;
 pub(super) mod item;
@@ -28,7 +28,7 @@ pub(super) struct Roster {
     tombstones: Vec<Tombstone>,
 }
 
-/// Something that changed since a version (§2.6.3).
+/// A change since a given roster version (§2.6.3).
 enum Changed<'a> {
     Put(Contact<'a>),
     Removed(&'a Tombstone),
@@ -119,17 +119,17 @@ impl Roster {
         others.flat_map(Contact::labels).map(str::len).sum()
     }
 
-    /// Everybody who receives the account's presence.
+    /// The contacts that receive the account's presence.
     pub(super) fn subscribers(&self) -> impl Iterator<Item = Jid> {
         self.those(|contact| has_from(contact.subscription()))
     }
 
-    /// Everybody whose presence the account receives.
+    /// The contacts whose presence the account receives.
     pub(super) fn subscriptions(&self) -> impl Iterator<Item = Jid> {
         self.those(|contact| has_to(contact.subscription()))
     }
 
-    /// Everybody who was asked for a subscription and has not answered.
+    /// The contacts that have not answered the account's subscription request.
     pub(super) fn unanswered(&self) -> impl Iterator<Item = Jid> {
         self.those(Contact::is_pending_out)
     }
@@ -156,7 +156,7 @@ impl Roster {
         })
     }
 
-    /// The version that clients are told (§2.6).
+    /// The roster version that clients see (§2.6).
     fn version(&self) -> u64 {
         if version::is_unique(self.version) {
             return self.version;
@@ -164,7 +164,7 @@ impl Roster {
         version::of_contacts(&self.contacts)
     }
 
-    /// The update that puts `item` in its place. A change that clients can see gets this new version.
+    /// Prepares an update that stores `item`. A change that is visible to clients gets `version`.
     pub(super) fn put(
         &self,
         account: &BareJid,
@@ -209,7 +209,7 @@ impl Roster {
         }
     }
 
-    /// Makes an update that the store has made.
+    /// Applies an update that is durable.
     pub(super) fn apply(&mut self, update: RosterUpdate) {
         self.version = update.version;
         self.floor = update.floor;
@@ -235,8 +235,8 @@ impl Roster {
             .retain(|tombstone| tombstone.removed >= floor);
     }
 
-    /// What changed since the version that a client names, in order; `None` when that cannot be told, or
-    /// when the whole roster is not longer (§2.6.3).
+    /// The changes since a client's version, in order. `None` if they are unknown, or not shorter than the whole
+    /// roster (§2.6.3).
     fn since(&self, version: &str) -> Option<Vec<Changed<'_>>> {
         let version: u64 = version.parse().ok()?;
         if version == self.version() {
@@ -261,8 +261,7 @@ impl Roster {
         shorter.then_some(changes)
     }
 
-    /// Whether this is a version of this roster, as far as that is known: something was changed with it that was not changed
-    /// since.
+    /// Whether this roster is known to have had `version`, because an item or tombstone still carries it.
     fn had(&self, version: u64) -> bool {
         let mut contacts = self.all_listed();
         let mut removed = self.tombstones.iter();
@@ -324,7 +323,7 @@ pub(super) fn has_to(subscription: Subscription) -> bool {
     matches!(subscription, Subscription::To | Subscription::Both)
 }
 
-/// An item about which nothing is said yet.
+/// An empty, unlisted item.
 pub(super) fn blank(jid: BareJid) -> RosterItem {
     RosterItem {
         jid,

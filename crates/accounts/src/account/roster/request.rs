@@ -42,7 +42,7 @@ impl Account {
 
     /// §2.1.4, §2.2, §2.6.3.
     fn roster_get(&mut self, request: Stanza, query: &Element, out: &mut Effects) {
-        // §2.1.3. Other children are for those who know them, such as <annotate/> (XEP-0405).
+        // §2.1.3. Other children are extensions, such as <annotate/> (XEP-0405), and are ignored.
         if query.child("item", ns::ROSTER).is_some() {
             return out.bounce(request, Condition::BadRequest);
         }
@@ -128,7 +128,7 @@ impl Account {
         step.write(write);
     }
 
-    /// §2.5: the contact goes, and with it every subscription and request, in both directions.
+    /// Removes a contact, with all subscriptions and requests in both directions (§2.5).
     fn roster_remove(&mut self, request: Stanza, jid: &BareJid, cx: &Context<'_>, step: &mut Step) {
         let Some(item) = self.roster.listed(jid) else {
             return step.now().bounce(request, Condition::ItemNotFound); // §2.5.3
@@ -166,7 +166,7 @@ impl Account {
         }
     }
 
-    /// Tells all interested resources of a changed item (§2.1.6).
+    /// Pushes a changed item to all interested resources (§2.1.6).
     pub(in crate::account) fn push_item(
         &mut self,
         item: &RosterItem,
@@ -191,13 +191,13 @@ impl Account {
         }
     }
 
-    /// Gives a push, or a question, an id that no other one to the same clients has.
+    /// Gives a push or query an id that is unique for the account's clients.
     pub(in crate::account) fn push_id(&mut self, push: Stanza) -> Stanza {
         self.pushes += 1;
         push.with_id(format!("push-{}", self.pushes))
     }
 
-    /// Answers a request of one of the account's own sessions, in order with what else it is handed.
+    /// Answers a request of one of the account's own sessions, in order with its other deliveries.
     pub(in crate::account) fn respond(
         &mut self,
         request: &Stanza,

@@ -1,14 +1,14 @@
-//! Versions that no other roster has (RFC 6121 §2.6): neither that of an earlier account of the same name, nor one that went on
-//! after the backup was made from which this one comes.
+//! Unique roster versions (RFC 6121 §2.6). They match neither those of an earlier account with the same name, nor
+//! those issued after a backup that was later restored.
 //!
-//! A version has the time of its change and a number of the home that made it. It is odd and has at most 53 bits: some stores
-//! keep it as a floating-point number, and write one with many zeros at its end in another way.
+//! A version combines the time of the change with a number of the home. It is odd and has at most 53 bits, because
+//! some stores keep it as a floating-point number and format trailing zeros differently.
 
 use std::hash::{DefaultHasher, Hasher};
 
 use super::contacts::Contacts;
 
-/// All versions have this bit. Rookery counted from 1 once, for each account.
+/// Set in all current versions. Earlier releases counted from 1 for each account.
 const UNIQUE: u64 = 1 << 52;
 
 /// Bits of the number of the home.
@@ -26,7 +26,7 @@ pub(super) fn is_unique(version: u64) -> bool {
     version & UNIQUE != 0
 }
 
-/// The version of a roster that has none of its own yet: others have it only if they have the same contacts.
+/// The version of a roster without a unique one: a hash of its contacts.
 pub(super) fn of_contacts(contacts: &Contacts) -> u64 {
     let mut hasher = DefaultHasher::new();
     for contact in contacts.iter().filter(|contact| contact.is_listed()) {

@@ -1,4 +1,4 @@
-//! Presence subscriptions (RFC 6121 §3): the states and tables of Appendix A, and what follows from them.
+//! Presence subscriptions (RFC 6121 §3): the state tables of Appendix A and their effects.
 
 mod eviction;
 mod received;
@@ -37,7 +37,7 @@ impl Action {
     }
 }
 
-/// The item as it is in a new state; a request that no longer waits is dropped.
+/// Applies a new state to an item, and drops a request that is no longer pending.
 fn moved(item: RosterItem, state: State) -> RosterItem {
     RosterItem {
         subscription: state.subscription(),
@@ -47,8 +47,7 @@ fn moved(item: RosterItem, state: State) -> RosterItem {
     }
 }
 
-/// Whether clients see a difference between two versions of an item: it was changed in a way that makes a
-/// roster push (§2.6.3).
+/// Whether the change to an item is visible to clients, and so needs a roster push (§2.6.3).
 fn is_visible(before: Option<&RosterItem>, after: &RosterItem) -> bool {
     let visible = |item: &RosterItem| {
         item.listed

@@ -1,4 +1,4 @@
-//! What a contact does with a subscription (RFC 6121 §3.1.3, §3.1.6, §3.2.3, §3.3.3, §3.4.2).
+//! Handles subscription stanzas from contacts (RFC 6121 §3.1.3, §3.1.6, §3.2.3, §3.3.3, §3.4.2).
 
 use rookery_delivery::Limit;
 use rookery_stanza::{BareJid, Condition, PresenceType, Stanza};
@@ -12,11 +12,11 @@ use crate::account::roster::blank;
 use crate::account::{Account, Context};
 use crate::labels::Outcome;
 
-/// Bytes of a request that are kept; of a larger one only its addresses are (§3.1.3, security warning).
+/// Maximum size of a stored request. Of a larger one only the addresses are stored (§3.1.3, security warning).
 const REQUEST_BYTES: usize = 8 * 1024;
 
 impl Account {
-    /// Somebody sent presence that manages a subscription.
+    /// Handles an inbound subscription stanza.
     pub(in crate::account) fn subscription_received(
         &mut self,
         stanza: Stanza,
@@ -80,7 +80,8 @@ impl Account {
         step.write(write);
     }
 
-    /// Nothing changes; a request of somebody who is subscribed already is granted again (§3.1.3, rule 2).
+    /// Handles a stanza that changes no state. A request from an existing subscriber is approved again (§3.1.3, rule
+    /// 2).
     fn unchanged(
         &self,
         stanza: &Stanza,
@@ -99,7 +100,7 @@ impl Account {
         }
     }
 
-    /// A request that was approved before it came (§3.4.2).
+    /// Approves a pre-approved request (§3.4.2).
     fn approve(
         &mut self,
         before: Option<RosterItem>,
@@ -114,7 +115,7 @@ impl Account {
         step.write(write);
     }
 
-    /// A request of somebody whom the user has invited: it is approved, and the user asks in return (XEP-0379 §3.5).
+    /// Approves the request of a contact whom the user has invited, and subscribes in return (XEP-0379 §3.5).
     fn befriend(
         &mut self,
         before: Option<RosterItem>,
@@ -138,13 +139,13 @@ impl Account {
         step.write(write);
     }
 
-    /// Whether the user can have this contact in his roster.
+    /// Whether the contact is in the roster, or the roster has room for it.
     fn can_list(&self, before: Option<&RosterItem>, cx: &Context<'_>) -> bool {
         before.is_some_and(|item| item.listed)
             || self.roster.listed_count() < cx.rules.config.get().roster_items
     }
 
-    /// The user's item becomes this one, and the contact hears that it may see his presence.
+    /// Stores the approved item, then sends `subscribed` and the user's presence to the contact.
     fn approved(&mut self, item: RosterItem, stanza: &Stanza, cx: &Context<'_>) -> Write {
         let update = self
             .roster
@@ -159,7 +160,7 @@ impl Account {
         Write { then, ..write }
     }
 
-    /// The state changes: the user is told, then the roster is pushed, then the contact is answered.
+    /// Stores a state change, then delivers the stanza, pushes the roster item and answers the contact.
     fn change(
         &mut self,
         before: Option<&RosterItem>,
@@ -197,7 +198,7 @@ impl Account {
         Write { then, ..write }
     }
 
-    /// An answer that the server gives for the user.
+    /// Builds the server's reply on behalf of the user.
     fn reply(&self, kind: PresenceType, stanza: &Stanza, contact: &BareJid) -> Stanza {
         let mut reply = Stanza::presence(kind)
             .with_from(self.jid.to_jid())
@@ -207,7 +208,7 @@ impl Account {
     }
 }
 
-/// A request as it is kept: the complete stanza (§3.1.3, rule 4).
+/// Serialises a request for the store: the complete stanza (§3.1.3, rule 4).
 fn request(stanza: &Stanza) -> Vec<u8> {
     if stanza.size() <= REQUEST_BYTES {
         return durable::write(stanza);

@@ -1,8 +1,8 @@
-//! Contacts whose accounts are removed (XEP-0077 §3.2): whatever was between them and the account is over, requests and
-//! approvals included, so that whoever gets the name next is a stranger.
+//! Ends all subscriptions, requests and pre-approvals with a contact whose account was removed (XEP-0077 §3.2), so
+//! that the next owner of the name is a stranger.
 //!
-//! The account has a note of it ([`removal::REMOVED`]), which stays until its roster has changed. The home reads it with the
-//! account, or is told by a stanza of the host, which nobody else can send.
+//! The account keeps a record of the removal ([`removal::REMOVED`]) until its roster is updated. The home loads the
+//! record with the account, or is notified by a stanza from the host, which cannot be forged.
 
 use rookery_auth::Accounts;
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza, ns};
@@ -14,7 +14,7 @@ use crate::account::effect::{Change, Effect, Effects, Step, Write};
 use crate::account::roster::{has_from, has_to, removal};
 use crate::account::{Account, Context, Input};
 
-/// What the records of an account say of contacts whose accounts were removed.
+/// Builds the removal notices for the contacts that an account's records list as removed.
 pub(in crate::account) fn removed_contacts(account: &BareJid, records: &[Datum]) -> Vec<Input> {
     let notes = records
         .iter()
@@ -25,7 +25,7 @@ pub(in crate::account) fn removed_contacts(account: &BareJid, records: &[Datum])
         .collect()
 }
 
-/// What tells an account that the one of a contact is removed. An account is told of itself as well.
+/// Builds the stanza that notifies `to` of the removal of `contact`. An account is also notified of its own removal.
 pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
     let host = Jid::from_parts(None, contact.domain(), None).ok()?;
     let notice = Stanza::presence(PresenceType::Unsubscribed);
@@ -48,7 +48,7 @@ pub(in crate::account) fn removed_contact(stanza: &Stanza, cx: &Context<'_>) -> 
 }
 
 impl Account {
-    /// Takes a notice that the account of a contact is removed.
+    /// Handles the notice that a contact's account was removed.
     pub(in crate::account) fn contact_removed(
         &mut self,
         contact: &BareJid,
@@ -57,7 +57,7 @@ impl Account {
         step: &mut Step,
     ) {
         if *contact == self.jid {
-            // The notice had its data read again, which is all that it is for.
+            // The notice served only to reload the account.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(is_something) {
@@ -69,7 +69,7 @@ impl Account {
         }
     }
 
-    /// Ends everything between the account and a contact. When that is durable the notice is taken once more.
+    /// Ends all subscriptions with a contact. Once that is durable, the notice is handled again.
     fn lose(&mut self, before: &RosterItem, notice: Stanza, cx: &Context<'_>, step: &mut Step) {
         let after = RosterItem {
             subscription: Subscription::None,
@@ -102,7 +102,7 @@ impl Account {
         step.write(write);
     }
 
-    /// Nothing is left between the account and this contact, and the notes of it go.
+    /// Deletes the removal and pre-approval records of a contact.
     fn forget_removed(&self, contact: &BareJid, step: &mut Step) {
         let name = contact.to_string();
         let remove = |kind| DataWrite::Remove {
@@ -116,7 +116,7 @@ impl Account {
         })));
     }
 
-    /// Notes whom the account has approved ahead, or does no longer, so that he is found if he is removed.
+    /// Stores or deletes the record of a pre-approval, through which it is found if the contact is removed.
     pub(in crate::account) fn note_approval(
         &self,
         before: Option<&RosterItem>,
@@ -142,12 +142,12 @@ impl Account {
     }
 }
 
-/// Whether there is anything between the account and a contact.
+/// Whether there is any subscription, request or pre-approval with the contact.
 fn is_something(item: &RosterItem) -> bool {
     item.approved || State::of(Some(item)) != State::None
 }
 
-/// What a contact would have sent to end it.
+/// The presence types that the contact would send to end the subscriptions.
 fn ends(item: &RosterItem) -> impl Iterator<Item = PresenceType> {
     let gets = has_to(item.subscription) || item.pending_out;
     let gives = has_from(item.subscription) || item.pending_in.is_some();

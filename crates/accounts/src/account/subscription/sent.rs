@@ -1,4 +1,4 @@
-//! What the user does with a subscription (RFC 6121 §3.1.2, §3.1.5, §3.2.2, §3.3.2, §3.4.2).
+//! Handles subscription stanzas from the user (RFC 6121 §3.1.2, §3.1.5, §3.2.2, §3.3.2, §3.4.2).
 
 use rookery_delivery::Limit;
 use rookery_stanza::{BareJid, Condition, Jid, PresenceType, Stanza};
@@ -13,7 +13,7 @@ use crate::decide::{Destination, decide};
 use crate::labels::Outcome;
 
 impl Account {
-    /// A client sent presence that manages a subscription.
+    /// Handles an outbound subscription stanza.
     pub(in crate::account) fn subscription_sent(
         &mut self,
         stanza: Stanza,

@@ -3,25 +3,25 @@
 use super::Action;
 use super::state::State;
 
-/// What a stanza of the user does (A.2).
+/// The transition for a stanza from the user (A.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Sent {
-    /// Whether it goes on to the contact.
+    /// Whether the stanza is routed to the contact.
     pub(super) route: bool,
     /// The state afterwards.
     pub(super) state: State,
-    /// Whether it approves a request that is still to come (§3.4).
+    /// Whether it is a pre-approval (§3.4).
     pub(super) approves_ahead: bool,
 }
 
-/// What a stanza of the contact does (A.3).
+/// The transition for a stanza from the contact (A.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Received {
     /// Whether it is delivered to the user.
     pub(super) deliver: bool,
     /// The state afterwards.
     pub(super) state: State,
-    /// What the server answers for the user.
+    /// The server's automatic reply on behalf of the user.
     pub(super) reply: Option<Action>,
 }
 

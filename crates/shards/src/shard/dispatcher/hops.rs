@@ -10,10 +10,10 @@ use crate::metrics::{Lost, Mailbox, Outcome, Queue};
 use crate::shard::message::Hop;
 use crate::shard::todo::Todo;
 
-/// Parcels that wait for a shard whose mailbox is full.
+/// Maximum stanzas buffered for a shard whose mailbox is full.
 const WAITING_PARCELS: usize = 65_536;
 
-/// Parcels that there is room for in a batch at once.
+/// The initial capacity of a batch.
 const BATCH: usize = 8;
 
 impl Dispatcher {
@@ -22,7 +22,7 @@ impl Dispatcher {
         self.hops.iter().flatten().map(Routed::messages).sum()
     }
 
-    /// Whose credit `permit` is does not matter here: it is given back when the last clone is gone.
+    /// Queues stanzas for a shard, with a clone of `permit`.
     pub(super) fn enqueue(&mut self, content: Stanzas, home: usize, permit: Option<&Permit>) {
         let routed = Routed {
             content,
@@ -35,7 +35,7 @@ impl Dispatcher {
         }
     }
 
-    /// Adds a parcel for another shard.
+    /// Adds a routed stanza to the batch for another shard.
     fn add(&mut self, shard: usize, routed: Routed) {
         if self.hops.len() <= shard {
             self.hops.resize_with(shard + 1, Vec::new);
@@ -48,8 +48,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends every other shard its batch. When a mailbox is full, what can be answered with an error goes
-    /// back to its sender, and the rest waits.
+    /// Sends every other shard its batch. If a mailbox is full, answerable stanzas bounce and the rest is buffered.
     pub(in crate::shard) fn send_hops(&mut self) {
         let shards = Arc::clone(&self.tasks.shards);
         self.is_waiting = false;
@@ -92,13 +91,13 @@ impl Dispatcher {
             }
         }
         if let Some(hop) = self.hops.get_mut(index) {
-            // What was bounced to the same shard a moment ago comes after what waited.
+            // Bounces that were just queued for the same shard go after the buffered stanzas.
             waiting.append(hop);
             *hop = waiting;
         }
     }
 
-    /// What waits for another shard is beyond its limit.
+    /// Counts stanzas that are dropped because the buffer is full.
     pub(in crate::shard) fn drop_parcel(&self, content: &Stanzas) {
         self.metrics.shared.exceeded(Limit::Parcels);
         match content {

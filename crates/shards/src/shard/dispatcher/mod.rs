@@ -42,7 +42,7 @@ impl Dispatcher {
         }
     }
 
-    /// Does one thing that is not about a session of an account of this shard.
+    /// Performs an effect that concerns no session of this shard.
     pub(super) fn send(&mut self, effect: Effect, permit: Option<&Permit>) {
         match effect {
             Effect::Route(stanza) => self.route(stanza, None, permit),
@@ -57,7 +57,7 @@ impl Dispatcher {
             Effect::FanOut { stanza, to } => {
                 let name = match stanza.kind {
                     Kind::Presence(_) => "presence.fan_out",
-                    // Of nodes of the account (XEP-0163).
+                    // A PEP notification (XEP-0163).
                     Kind::Message(_) | Kind::Iq(_) => "pubsub.fan_out",
                 };
                 let traced = permit.and_then(|permit| permit.fan_out(name, || to.len()));
@@ -101,8 +101,8 @@ impl Dispatcher {
         }
     }
 
-    /// A stanza has left; how long it took into the store is measured, on the way to a client its session
-    /// does that.
+    /// Counts a settled stanza, and records the latency of an offline message. Sessions record that of delivered
+    /// ones.
     fn settle(&self, kind: Kind, outcome: Outcome, permit: Option<&Permit>) {
         self.metrics.settle(kind, outcome);
         if let (Kind::Message(_), Outcome::Offline, Some(permit)) = (kind, outcome, permit) {
@@ -125,7 +125,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends the same to several accounts, once to each of their homes.
+    /// Fans a stanza out to several accounts, once to each shard.
     pub(super) fn spread(
         &mut self,
         to: Vec<Jid>,
@@ -158,7 +158,7 @@ impl Dispatcher {
         }
     }
 
-    /// The stanza that returns another with an error, if it is one that may be answered so; counted.
+    /// Builds and counts the error reply to a stanza, if it may be answered with one.
     pub(super) fn error_reply(&self, stanza: &Stanza, error: &StanzaError) -> Option<Stanza> {
         let Some(reply) = stanza.error_reply(error) else {
             self.metrics.settle(stanza.kind, Outcome::Dropped);
@@ -172,7 +172,7 @@ impl Dispatcher {
         Some(reply)
     }
 
-    /// Answers a request when its answer is known; nothing else waits for it.
+    /// Answers a request when its future resolves, without blocking the account.
     fn later(
         &mut self,
         request: Stanza,
@@ -204,7 +204,7 @@ impl Dispatcher {
         }
     }
 
-    /// Hands a feature's answer on.
+    /// Routes a feature's answer.
     pub(super) fn replied(&mut self, replied: Replied) {
         let Replied {
             request,
@@ -218,7 +218,7 @@ impl Dispatcher {
         }
     }
 
-    /// A session fell with its node, and perhaps with the home that would have told its contacts: the next one does.
+    /// Reports a session that crashed with its node to the account's current home, which notifies the contacts.
     pub(super) fn departed(&mut self, session: Jid) {
         let account = session.bare();
         let gone = Stanza::presence(PresenceType::Unavailable);

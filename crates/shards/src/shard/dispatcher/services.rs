@@ -1,4 +1,4 @@
-//! The way to the components, for what the accounts of a shard send.
+//! Sends stanzas from a shard's accounts to services.
 
 use std::time::Instant;
 
@@ -23,7 +23,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns what components did not read in time.
+    /// Bounces the stanzas that services did not read in time.
     pub(in crate::shard) fn take_back(&mut self, before: Instant) {
         // One shard is enough.
         if self.tasks.index > 0 {
@@ -35,8 +35,7 @@ impl Dispatcher {
         }
     }
 
-    /// Hands to components what is for several of their addresses. A contact that is served by a component
-    /// is asked for its presence by a stanza (RFC 6121 §4.3.1).
+    /// Fans a stanza out to service addresses. Contacts there are probed with a real stanza (RFC 6121 §4.3.1).
     pub(super) fn hand_out_all(&mut self, content: Stanzas, permit: Option<&Permit>) {
         let (stanza, to) = match content {
             Stanzas::One(stanza, ingress) => return self.hand_out(stanza, ingress, permit),

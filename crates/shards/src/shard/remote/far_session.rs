@@ -1,4 +1,4 @@
-//! The way to a session that lives on another node, as the home of its account sees it.
+//! A home's handle to a session on another node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,21 +12,22 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::Clock;
 
-/// Bytes that may be on their way to one session, or wait there. Of more its node has heard nothing for long.
+/// Maximum bytes in transit to one session or queued there. More means that its node has been unresponsive for a long
+/// time.
 const BYTES: usize = 8 * 1024 * 1024;
 
-/// The way to a session that lives on another node.
+/// A handle to a session on another node.
 #[derive(Debug)]
 pub(in crate::shard) struct FarSession {
     nodes: Arc<dyn Nodes>,
     pub(super) node: NodeId,
     pub(super) key: SessionKey,
     clock: Clock,
-    /// What is on its way there.
+    /// Counts the deliveries in transit.
     sent: Arc<Credit>,
-    /// Bytes that wait there for its client, when it last said so.
+    /// Bytes queued there for its client, as last reported.
     waiting: AtomicUsize,
-    /// What that node was told of it last.
+    /// The state that was last sent to its node.
     state: Mutex<Bytes>,
 }
 
@@ -53,12 +54,12 @@ impl FarSession {
         })
     }
 
-    /// So many bytes wait there for its client.
+    /// Records the reported size of the session's queue.
     pub(super) fn reports(&self, bytes: usize) {
         self.waiting.store(bytes, Ordering::Relaxed);
     }
 
-    /// Hands over a batch, in order. `permits` are of those who sent what nobody else has.
+    /// Sends a batch, in order. `permits` belong to the deliveries that are not stored anywhere.
     pub(in crate::shard) fn hand_over(
         &self,
         batch: Vec<Delivery>,
@@ -76,7 +77,7 @@ impl FarSession {
         permits.push(self.sent.take(load, now));
         let posted = self.post(ToSession::Deliver(batch), Permit::of_all(permits));
         match posted.map_err(|envelope| envelope.message) {
-            // It is gone with its node, which is about to be said.
+            // Its node is down, which will be reported shortly.
             Err(PeerMessage::ToSession(_, ToSession::Deliver(batch))) => {
                 let why = Refusal::Gone;
                 Err(Refused { why, batch })
@@ -85,11 +86,11 @@ impl FarSession {
         }
     }
 
-    /// Tells it something.
+    /// Sends the session a message.
     pub(in crate::shard) fn tell(&self, told: ToSession, permit: Option<Permit>) {
         if self.post(told, permit).is_err() {
             // Its node is gone, and it has ended.
-            tracing::debug!(session = %self.key.jid, "nothing is posted to it any more");
+            tracing::debug!(session = %self.key.jid, "message for a remote session dropped: its node is down");
         }
     }
 
@@ -102,13 +103,13 @@ impl FarSession {
         self.nodes.post(self.node, envelope)
     }
 
-    /// Tells it that nothing more is handed to it.
+    /// Sends the session its state, and confirms that deliveries have stopped.
     pub(in crate::shard) fn suspend(&self, state: Bytes, permit: Option<Permit>) {
         self.tell_state(state, None);
         self.tell(ToSession::Suspended, permit);
     }
 
-    /// Tells its node what is known of it, if that has changed.
+    /// Sends the session's state to its node, if it has changed.
     pub(in crate::shard) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
         let mut told = self.state.lock();
         if *told != state {

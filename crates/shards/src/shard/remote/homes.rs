@@ -1,4 +1,4 @@
-//! The home of an account on another node, as a node sees it that writes to it.
+//! The sender's side of an account whose home is on another node.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +21,7 @@ pub(super) struct RemoteHome {
     pub(super) sessions: Vec<SessionId>,
     /// Those whose end was sent there and is not confirmed. If it comes back, the next home needs their state to announce it.
     pub(super) ended: Vec<Registration>,
-    /// What they have sent there.
+    /// Counts their stanzas in flight to that home.
     pub(super) sent: InFlight,
 }
 
@@ -37,12 +37,12 @@ impl RemoteHome {
         }
     }
 
-    /// How many messages wait here.
+    /// The number of messages in its outbox.
     pub(super) fn messages(&self) -> i64 {
         self.outbox.items().map(|(input, _)| input.messages()).sum()
     }
 
-    /// Whether it matters where it was.
+    /// Whether it has local sessions or unsettled messages, and so must be remembered.
     pub(super) fn is_needed(&self, nodes: &dyn Nodes) -> bool {
         !self.sessions.is_empty() || !self.outbox.is_idle(nodes.settled(self.outbox.owner()))
     }
@@ -51,7 +51,7 @@ impl RemoteHome {
 // === impl Remote ===
 
 impl Remote {
-    /// Where something from here goes, if a home on another node was written to before.
+    /// The destination of a local input, if this shard has sent to a remote home of the account before.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
         let home = self.homes.get(account)?;
         if home.outbox.is_moving() {
@@ -69,7 +69,7 @@ impl Remote {
         None
     }
 
-    /// Asks a node that is not the home of an account any more for what it has not begun.
+    /// Asks the former home of an account to return its unprocessed inputs.
     fn recall(&mut self, account: &BareJid) {
         let Some(home) = self.homes.get_mut(account) else {
             return;
@@ -78,13 +78,13 @@ impl Remote {
             return;
         }
         let recall = Envelope::from(PeerMessage::Recall(account.clone()));
-        // If that node is gone, everything comes back.
+        // If that node is down, all its unsettled messages are returned anyway.
         if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
         }
     }
 
-    /// Refuses what has waited too long for other nodes.
+    /// Removes the inputs that have waited too long for other nodes.
     pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<Waiting> {
         let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
         let moving = self.homes.iter_mut();
@@ -100,7 +100,7 @@ impl Remote {
 // === impl NodeProtocol ===
 
 impl NodeProtocol<'_> {
-    /// Something waits until it is known what comes back from the former home.
+    /// Holds an input until the former home has answered the recall.
     pub(super) fn wait(&mut self, account: &BareJid, input: Input, cause: Cause) {
         let config = self.local.rules.config.get();
         let (inputs, bytes) = (config.waiting_stanzas, config.waiting_bytes);
@@ -118,7 +118,7 @@ impl NodeProtocol<'_> {
         outbox.hold(input.size(), (input, cause));
     }
 
-    /// A node that is not the home of an account gives back what it has not begun.
+    /// Handles the unprocessed inputs that a former home has returned.
     pub(super) fn given_back(&mut self, from: NodeId, back: &Returned) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -163,8 +163,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Nothing more comes back from the former home of an account: all that waits goes to the next one, behind the sessions that
-    /// live here.
+    /// Ends a move: registers the local sessions with the new home, then sends it the outbox.
     fn go_on(&mut self, account: &BareJid) {
         let remote = self.local.remote.as_mut();
         let Some(home) = remote.and_then(|remote| remote.homes.remove(account)) else {
@@ -175,8 +174,7 @@ impl NodeProtocol<'_> {
         self.register_and_send(account, (home.sessions, ended), home.sent, waiting);
     }
 
-    /// The home of an account was somewhere else, or here: its sessions here register with the next one, and what waits follows
-    /// them.
+    /// Registers the local sessions with the account's new home, then sends it the queued inputs.
     pub(super) fn register_and_send(
         &mut self,
         account: &BareJid,
@@ -204,7 +202,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Lets sessions go on whose earlier stanzas have arrived.
+    /// Releases the held inputs of accounts whose stanzas through former homes have all settled.
     pub(super) fn catch_up(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -222,7 +220,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Counts what a session here sends by the present home of its account.
+    /// Counts a local session's stanzas as in flight to the current home of its account.
     pub(super) fn count_sent(
         &mut self,
         account: &BareJid,
@@ -239,7 +237,7 @@ impl NodeProtocol<'_> {
         })
     }
 
-    /// A node is gone. What it had not settled goes to the next homes, and they are told of the sessions here.
+    /// Handles a node going down: registers local sessions with the new homes, and resends the unsettled messages.
     pub(in crate::shard) fn fell(&mut self, node: NodeId, unsettled: Vec<Envelope>) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -257,7 +255,7 @@ impl NodeProtocol<'_> {
         let homes = self.local.remote.iter().flat_map(|remote| &remote.homes);
         let moved = homes.filter(|(_, home)| home.outbox.owner() == node);
         let mut moved: Vec<BareJid> = moved.map(|(account, _)| account.clone()).collect();
-        // The same order in each run, so that the simulation can play a history again.
+        // A fixed order keeps simulation runs reproducible.
         moved.sort_unstable();
         for account in moved {
             self.go_on(&account);

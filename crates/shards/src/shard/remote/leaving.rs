@@ -1,4 +1,4 @@
-//! Homes that leave this node: what they have not begun goes back to its senders.
+//! Closes homes that move to another node, and returns their unprocessed inputs to the senders.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ use super::NodeProtocol;
 use super::Remote;
 use crate::metrics::{HomeMove, Outcome};
 
-/// What a session was not handed any more, and who sent it: it is not settled before the next home has it.
+/// A session's unsent deliveries with their permits, which stay unsettled until the next home has them.
 type Late = (Vec<Delivery>, Vec<Permit>);
 
 // === impl Remote ===
@@ -29,7 +29,7 @@ impl Remote {
         }
     }
 
-    /// The nodes are others now: accounts without a session may belong elsewhere.
+    /// After a membership change, finds the accounts without sessions that now belong to another node.
     pub(in crate::shard) fn nodes_changed(&mut self, slots: &mut Slots) {
         let mut leaving = Vec::new();
         for slot in slots.watched() {
@@ -44,12 +44,12 @@ impl Remote {
         }
     }
 
-    /// Tells other nodes what they get back.
+    /// Sends the collected returns to other nodes.
     pub(in crate::shard) fn send_back(&mut self) {
         self.returns.post(&*self.nodes);
     }
 
-    /// A later home has opened the log of an account.
+    /// Marks a home as leaving, because a later home has opened the account's log.
     pub(in crate::shard) fn fenced(&mut self, slot: &mut Slot, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
@@ -121,7 +121,7 @@ impl Remote {
 // === impl NodeProtocol ===
 
 impl NodeProtocol<'_> {
-    /// A node wants back what has not begun of its peer messages about an account.
+    /// Handles a node's recall of its unprocessed messages for an account.
     pub(super) fn recalled(&mut self, account: &BareJid, cause: Cause) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -129,7 +129,8 @@ impl NodeProtocol<'_> {
         remote.see_whether_it_leaves(account, &mut self.local.slots);
         match self.local.slots.of(account) {
             None => remote.returns.answer_recall(account, cause.source),
-            // A home that gathers may wait for that node to register its sessions, which that node does after the answer.
+            // Answer at once: the home may be waiting for that node's registrations, which follow only after the
+            // answer.
             Some(slot) if slot.is_gathering() => {
                 remote.answer_recall(slot, cause.source, &mut self.local.sessions);
             }
@@ -137,7 +138,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// The home of an account has moved, as the routing table says.
+    /// Handles a routing table change that has moved the home of an account.
     pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
         if let Some(remote) = &mut self.local.remote {
             remote.see_whether_it_leaves(account, &mut self.local.slots);
@@ -146,7 +147,7 @@ impl NodeProtocol<'_> {
         self.look_after_leaving();
     }
 
-    /// Has those homes leave that have nothing under way any more.
+    /// Closes the leaving homes that have no work in progress.
     pub(super) fn look_after_leaving(&mut self) {
         let leaving = self
             .local
@@ -162,7 +163,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Whether an account is where it belongs now.
+    /// Closes a leaving home if possible. Returns whether it is done.
     fn leave(&mut self, account: &BareJid) -> bool {
         let there = self
             .local
@@ -181,7 +182,7 @@ impl NodeProtocol<'_> {
             if !slot.may_leave() || epoch < fenced_by {
                 return false;
             }
-            // It was elsewhere for a while, and begins here again.
+            // The home was elsewhere for a while, and must reopen here.
             self.part_with(account);
             return true;
         }
@@ -198,7 +199,7 @@ impl NodeProtocol<'_> {
         true
     }
 
-    /// Lets a home go: its sessions here register with the next one.
+    /// Closes a home, and registers its local sessions with the next one.
     fn part_with(&mut self, account: &BareJid) {
         let Some(place) = self.local.slots.find(account) else {
             return;
@@ -237,7 +238,7 @@ impl NodeProtocol<'_> {
             }
         }
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
-        // What sessions elsewhere were not handed any more is older than all that waited.
+        // Unsent deliveries to remote sessions are older than everything in the queue.
         let late = late.into_iter();
         let late = late.flat_map(|(batch, by)| self.sent_again(batch, Permit::of_all(by)));
         let mut own: VecDeque<Waiting> = late.collect();
@@ -253,7 +254,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A session that lives on another node, or does so by now: what it was not handed any more.
+    /// Removes the port of a session that is on another node, and returns its unsent deliveries.
     fn part_with_one_elsewhere(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> Late {
         let Some(port) = self.local.sessions.ports.get_mut(&id) else {
             return Late::default();
@@ -263,7 +264,7 @@ impl NodeProtocol<'_> {
             return (self.part_with_session(account, id), permits);
         }
         if let Some(far) = &port.far {
-            // Its node says this to the next home.
+            // Its node passes this state to the next home.
             far.tell_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
@@ -271,8 +272,8 @@ impl NodeProtocol<'_> {
         (rest, permits)
     }
 
-    /// Sessions that have registered and were not taken up yet do so again with the next home. Returns what those were not handed
-    /// any more that live elsewhere.
+    /// Carries queued registrations over to the next home. Returns the unsent deliveries of the remote sessions among
+    /// them.
     fn register_again(
         &mut self,
         account: &BareJid,

@@ -1,4 +1,4 @@
-//! Sessions that live here and have their homes elsewhere, and those that come here or leave.
+//! Local sessions whose homes are on other nodes, and sessions that move to or from this node.
 
 use rookery_accounts::{Cause, Home, Input, Waiting};
 use rookery_delivery::{
@@ -13,13 +13,13 @@ use super::homes::RemoteHome;
 use super::{Location, Remote};
 use crate::metrics::Stale;
 
-/// Bytes that wait for the client of a session before its home, elsewhere, hears of it.
+/// Bytes queued for a client at which its remote home is informed, for backpressure.
 const MUCH: usize = 64 * 1024;
 
 // === impl Remote ===
 
 impl Remote {
-    /// Notes a session here whose client reads slowly, if its home is elsewhere and has to know.
+    /// Starts to watch a local session with a long queue, if its home is remote.
     pub(in crate::shard) fn watch_crowd(&mut self, session: SessionId, sessions: &Sessions) {
         let port = sessions
             .ports
@@ -32,7 +32,7 @@ impl Remote {
         }
     }
 
-    /// A session lives here whose home is, or was of late, on that node.
+    /// Records a local session whose home is, or recently was, on `node`.
     fn lives_here(&mut self, session: &SessionKey, node: NodeId, sessions: &mut Sessions) {
         let Some(port) = sessions.ports.get_mut(&session.id) else {
             return;
@@ -57,7 +57,7 @@ impl Remote {
 // === impl NodeProtocol: sessions here, with their homes elsewhere ===
 
 impl NodeProtocol<'_> {
-    /// The home of an account, elsewhere, has something to say to a session that lives here.
+    /// Handles a message from a remote home to a local session.
     pub(super) fn told(&mut self, home: NodeId, key: &SessionKey, told: ToSession) {
         let account = key.jid.bare();
         match told {
@@ -118,7 +118,7 @@ impl NodeProtocol<'_> {
         self.part_with_session(account, session)
     }
 
-    /// A session that lives here and has its home elsewhere ends: what it was about to be handed.
+    /// Removes a local session whose home is remote, and returns its unsent deliveries.
     pub(super) fn part_with_session(
         &mut self,
         account: &BareJid,
@@ -143,14 +143,15 @@ impl NodeProtocol<'_> {
         port.outgoing
     }
 
-    /// What a session was not handed any more when it went to another node is sent to it there.
+    /// Reroutes the unsent deliveries of a session that has moved to another node.
     pub(in crate::shard) fn send_again(&mut self, account: &BareJid, batch: Vec<Delivery>) {
         for (input, cause) in self.sent_again(batch, None) {
             self.input_by(account, input, cause);
         }
     }
 
-    /// The next home finds rows in the log. Copies are in the archive, and nowhere else.
+    /// Turns unsent deliveries into inputs. Skips logged rows, which the next home finds, and carbons, which stay in
+    /// the archive.
     pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<Waiting> {
         let is_sent = |delivery: &Delivery| match delivery.custody {
             Custody::Session => true,
@@ -170,7 +171,7 @@ impl NodeProtocol<'_> {
         batch.into_iter().filter(is_sent).map(again).collect()
     }
 
-    /// A session that lived on another node lives here from now on.
+    /// Restores a session that has moved to this node.
     pub(in crate::shard) fn arrived(&mut self, key: SessionKey, written: &[u8]) {
         let local_sessions = self.local.shards.local_sessions.get();
         let arrived = local_sessions.and_then(|local_sessions| local_sessions.take(&key, written));
@@ -209,7 +210,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A session that was written down when this node stopped goes on here.
+    /// Restores a session that was saved when this node stopped.
     pub(in crate::shard) fn wake(
         &mut self,
         key: SessionKey,
@@ -235,10 +236,10 @@ impl NodeProtocol<'_> {
         self.register_arrived(key, arrived);
     }
 
-    /// A session that lived here lives on another node from now on.
+    /// Handles a local session having moved to another node.
     pub(in crate::shard) fn has_left(&mut self, session: &SessionKey) {
         let account = session.jid.bare();
-        // If its home is here, that keeps what comes for it until the other node registers it.
+        // A local home holds the session's stanzas until the other node registers it.
         let slot = self.local.slots.of(&account);
         let is_known = slot.is_some_and(|slot| {
             let Home {
@@ -257,8 +258,7 @@ impl NodeProtocol<'_> {
 // === impl NodeProtocol: clients that read slowly ===
 
 impl NodeProtocol<'_> {
-    /// Tells homes elsewhere how much waits for the clients of their sessions: once when it is much, and once when it is little
-    /// again.
+    /// Reports queue sizes to remote homes: once when a session's queue grows long, and once when it has drained.
     pub(super) fn report_crowds(&mut self) {
         let crowded = match &mut self.local.remote {
             Some(remote) if !remote.crowded.is_empty() => std::mem::take(&mut remote.crowded),
@@ -268,7 +268,7 @@ impl NodeProtocol<'_> {
             let Some(port) = self.local.sessions.ports.get(&session) else {
                 continue;
             };
-            // What is read by nobody for now does not hold up what is still to come.
+            // The queue of a detached session must not block further deliveries.
             let queued = if port.port.is_away() {
                 0
             } else {

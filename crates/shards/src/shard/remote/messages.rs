@@ -1,4 +1,4 @@
-//! Inputs of accounts as peer messages to their homes, and peer messages from other nodes as inputs.
+//! Converts account inputs to peer messages for remote homes, and back.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use crate::metrics::{Queue, SessionState};
 // === impl NodeProtocol: peer messages to other nodes ===
 
 impl NodeProtocol<'_> {
-    /// Has the home of an account on another node know what happens to it.
+    /// Sends an input to the account's home on another node.
     pub(super) fn send_away(
         &mut self,
         node: NodeId,
@@ -28,7 +28,7 @@ impl NodeProtocol<'_> {
         input: Input,
         permit: Option<Permit>,
     ) {
-        // For a home, the number of a session names it.
+        // The home needs only the session id, so the bare JID will do.
         let jid = account.to_jid();
         let by = |id: SessionId| SessionKey { jid, id };
         let (session, said) = match input {
@@ -85,15 +85,14 @@ impl NodeProtocol<'_> {
                 why,
                 batch,
             } => (by(session), FromSession::Refused(why, batch)),
-            // Those are for the home to see to.
+            // These inputs are local to a home.
             Input::Registered(_) | Input::Recall | Input::Expired(_) | Input::Fallen(_) => return,
         };
         let message = PeerMessage::FromSession(session, said);
         self.post(node, [account], message, permit);
     }
 
-    /// What a client has sent, with what it is recognised by: the home that it goes to may fall when it has done a part of what is
-    /// to be done, and it comes to the next one then.
+    /// Gives a client's message an id for deduplication, because it is resent if its home crashes while handling it.
     fn recognised(&mut self, mut sent: Sent) -> Sent {
         if let (Kind::Message(_), None, Some(remote)) =
             (sent.stanza.kind, sent.ingress, &mut self.local.remote)
@@ -148,7 +147,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A peer message was not taken: its node is gone, or too much waits for it.
+    /// Reroutes or refuses a peer message that was rejected because its node is down or its queue is full.
     fn not_posted(&mut self, node: NodeId, envelope: Envelope) {
         for (account, input, cause) in self.inputs_of(envelope) {
             if self.location(&account, Source::Here) != Location::There(node) {
@@ -210,19 +209,19 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// This node takes responsibility for the messages of a peer message.
+    /// Counts the `<message/>` stanzas in a peer message as accepted.
     fn take_up(&self, message: &PeerMessage) {
         if let Some((kind, count)) = stanzas(message) {
             (0..messages(kind) * count).for_each(|_| self.local.metrics.accept());
         }
     }
 
-    /// Takes stanzas for accounts of this shard. What goes to homes elsewhere travels once to each of their nodes.
+    /// Routes stanzas to accounts of this shard. A fan-out is sent once to each remote node.
     pub(in crate::shard) fn receive_by(&mut self, content: Stanzas, cause: Cause) {
         self.receive_some(content, cause, None);
     }
 
-    /// The same where these are only some of the recipients.
+    /// Like [`Self::receive_by`]. `items` has the original indices, if these are only some of the recipients.
     fn receive_some(&mut self, content: Stanzas, cause: Cause, items: Option<&[u32]>) {
         match content {
             Stanzas::One(stanza, ingress) => {
@@ -276,7 +275,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// What a client sent reaches the home of its account.
+    /// Routes a client's batch to the home of its account.
     pub(in crate::shard) fn submit(
         &mut self,
         session: SessionKey,
@@ -318,7 +317,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A session that lives elsewhere has something to say to its home.
+    /// Handles a message from a remote session to its home.
     fn said(&mut self, key: SessionKey, said: FromSession, cause: Cause) {
         let account = key.jid.bare();
         match &said {
@@ -346,9 +345,9 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A session that lives elsewhere waits for its resource.
+    /// Records the pending bind of a remote session.
     fn expect_binding(&mut self, key: &SessionKey, source: Source) {
-        // One that is bound asks again when a node has fallen, and is not answered twice.
+        // A bound session repeats its request after a node crash, and must not be answered twice.
         let is_known = self.local.sessions.binding.contains_key(&key.id)
             || self.local.sessions.ports.contains_key(&key.id);
         if let (Source::Node { node, .. }, false) = (source, is_known)
@@ -363,7 +362,7 @@ impl NodeProtocol<'_> {
     }
 }
 
-/// Of what kind the stanzas of a peer message are, and how many. What a client sent is taken up by its home.
+/// The kind and number of the routed stanzas in a peer message. A client's own stanzas are counted by its home.
 fn stanzas(message: &PeerMessage) -> Option<(Kind, i64)> {
     match message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _)) => Some((stanza.kind, 1)),

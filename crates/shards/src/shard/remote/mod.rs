@@ -1,18 +1,17 @@
 //! Accounts whose homes are on other nodes, and homes here whose accounts have sessions elsewhere.
 //!
-//! On each node everything about an account goes through one shard. If the home is on another node, the shard posts to it what
-//! the account's sessions here say and what anybody here sends to the account. With one node there is nothing of this.
+//! On each node, one shard handles all traffic of an account. If the home is on another node, the shard forwards the
+//! stanzas from and to the account there. A single node uses none of this.
 //!
-//! **A home that has moved** gives back what it has not begun. Whoever sent it waits for that, and posts it to the next home
-//! before anything later: so the order of what one node sends to one account never changes. `homes` does this for the sender,
-//! `leaving` for the home.
+//! **A home that has moved** returns its unprocessed inputs. The sender waits for them, and resends them to the next
+//! home ahead of newer ones, so the order from one node to one account never changes. `homes` is the sender's side,
+//! `leaving` the home's.
 //!
-//! **A home that begins** reads the store, and waits until each node where the account has sessions has registered them:
+//! **A new home** reads the store, and waits until all nodes have registered their sessions of the account:
 //! `registering`.
 //!
-//! `messages` turns inputs of accounts into peer messages and back, and `returned` those that come back. `sessions` is about
-//! sessions that live elsewhere, each by its `far_session`; `local_sessions` about those that live here and have their homes
-//! elsewhere.
+//! `messages` converts inputs to peer messages and back, and `returned` handles returned ones. `sessions` and
+//! `remote_session` cover remote sessions of local homes; `local_sessions` covers local sessions of remote homes.
 
 mod far_session;
 mod homes;
@@ -52,63 +51,63 @@ pub(super) struct NodeProtocol<'a> {
     pub(super) local: &'a mut LocalHomes,
 }
 
-/// What a shard knows of other nodes.
+/// A shard's state about other nodes.
 pub(super) struct Remote {
     nodes: Arc<dyn Nodes>,
     services: Services,
     clock: Clock,
     metrics: Metrics,
-    /// What messages are recognised by that clients here send to homes elsewhere.
+    /// Generates the deduplication ids of messages from local clients to remote homes.
     ingress: Ingress,
-    /// The homes on other nodes that were written to of late, or that have sessions here.
+    /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
-    /// What the sessions of an account send, until all has arrived that they sent by its former home.
+    /// Inputs of local sessions, held until their stanzas through the former home have settled.
     behind: BTreeMap<BareJid, Behind>,
     /// Homes here that leave, or may have to.
     leaving: BTreeSet<BareJid>,
     /// Homes here that wait until sessions have registered.
     gathering: BTreeSet<BareJid>,
-    /// What goes back to its senders at the end of the message in hand.
+    /// Inputs to return to their senders after the current message.
     pub(super) returns: Returns,
-    /// Accounts whose homes wait for the sessions here to register, also when there are none.
+    /// Accounts whose homes wait for this node's registration, even an empty one.
     asked: BTreeSet<BareJid>,
-    /// Nodes that are gone: what still comes from them is nothing to anybody.
+    /// Nodes that are down. Their late messages are ignored.
     fallen: BTreeSet<NodeId>,
     /// When the last of them was declared dead.
     pub(super) last_failover: Option<Instant>,
-    /// Sessions that homes here have let go, and where those live that do so elsewhere.
+    /// Unbound sessions whose resources are not freed yet.
     released: Vec<Released>,
-    /// Accounts whose sessions shall end when it is known where their homes are.
+    /// Accounts whose sessions must be closed once their homes are known.
     closing: Vec<(BareJid, Close)>,
-    /// Sessions whose homes are elsewhere and for whose clients much waits; whether their homes know.
+    /// Sessions with a long queue and a remote home, and whether that home was informed.
     crowded: Vec<(SessionId, bool)>,
 }
 
-/// What the sessions of an account have sent after its home moved. Their credit bounds it.
+/// Inputs that an account's sessions sent after its home moved. Bounded by their credit.
 #[derive(Debug, Default)]
 struct Behind {
-    /// What they sent by former homes.
+    /// Their stanzas in flight through former homes.
     former: Vec<InFlight>,
     waiting: Inputs,
 }
 
-/// Where something about an account goes.
+/// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Location {
     /// The home is here.
     Here,
-    /// The home is there.
+    /// The home is on this other node.
     There(NodeId),
-    /// Something earlier may come back, and goes first.
+    /// Hold the input, because earlier ones may still be returned.
     Waits,
-    /// It came from another node, and the home is elsewhere: that node sends it there.
+    /// Return the input to the node that sent it, because the home is elsewhere.
     Back,
 }
 
 // === impl Remote ===
 
 impl Remote {
-    /// `ingress` is a number that nobody else has.
+    /// Creates the state. `ingress` must be globally unique.
     pub(super) fn new(
         nodes: Arc<dyn Nodes>,
         services: Services,
@@ -149,7 +148,7 @@ impl Remote {
             return Location::Back;
         }
         let there = self.nodes.home(account);
-        // What was for a home that has moved goes to the next one with the rest, in order.
+        // A leaving home still queues inputs, so that all go to the next home in order.
         if slots.find(account).is_some() {
             if there.is_some() {
                 self.see_whether_it_leaves(account, slots);
@@ -168,7 +167,7 @@ impl Remote {
         !self.nodes.sessions(account).is_empty()
     }
 
-    /// Whether something is to be looked at soon.
+    /// Whether any work needs the retry timer.
     pub(super) fn is_waiting(&self) -> bool {
         !self.leaving.is_empty()
             || !self.gathering.is_empty()
@@ -182,7 +181,7 @@ impl Remote {
         self.is_waiting() || self.homes.values().any(|it| it.outbox.is_moving())
     }
 
-    /// How many messages lie here.
+    /// The number of messages that are held for other nodes.
     pub(super) fn messages(&self) -> i64 {
         let waiting = self.homes.values().map(RemoteHome::messages);
         let behind = self.behind.values().map(|it| it.waiting.messages());
@@ -198,7 +197,7 @@ impl Remote {
 // === impl NodeProtocol ===
 
 impl NodeProtocol<'_> {
-    /// An input of this node for an account, wherever its home is.
+    /// Routes a local input to the account's home, on any node.
     pub(super) fn input(&mut self, account: &BareJid, input: Input, permit: Option<Permit>) {
         if self.local.remote.is_none() {
             return self.local.enter(account, input, permit.into());
@@ -206,7 +205,7 @@ impl NodeProtocol<'_> {
         self.input_by(account, input, permit.into());
     }
 
-    /// Something happens to an account, wherever its home is.
+    /// Routes an input to the account's home, on any node.
     pub(super) fn input_by(&mut self, account: &BareJid, input: Input, cause: Cause) {
         if cause.source == Source::Here
             && input.is_of_session()
@@ -241,7 +240,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Once in a while, forgets what is over, and asks again for what has not worked.
+    /// Periodically drops unused remote homes, and retries failed work.
     pub(super) fn sweep_remote(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -250,7 +249,7 @@ impl NodeProtocol<'_> {
         remote.homes.retain(|_, home| home.is_needed(&*nodes));
         super::give_back(&mut remote.homes);
         let closing = std::mem::take(&mut remote.closing);
-        // What former homes could not have noted is to be tried again as well.
+        // Also retry the confirmations that former homes could not persist.
         let unnoted = self
             .local
             .slots
@@ -264,7 +263,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// The sessions of an account shall end, wherever its home is.
+    /// Closes the sessions of an account, through its home on any node.
     pub(super) fn close_by(&mut self, account: &BareJid, reason: Close, cause: Cause) {
         match self.location(account, cause.source) {
             Location::There(node) => {
@@ -287,7 +286,7 @@ impl NodeProtocol<'_> {
             {
                 self.local.close_account(account, reason);
             }
-            // Not all of them are known yet.
+            // Not all sessions are known yet.
             Location::Here | Location::Waits => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account.clone(), reason));
@@ -296,7 +295,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Looks after everything that waits for other nodes.
+    /// Advances all work that waits for other nodes.
     pub(super) fn look_after_remote(&mut self) {
         if self.local.remote.is_some() {
             self.look_after_leaving();

@@ -1,4 +1,4 @@
-//! A home that begins learns of the account's sessions from the nodes where they live.
+//! Registers an account's sessions, from all nodes, with its new home.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -27,7 +27,7 @@ impl Remote {
                 return false;
             };
             let there = self.nodes.sessions(account);
-            // A node that answers does not know of a session that is still on its way there.
+            // A node's answer omits a session that is still moving there.
             let mut moved = self.nodes.moved_sessions(account);
             moved.retain(|id| slot.home.waiting.find(|it| it.ends(*id)).is_none());
             let Some(gathering) = &mut slot.shared().gathering else {
@@ -52,7 +52,7 @@ impl Remote {
         complete
     }
 
-    /// A home begins here. It waits until the nodes of the account's sessions have registered them.
+    /// Makes a new home wait until all nodes have registered their sessions of the account.
     pub(in crate::shard) fn gather(&mut self, slot: &mut Slot, now: u64) {
         let account = &slot.home.account.jid().clone();
         if account.local().is_none() {
@@ -64,7 +64,7 @@ impl Remote {
         nodes.remove(&own);
         for node in &nodes {
             let ask = PeerMessage::AskToRegister(account.clone());
-            // If that node is gone, nobody waits for it.
+            // If that node is down, the home does not wait for it.
             drop(self.nodes.post(*node, ask.into()));
         }
         if self
@@ -90,7 +90,7 @@ impl Remote {
 // === impl NodeProtocol: the nodes of the sessions ===
 
 impl NodeProtocol<'_> {
-    /// The sessions of an account that live here register with its home. `waiting` follows them.
+    /// Registers the local sessions of an account with its home. The caller sends `waiting` afterwards.
     pub(super) fn register_own(
         &mut self,
         account: &BareJid,
@@ -134,14 +134,14 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// A new home of an account wants to know of the sessions here.
+    /// Handles a new home's request to register the local sessions.
     pub(super) fn asked_to_register(&mut self, account: &BareJid) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
         remote.asked.insert(account.clone());
         if self.local.slots.find(account).is_some() {
-            // It leaves first.
+            // The local home must leave first.
             return self.moved(account);
         }
         if self.location(account, Source::Here) == Location::Waits {
@@ -157,7 +157,7 @@ impl NodeProtocol<'_> {
 // === impl NodeProtocol: the home ===
 
 impl NodeProtocol<'_> {
-    /// A node registers the sessions of an account that live there.
+    /// Handles a node's registration of its sessions of an account.
     pub(super) fn register(
         &mut self,
         from: NodeId,
@@ -165,7 +165,7 @@ impl NodeProtocol<'_> {
         mut sessions: Vec<Registration>,
     ) {
         if let Some(remote) = &self.local.remote {
-            // One that has ended, or lives elsewhere by now, is nothing to that node.
+            // Ignore sessions that have ended or left that node.
             let there = remote.nodes.sessions(account);
             let is_there = |id| {
                 there
@@ -177,7 +177,7 @@ impl NodeProtocol<'_> {
         let is_elsewhere = |it: &Remote| it.nodes.home(account).is_some();
         if self.local.slots.find(account).is_none() {
             if self.local.remote.as_deref().is_some_and(is_elsewhere) {
-                // It registers there, when it sees that as well.
+                // The sender registers with the real home once it sees the move.
                 return;
             }
             self.local.open(account);
@@ -194,7 +194,7 @@ impl NodeProtocol<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // One that has just come here registers before those that wait for what comes back from the former home.
+        // A session that has just moved here registers before those that wait for the former home's recall answer.
         let is_first = |it: &Remote| from == it.nodes.own() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.local.slots.of(account) {
@@ -212,7 +212,7 @@ impl NodeProtocol<'_> {
         self.local.go_on_with(account);
     }
 
-    /// Lets homes go on whose sessions have all registered, or have ended.
+    /// Starts the homes whose sessions have all registered or ended.
     pub(super) fn look_after_gathering(&mut self) {
         let remote = self.local.remote.as_mut();
         let complete = remote.map(|it| it.take_gathered(&mut self.local.slots, self.local.now));

@@ -11,11 +11,11 @@ use crate::shard::slots::Slots;
 /// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in milliseconds.
 const DEPARTURE_TIMEOUT: u64 = 3000;
 
-/// A session that its home has let go.
+/// An unbound session whose resource is not freed yet.
 pub(super) struct Released {
     session: SessionKey,
     far: Option<Arc<FarSession>>,
-    /// The credit of whoever let it go.
+    /// The credit of the input that unbound it.
     permit: Option<Permit>,
     /// Its departures from rooms, and until when they are waited for, in unix milliseconds.
     departures: InFlight,
@@ -23,7 +23,7 @@ pub(super) struct Released {
 }
 
 impl Remote {
-    /// A session was let go by its home here, and its resource is free.
+    /// Queues the resource of an unbound session to be freed.
     pub(in crate::shard) fn let_go(
         &mut self,
         account: &BareJid,
@@ -34,7 +34,7 @@ impl Remote {
         let (session, far) = if let Some(known) = known {
             known
         } else {
-            // What knew it has fallen. It may still have its resource.
+            // Its previous home has crashed, but it may still hold its resource.
             let mut sessions = self.nodes.sessions(account).into_iter();
             let Some((session, node)) = sessions.find(|(key, _)| key.id == id) else {
                 return;
@@ -71,15 +71,16 @@ impl Remote {
         Some((rooms, permit.by(&released.departures)))
     }
 
-    /// A permit that holds nobody's credit, to learn when something is settled.
+    /// A permit without credit, used only to observe settlement.
     pub(super) fn empty_permit(&self) -> Permit {
         let nothing = Load::default();
         Credit::new(nothing).take(nothing, self.clock.now().into_std())
     }
 
-    /// Has the nodes of sessions that were let go know: their resources are free for others.
+    /// Frees the resources of unbound sessions, on their nodes.
     pub(in crate::shard) fn release(&mut self, slots: &mut Slots, now: u64) {
-        // With the last session the home may go elsewhere, and what its client has must not come again from there.
+        // The home may move after its last session, so persist confirmations first or the next home would deliver
+        // those rows again.
         let is_noted = |released: &mut Released| {
             if !released.departures.is_over() && now < released.until {
                 return false;

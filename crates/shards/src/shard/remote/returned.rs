@@ -1,4 +1,4 @@
-//! Peer messages of ours that have come back, since their node is gone or is not the home that they were for.
+//! Handles peer messages that came back because their node is down or is no longer the home.
 
 use rookery_accounts::{self as account, Cause, Input};
 use rookery_delivery::{
@@ -10,7 +10,7 @@ use super::NodeProtocol;
 use crate::metrics::Stale;
 
 impl NodeProtocol<'_> {
-    /// What a peer message of ours says that has come back, as it came from whoever said it here.
+    /// Converts a returned peer message back into local inputs.
     pub(super) fn inputs_of(&mut self, envelope: Envelope) -> Vec<(BareJid, Input, Cause)> {
         let is_counted = matches!(
             &envelope.message,
@@ -53,7 +53,7 @@ impl NodeProtocol<'_> {
                 };
                 return vec![(account, input, cause)];
             }
-            // They are said again to the next home, or there is nobody to hear them.
+            // Other messages are regenerated for the next home, or have no recipient left.
             _ => return Vec::new(),
         };
         let account = key.jid.bare();
@@ -75,8 +75,8 @@ impl NodeProtocol<'_> {
             .collect()
     }
 
-    /// Answers the requests of a peer message whose node is gone with errors: it may have answered them, and they are not asked
-    /// again.
+    /// Bounces the IQ requests in a peer message whose node is down. They are not resent, because they may have been
+    /// executed.
     pub(super) fn answer_request(&mut self, mut envelope: Envelope) -> Option<Envelope> {
         let permit = envelope.permit.clone();
         let error = Condition::RemoteServerTimeout;
@@ -109,7 +109,8 @@ impl NodeProtocol<'_> {
     }
 }
 
-/// What a session says, as its home takes it. What its client sent comes stanza by stanza, and how much waits is no input.
+/// Converts a session's message into an input of its home. `None` for batches, which the caller splits, and for queue
+/// reports.
 pub(super) fn input_of(key: SessionKey, said: FromSession) -> Option<Input> {
     let session = key.id;
     Some(match said {
@@ -139,7 +140,7 @@ pub(super) fn input_of(key: SessionKey, said: FromSession) -> Option<Input> {
     })
 }
 
-/// How many of the stanzas in a peer message are such; one for several recipients counts for each.
+/// Counts the matching stanzas in a peer message, once for each recipient.
 pub(super) fn count(message: &PeerMessage, is_such: impl Fn(&Stanza) -> bool) -> u64 {
     let count = match message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _)) => usize::from(is_such(stanza)),

@@ -15,7 +15,7 @@ use super::far_session::FarSession;
 // === impl Remote ===
 
 impl Remote {
-    /// The way to a session that lives on another node.
+    /// Creates a handle to a session on another node.
     pub(super) fn far_session(&self, key: &SessionKey, node: NodeId) -> Arc<FarSession> {
         FarSession::new(&self.nodes, node, key.clone(), &self.clock)
     }
@@ -33,7 +33,7 @@ impl Remote {
         sessions.any(|(key, node)| key.id == session && node != self.nodes.own())
     }
 
-    /// Looks at an input for a home here. False if it is a report from a node that the session has left since.
+    /// Whether a local home accepts an input. False for a report from a node that the session has since left.
     pub(in crate::shard) fn admits(
         &self,
         account: &BareJid,
@@ -85,7 +85,7 @@ impl Remote {
                 Answer::Here(_) => None,
             });
         let there = bound.chain(binding).filter(|far| far.node == node);
-        // One that had moved there, or away from there, may not have registered yet.
+        // A session that was moving to or from that node may not have registered yet.
         let moving = sessions.ports.iter().filter(|(_, port)| port.is_suspended);
         let moving = moving.map(|(id, port)| SessionKey {
             jid: port.jid.clone(),

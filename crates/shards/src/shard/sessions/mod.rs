@@ -20,11 +20,11 @@ use crate::metrics::{Metrics, Queue, SessionState};
 
 pub(super) use port::{Answer, Binding, Port};
 
-/// As many deliveries wait for a session that goes to another node.
+/// Maximum deliveries queued for a session that is moving to another node.
 const SUSPENDED: usize = 10_000;
 
-/// Time that a session has to unbind after it was asked to end or was found gone. Whoever waits for its
-/// resource has half a minute for all of the negotiation, and must not lose it over this.
+/// How long a closed or vanished session has to unbind. A client that waits for its resource has 30 seconds for the
+/// whole negotiation, and must not time out over this.
 const UNBIND_TIME: Duration = Duration::from_secs(10);
 
 /// The sessions of one shard's accounts that live here, or have their home here.
@@ -46,7 +46,7 @@ pub(super) enum Handed {
     /// It has none, or is suspended.
     Nothing,
     Taken,
-    /// With the permits of the stanzas that are in no log.
+    /// The session rejected the batch. Includes the permits of the unlogged stanzas.
     Refused(BareJid, Refused, Option<Permit>),
 }
 
@@ -78,7 +78,7 @@ impl Sessions {
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_here();
                 if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
-                    // It is in no log: whoever sent it may have to send it again.
+                    // The stanza is not logged, so its sender may have to resend it.
                     port.permits.extend(permit.cloned());
                 }
                 if port.outgoing.is_empty() {
@@ -176,8 +176,8 @@ impl Sessions {
         Handed::Refused(port.jid.bare(), refused, Permit::of_all(permits))
     }
 
-    /// Asks a session to end, which is bound or waits for a resource. One whose
-    /// mailbox is full does not hear of it: it is asked again until it has ended.
+    /// Asks a bound or binding session to close. A session with a full mailbox misses the request, so it is repeated
+    /// until the session has ended.
     pub(super) fn close(&mut self, session: SessionId, reason: Close) {
         let bound = self.ports.get(&session);
         let bound = bound.map(|bound| (&bound.port, bound.far.is_some()));
@@ -189,13 +189,13 @@ impl Sessions {
             return;
         };
         port.close(reason);
-        // One that lives elsewhere is asked again there.
+        // A remote session's own node repeats the request.
         if !is_far {
             self.closing.entry(session).or_insert(reason);
         }
     }
 
-    /// A session is in this state from now on. It is counted where it lives.
+    /// Updates the state of a session in the metrics. Only its own node counts it.
     pub(super) fn count_as(&mut self, session: SessionId, state: SessionState) {
         let port = self.ports.get_mut(&session);
         if let Some(port) = port.filter(|port| port.far.is_none()) {

@@ -15,11 +15,11 @@ use crate::shard::remote::FarSession;
 use crate::shard::slot::Slot;
 use crate::shard::todo::Todos;
 
-/// Rows that a session has confirmed of late: of so many is remembered that they need not come again.
+/// How many recently confirmed rows are remembered for a session, so that the next home does not deliver them again.
 const CONFIRMED: usize = 200;
 
 impl Sessions {
-    /// A session that lives here asks to be suspended, or says that it stays.
+    /// Records that a local session requests suspension, or cancels the request.
     pub(in crate::shard) fn wants_suspension(&mut self, session: SessionId, is_wanted: bool) {
         if let Some(Port { suspension, .. }) = self.ports.get_mut(&session) {
             suspension.unanswered += usize::from(is_wanted);
@@ -33,7 +33,7 @@ impl Sessions {
         self.resume_port(session);
     }
 
-    /// A session is handed what it gets from now on.
+    /// Resumes deliveries to a session.
     pub(in crate::shard) fn resume_port(&mut self, session: SessionId) {
         if let Some(port) = self.ports.get_mut(&session) {
             port.is_suspended = false;
@@ -41,7 +41,7 @@ impl Sessions {
         }
     }
 
-    /// A session goes to another node: it is handed nothing more, and what its home knows of it.
+    /// Stops deliveries to a moving session, and sends it its state.
     pub(in crate::shard) fn suspend(
         &mut self,
         session: SessionId,
@@ -59,7 +59,7 @@ impl Sessions {
         far.suspend(state, permit.cloned());
     }
 
-    /// What the home of an account says of a session that lives here.
+    /// Stores the home's state for a local session.
     pub(in crate::shard) fn keep_state(
         &mut self,
         session: SessionId,
@@ -94,7 +94,7 @@ impl Sessions {
         }
     }
 
-    /// What this node knows of a session whose home is elsewhere.
+    /// Builds the registration of a local session whose home is remote.
     pub(in crate::shard) fn registration(&self, id: SessionId) -> Option<Registration> {
         let port = self.ports.get(&id)?;
         let (known, jid) = (port.known.as_deref()?, port.jid.clone());
@@ -107,7 +107,7 @@ impl Sessions {
         })
     }
 
-    /// The client of a session here has these rows.
+    /// Records that the client of a local session has confirmed these rows.
     pub(in crate::shard) fn note_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
         let port = self.ports.get_mut(&session);
         if let Some(known) = port.and_then(|port| port.known.as_mut()) {
@@ -146,7 +146,7 @@ impl Sessions {
         }
     }
 
-    /// A session takes deliveries here, and waits for its client.
+    /// Adds the port of a session that has moved here, detached, and returns its registration.
     pub(in crate::shard) fn move_in(
         &mut self,
         key: &SessionKey,
@@ -182,7 +182,7 @@ impl Sessions {
             }
             return self.resume_port(key.id);
         };
-        // This node stops, and the session has got away in time.
+        // The session has moved away before this node's shutdown closed it.
         if self.closing.get(&key.id) == Some(&Close::SystemShutdown) {
             self.closing.remove(&key.id);
         }

@@ -13,25 +13,25 @@ use tokio::sync::{Semaphore, oneshot};
 use crate::metrics::SessionState;
 use crate::shard::remote::FarSession;
 
-/// A bound session.
+/// A shard's handle and delivery state for a bound session.
 pub(in crate::shard) struct Port {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) jid: Jid,
-    /// Where it lives, if that is another node.
+    /// Its handle, if it is on another node.
     pub(in crate::shard) far: Option<Arc<FarSession>>,
-    /// As it is counted.
+    /// Its state in the metrics.
     pub(in crate::shard) state: SessionState,
-    /// What it is handed at the end of the message.
+    /// The batch that it gets after the current actor message.
     pub(in crate::shard) outgoing: Vec<Delivery>,
     /// Permits of the requests in `outgoing`, and of its other unstored stanzas if it is on another node or moves.
     pub(in crate::shard) permits: Vec<Permit>,
-    /// It goes to another node, and is handed nothing until it goes on.
+    /// It is moving to another node, and gets no deliveries until it continues.
     pub(in crate::shard) is_suspended: bool,
-    /// What it has asked its home for, if it lives here.
+    /// Its suspension requests, if it is local.
     pub(in crate::shard) suspension: Suspension,
-    /// What is known of it here, if it lives here and its home is elsewhere.
+    /// Its cached state, if it is local and its home is remote.
     pub(in crate::shard) known: Option<Box<Known>>,
-    /// Whose turn it is to send it results, when it ever asked for some.
+    /// Serialises its queries with results. Created on first use.
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
 
@@ -39,18 +39,18 @@ pub(in crate::shard) struct Port {
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Suspension {
     pub(in crate::shard) unanswered: usize,
-    /// It has not said since that it stays.
+    /// It has not cancelled the latest request.
     pub(in crate::shard) is_wanted: bool,
 }
 
-/// What is known of a session here whose home is elsewhere: its node says so to the next home.
+/// The state of a local session whose home is remote, cached for registration with the next home.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Known {
-    /// What its home has said of it.
+    /// The state that its home last sent.
     pub(in crate::shard) state: Bytes,
-    /// Rows that it was handed, and that its client has not confirmed.
+    /// Delivered rows that its client has not confirmed.
     pub(in crate::shard) unconfirmed: Unconfirmed,
-    /// The last ones that it has confirmed: its home may fall or leave before the log has noted that.
+    /// Recently confirmed rows. The home may crash or move before it has persisted them.
     pub(in crate::shard) confirmed: VecDeque<RowId>,
 }
 
@@ -58,14 +58,13 @@ pub(in crate::shard) struct Known {
 pub(in crate::shard) struct Binding {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) answer: Answer,
-    /// What its account has handed it before it hears that it has its resource: what other clients were sent, and
-    /// became durable while it bound.
+    /// Deliveries that precede the bind result: messages to other clients that became durable during the bind.
     pub(in crate::shard) early: Vec<Delivery>,
-    /// What its home has said of it, if that is elsewhere.
+    /// The state that its home last sent, if the home is remote.
     pub(in crate::shard) state: Bytes,
 }
 
-/// Who waits for the answer to a request to bind.
+/// The recipient of a bind result.
 pub(in crate::shard) enum Answer {
     /// A session of this node.
     Here(oneshot::Sender<Result<BoundResource, BindRefused>>),
@@ -76,7 +75,7 @@ pub(in crate::shard) enum Answer {
 // === impl Binding ===
 
 impl Binding {
-    /// Of a session that lives on another node.
+    /// A pending bind of a session on another node.
     pub(in crate::shard) fn there(far: Arc<FarSession>) -> Self {
         Self {
             port: far.clone(),
@@ -90,7 +89,7 @@ impl Binding {
 // === impl Port ===
 
 impl Port {
-    /// Of a session that lives here.
+    /// The port of a local session.
     pub(in crate::shard) fn here(
         port: Arc<dyn SessionPort>,
         jid: Jid,
@@ -110,7 +109,7 @@ impl Port {
         }
     }
 
-    /// Of a session that lives on another node.
+    /// The port of a session on another node.
     pub(in crate::shard) fn there(far: Arc<FarSession>, jid: Jid) -> Self {
         Self {
             far: Some(far.clone()),
@@ -118,8 +117,8 @@ impl Port {
         }
     }
 
-    /// The home of a session that lives here has suspended it. Only the answer to the latest request lets it leave: after an earlier
-    /// one the home hands over more.
+    /// Handles the home's confirmation of a suspension. Only the answer to the latest request lets the session leave,
+    /// because deliveries continue after an earlier one.
     pub(in crate::shard) fn suspended(&mut self, state: Bytes) {
         let suspension = &mut self.suspension;
         suspension.unanswered = suspension.unanswered.saturating_sub(1);
