@@ -1,4 +1,4 @@
-//! Who may connect, and who has.
+//! Connection limits for inbound s2s connections, and the list of those that are open.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -13,60 +13,60 @@ use crate::config::Federation;
 use crate::metrics::{Attempt, Direction, Metrics};
 use crate::pair::Pair;
 
-/// How many networks are remembered that have opened connections of late.
-const NETWORKS: usize = 4096;
+/// Maximum number of networks that the connection rate limiter tracks.
+const MAX_TRACKED_NETWORKS: usize = 4096;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// How many keys are verified at one time, in all and for one network.
-const VERIFICATIONS: usize = 1024;
-const VERIFICATIONS_OF_ONE: usize = 16;
+/// Maximum concurrent dialback verifications, in total and per network.
+const MAX_VERIFICATIONS: usize = 1024;
+const MAX_VERIFICATIONS_PER_NETWORK: usize = 16;
 
-/// The connections of other servers, counted against their limits.
+/// Counts inbound connections against the configured limits.
 #[derive(Debug)]
 pub(crate) struct Admission {
     settings: Settings<Federation>,
     clock: Clock,
     metrics: Metrics,
     opened: Mutex<AddressLimiter>,
-    visitors: Mutex<Visitors>,
+    inbound_connections: Mutex<InboundConnections>,
 }
 
 #[derive(Debug, Default)]
-struct Visitors {
+struct InboundConnections {
     last: u64,
-    all: BTreeMap<u64, Visitor>,
-    networks: HashMap<Network, Count>,
+    all: BTreeMap<u64, InboundConnection>,
+    networks: HashMap<Network, NetworkUsage>,
     verifying: usize,
 }
 
-/// What one network has.
+/// Open connections and running verifications of one network.
 #[derive(Clone, Copy, Debug, Default)]
-struct Count {
+struct NetworkUsage {
     connections: usize,
     verifications: usize,
 }
 
-/// A connection.
+/// An open inbound connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Visitor {
+pub(crate) struct InboundConnection {
     pub(crate) peer: SocketAddr,
-    /// Whose stanzas are taken from it.
+    /// Domain pairs authenticated on this connection.
     pub(crate) pairs: Vec<Pair>,
-    /// Ends it in order.
+    /// Asks the connection to close gracefully.
     pub(crate) leave: Arc<Notify>,
 }
 
-/// A connection's place; given back on drop.
+/// A connection's slot within the limits; released on drop.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     admission: Arc<Admission>,
     id: u64,
     peer: SocketAddr,
 }
 
-/// A key that is being verified.
+/// A slot for one dialback verification; released on drop.
 #[derive(Debug)]
-pub(crate) struct Verification(Arc<Admission>, Network);
+pub(crate) struct VerificationSlot(Arc<Admission>, Network);
 
 // === impl Admission ===
 
@@ -76,12 +76,12 @@ impl Admission {
             settings,
             clock,
             metrics,
-            opened: Mutex::new(AddressLimiter::new(1, MINUTE, NETWORKS)),
-            visitors: Mutex::default(),
+            opened: Mutex::new(AddressLimiter::new(1, MINUTE, MAX_TRACKED_NETWORKS)),
+            inbound_connections: Mutex::default(),
         }
     }
 
-    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<Place> {
+    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let place = self.place(peer);
         let metrics = &self.metrics;
         if place.is_some() {
@@ -95,60 +95,60 @@ impl Admission {
         place
     }
 
-    fn place(self: &Arc<Self>, peer: SocketAddr) -> Option<Place> {
+    fn place(self: &Arc<Self>, peer: SocketAddr) -> Option<ConnectionSlot> {
         let (limits, now) = (self.settings.get(), self.clock.now());
         let rate = limits.connections_per_address_and_minute;
         if rate > 0 && !self.opened.lock().bear(rate, MINUTE).admit(peer.ip(), now) {
             return None;
         }
         let network = Network::of(peer.ip());
-        let mut visitors = self.visitors.lock();
-        let of_one = visitors.networks.get(&network).copied().unwrap_or_default();
-        if visitors.all.len() >= limits.connections
+        let mut inbound_connections = self.inbound_connections.lock();
+        let of_one = inbound_connections.networks.get(&network).copied().unwrap_or_default();
+        if inbound_connections.all.len() >= limits.connections
             || of_one.connections >= limits.connections_per_address
         {
             return None;
         }
-        visitors.last += 1;
-        let id = visitors.last;
-        let visitor = Visitor {
+        inbound_connections.last += 1;
+        let id = inbound_connections.last;
+        let visitor = InboundConnection {
             peer,
             pairs: Vec::new(),
             leave: Arc::default(),
         };
-        visitors.all.insert(id, visitor);
-        visitors.change(network, |count| count.connections += 1);
-        Some(Place {
+        inbound_connections.all.insert(id, visitor);
+        inbound_connections.change(network, |count| count.connections += 1);
+        Some(ConnectionSlot {
             admission: Arc::clone(self),
             id,
             peer,
         })
     }
 
-    /// A place to verify a key of the server at this address, if there is one.
-    pub(crate) fn verification(self: &Arc<Self>, address: IpAddr) -> Option<Verification> {
+    /// Reserves a slot to verify a dialback key from this address. `None` if a limit is reached.
+    pub(crate) fn verification(self: &Arc<Self>, address: IpAddr) -> Option<VerificationSlot> {
         let network = Network::of(address);
-        let mut visitors = self.visitors.lock();
-        let of_one = visitors.networks.get(&network);
-        let is_full = of_one.is_some_and(|it| it.verifications >= VERIFICATIONS_OF_ONE);
-        if is_full || visitors.verifying >= VERIFICATIONS {
+        let mut inbound_connections = self.inbound_connections.lock();
+        let of_one = inbound_connections.networks.get(&network);
+        let is_full = of_one.is_some_and(|it| it.verifications >= MAX_VERIFICATIONS_PER_NETWORK);
+        if is_full || inbound_connections.verifying >= MAX_VERIFICATIONS {
             return None;
         }
-        visitors.verifying += 1;
-        visitors.change(network, |count| count.verifications += 1);
-        Some(Verification(Arc::clone(self), network))
+        inbound_connections.verifying += 1;
+        inbound_connections.change(network, |count| count.verifications += 1);
+        Some(VerificationSlot(Arc::clone(self), network))
     }
 
-    /// Those who are here.
-    pub(crate) fn visitors(&self) -> Vec<Visitor> {
-        self.visitors.lock().all.values().cloned().collect()
+    /// Lists the open inbound connections.
+    pub(crate) fn inbound_connections(&self) -> Vec<InboundConnection> {
+        self.inbound_connections.lock().all.values().cloned().collect()
     }
 }
 
-// === impl Visitors ===
+// === impl InboundConnections ===
 
-impl Visitors {
-    fn change(&mut self, network: Network, change: impl FnOnce(&mut Count)) {
+impl InboundConnections {
+    fn change(&mut self, network: Network, change: impl FnOnce(&mut NetworkUsage)) {
         let count = self.networks.entry(network).or_default();
         change(count);
         if count.connections == 0 && count.verifications == 0 {
@@ -157,44 +157,44 @@ impl Visitors {
     }
 }
 
-// === impl Place ===
+// === impl ConnectionSlot ===
 
-impl Place {
+impl ConnectionSlot {
     /// The peer's address; behind a proxy, the one from the PROXY header.
     pub(crate) fn peer(&self) -> SocketAddr {
         self.peer
     }
 
-    /// Stanzas of these are taken from now on.
+    /// Records that the peer has authenticated `pair`.
     pub(crate) fn proved(&self, pair: Pair) {
-        if let Some(visitor) = self.admission.visitors.lock().all.get_mut(&self.id) {
+        if let Some(visitor) = self.admission.inbound_connections.lock().all.get_mut(&self.id) {
             visitor.pairs.push(pair);
         }
     }
 
-    /// Wakes the connection when it is to end.
+    /// The signal that asks this connection to close.
     pub(crate) fn leave(&self) -> Arc<Notify> {
-        let visitors = self.admission.visitors.lock();
-        let visitor = visitors.all.get(&self.id);
+        let inbound_connections = self.admission.inbound_connections.lock();
+        let visitor = inbound_connections.all.get(&self.id);
         visitor.map(|it| Arc::clone(&it.leave)).unwrap_or_default()
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let mut visitors = self.admission.visitors.lock();
-        visitors.all.remove(&self.id);
-        visitors.change(Network::of(self.peer.ip()), |count| count.connections -= 1);
+        let mut inbound_connections = self.admission.inbound_connections.lock();
+        inbound_connections.all.remove(&self.id);
+        inbound_connections.change(Network::of(self.peer.ip()), |count| count.connections -= 1);
         let connections = &self.admission.metrics.connections;
         connections.of(Direction::In).add(-1);
     }
 }
 
-impl Drop for Verification {
+impl Drop for VerificationSlot {
     fn drop(&mut self) {
-        let mut visitors = self.0.visitors.lock();
-        visitors.verifying -= 1;
-        visitors.change(self.1, |count| count.verifications -= 1);
+        let mut inbound_connections = self.0.inbound_connections.lock();
+        inbound_connections.verifying -= 1;
+        inbound_connections.change(self.1, |count| count.verifications -= 1);
     }
 }
 
@@ -212,7 +212,7 @@ mod tests {
         Arc::new(admission)
     }
 
-    fn admit(admission: &Arc<Admission>, address: &str) -> Option<Place> {
+    fn admit(admission: &Arc<Admission>, address: &str) -> Option<ConnectionSlot> {
         admission.admit(SocketAddr::new(address.parse().unwrap(), 1))
     }
 
@@ -224,7 +224,7 @@ mod tests {
         assert!(admit(&admission, "192.0.2.1").is_some());
         drop(places);
         assert!(admit(&admission, "2001:db8::2").is_some());
-        assert!(admission.visitors.lock().networks.is_empty());
+        assert!(admission.inbound_connections.lock().networks.is_empty());
     }
 
     #[test]
@@ -241,7 +241,7 @@ mod tests {
         let admission = admission(|_| {});
         let verify = |address: &str| admission.verification(address.parse().unwrap());
         let taken: Vec<_> = (0..100).map_while(|_| verify("192.0.2.1")).collect();
-        assert_eq!(taken.len(), VERIFICATIONS_OF_ONE);
+        assert_eq!(taken.len(), MAX_VERIFICATIONS_PER_NETWORK);
         assert!(verify("192.0.2.2").is_some());
         drop(taken);
         assert!(verify("192.0.2.1").is_some());

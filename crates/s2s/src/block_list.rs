@@ -1,4 +1,4 @@
-//! Lists of people and servers whose stanzas are refused, as providers share them.
+//! Block lists of remote users and domains, in the format that providers share.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -11,30 +11,30 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_telemetry::{FileKind, Reloads};
 use sha2::{Digest, Sha256};
 
-/// Who is refused: domains, which stand for all that is below them, and addresses; each as it is, or as its SHA-256.
+/// Blocked JIDs and domains (including their subdomains), each in plain text or as its SHA-256.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct BlockList {
     named: HashSet<String>,
     hashed: HashSet<[u8; 32]>,
 }
 
-/// A file that cannot be used.
+/// An unusable block list file.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockListError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("federation.block_lists: {0} cannot be read: {1}")]
     Unreadable(PathBuf, String),
-    /// It names something that nobody can have as an address.
-    #[error("federation.block_lists: line {1} of {0} is no domain, no address and no SHA-256")]
+    /// A line is not a valid entry.
+    #[error("federation.block_lists: line {1} of {0} is not a domain, a JID or a SHA-256 hash")]
     Malformed(PathBuf, usize),
 }
 
-/// The files of the lists that hold, which may change.
+/// The block list files, reloaded when they change.
 #[derive(Debug)]
 pub(crate) struct BlockListFiles {
     paths: Vec<PathBuf>,
     holds: Settings<BlockList>,
-    /// What they contained when they were last looked at, in short.
+    /// Hash of the files' contents at the last check.
     seen: Mutex<u64>,
     files: Reloads,
     clock: Clock,
@@ -53,7 +53,7 @@ impl BlockListFiles {
         }
     }
 
-    /// Whose stanzas are refused now.
+    /// A live handle to the current block list.
     pub(crate) fn holds(&self) -> Settings<BlockList> {
         self.holds.clone()
     }
@@ -62,8 +62,8 @@ impl BlockListFiles {
         self.paths.is_empty()
     }
 
-    /// Takes the lists into use if they have changed. If one cannot be used, everything stays as it was. Blocks on the files.
-    pub(crate) fn look(&self) -> Result<(), BlockListError> {
+    /// Reloads the lists if the files have changed. Keeps the old lists if any file is unusable. Does blocking I/O.
+    pub(crate) fn reload(&self) -> Result<(), BlockListError> {
         let read =
             |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| error.to_string());
         let contents: Vec<_> = self.paths.iter().map(read).collect();
@@ -88,7 +88,7 @@ impl BlockListFiles {
 // === impl BlockList ===
 
 impl BlockList {
-    /// Takes what a file names.
+    /// Adds the entries of one file.
     fn add_all(
         &mut self,
         path: &Path,
@@ -109,7 +109,7 @@ impl BlockList {
         self.named.len() + self.hashed.len()
     }
 
-    /// Takes somebody off; false if he is not on it.
+    /// Removes an entry; false if it was not listed.
     pub(crate) fn remove(&mut self, entry: &str) -> bool {
         match hash(entry) {
             Some(hash) => self.hashed.remove(&hash),
@@ -117,7 +117,7 @@ impl BlockList {
         }
     }
 
-    /// Takes a line; false if it names nobody.
+    /// Adds an entry; false if it is malformed.
     pub(crate) fn add(&mut self, entry: &str) -> bool {
         if let Some(hash) = hash(entry) {
             self.hashed.insert(hash);
@@ -128,7 +128,7 @@ impl BlockList {
         jid.is_ok()
     }
 
-    /// Whether somebody is on it, or his domain, or one above that.
+    /// Whether the JID, its domain or a parent domain is listed.
     pub(crate) fn names(&self, somebody: &Jid) -> bool {
         if self.named.is_empty() && self.hashed.is_empty() {
             return false;
@@ -207,8 +207,8 @@ mod tests {
             ("", true, false),
         ] {
             std::fs::write(&file, contents).unwrap();
-            assert_eq!(lists.look().is_ok(), is_good, "{contents}");
-            assert!(lists.look().is_ok(), "it is said once");
+            assert_eq!(lists.reload().is_ok(), is_good, "{contents}");
+            assert!(lists.reload().is_ok(), "it is said once");
             assert_eq!(holds.get().names(&tybalt), names, "{contents}");
         }
     }

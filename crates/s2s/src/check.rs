@@ -1,22 +1,24 @@
-//! `rookery s2s check`: tests the stream to another server, and the way back to this one.
+//! `rookery s2s check`: tests the stream to another server, and the return path to this one.
 
 use rookery_lifecycle::Settings;
 
 use crate::Identity;
 use crate::block_list::BlockList;
 use crate::config::Federation;
-use crate::connect::{self, Failure, Step, Tell};
+use crate::connect::{self, ConnectError, NegotiationStep, ProgressCallback};
 use crate::dialback::Verdict;
 use crate::header;
 use crate::opening::Purpose;
 use crate::pair::Pair;
 use crate::resolver::NotFound;
-use crate::world::Reach;
+use crate::context::Connector;
 
 /// The stream id for the dialback key by which this server recognises itself. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
 
-/// Opens a stream from `local` to `remote`, then connects to `local` as `remote` would. `tell` gets each step and each warning.
+/// Opens a stream from `local` to `remote`, then connects to `local` as `remote` would.
+///
+/// `tell` receives each step and each warning.
 ///
 /// # Errors
 /// Why one of the two directions does not work.
@@ -26,72 +28,72 @@ pub async fn check(
     [local, remote]: [&str; 2],
     tell: impl Fn(String) + Sync,
 ) -> Result<(), String> {
-    let reach = Reach::new(config, identity, Settings::new(BlockList::default()))
+    let connector = Connector::new(config, identity, Settings::new(BlockList::default()))
         .map_err(|error| error.to_string())?;
     let prepared = |domain| header::prepared(domain).map_err(|error| error.to_string());
     let (local, remote) = (prepared(local)?, prepared(remote)?);
-    if !reach.policy.is_local(&local) {
+    if !connector.policy.is_local(&local) {
         return Err(format!("{local} is not served here"));
     }
-    if reach.policy.is_local(&remote) {
+    if connector.policy.is_local(&remote) {
         return Err(format!(
             "{remote} is served here; name the domain of another server"
         ));
     }
-    if !reach.policy.talks_with(&remote) {
+    if !connector.policy.federates_with(&remote) {
         return Err(format!(
-            "federation.allow and federation.deny keep {remote} away"
+            "{remote} is excluded by federation.allow or federation.deny"
         ));
     }
-    if !reach.tls.allows_client_auth(&local) {
+    if !connector.tls.allows_client_auth(&local) {
         tell(format!(
             "warning: the certificate of {local} lacks the extended key usage clientAuth; servers that insist on it \
              fall back to dialback or refuse our streams"
         ));
     }
     let pair = Pair { local, remote };
-    let outbound = outbound(&reach, &pair, &tell).await;
-    // A broken way back is the usual reason why dialback fails, so it is tested in any case.
-    let way_back = way_back(&reach, &pair, &|step| tell(format!("way back: {step}"))).await;
-    let way_back =
-        way_back.map_err(|cause| format!("the way back to {} fails: {cause}", pair.local));
-    match (outbound, way_back) {
-        (Err(outbound), Err(way_back)) => Err(format!("{outbound}; {way_back}")),
-        (outbound, way_back) => outbound.map_err(|error| error.to_string()).and(way_back),
+    let outbound = outbound(&connector, &pair, &tell).await;
+    // A broken return path is the usual reason why dialback fails, so it is tested in any case.
+    let return_path = return_path(&connector, &pair, &|step| tell(format!("return path: {step}"))).await;
+    let return_path =
+        return_path.map_err(|cause| format!("the return path to {} fails: {cause}", pair.local));
+    match (outbound, return_path) {
+        (Err(outbound), Err(return_path)) => Err(format!("{outbound}; {return_path}")),
+        (outbound, return_path) => outbound.map_err(|error| error.to_string()).and(return_path),
     }
 }
 
-async fn outbound(reach: &Reach, pair: &Pair, tell: Tell<'_>) -> Result<(), Failure> {
-    let purpose = Purpose::Stanzas { both_ways: false };
-    let talked = connect::begin(reach, pair, purpose, tell).await?;
+async fn outbound(connector: &Connector, pair: &Pair, tell: ProgressCallback<'_>) -> Result<(), ConnectError> {
+    let purpose = Purpose::Stanzas { wants_bidi: false };
+    let talked = connect::begin(connector, pair, purpose, tell).await?;
     let method = if talked.opening.has_authenticated() {
         "our certificate"
     } else {
         "dialback"
     };
     let Pair { local, remote } = pair;
-    tell(format!("{remote} takes what {local} sends, by {method}"));
+    tell(format!("{remote} accepts stanzas from {local}, authenticated by {method}"));
     connect::dismiss(talked.socket).await;
     Ok(())
 }
 
 /// Looks up our own domain, connects, and has the server there verify a dialback key that only our nodes know.
-async fn way_back(reach: &Reach, pair: &Pair, tell: Tell<'_>) -> Result<(), String> {
+async fn return_path(connector: &Connector, pair: &Pair, tell: ProgressCallback<'_>) -> Result<(), String> {
     let Pair { local, remote } = pair;
     let purpose = Purpose::Verify {
         id: STREAM_ID.to_owned(),
-        key: reach.policy.keys.key(remote, local, STREAM_ID),
+        key: connector.policy.keys.key(remote, local, STREAM_ID),
     };
-    let talked = match connect::begin(reach, &Pair::new(remote, local), purpose, tell).await {
+    let talked = match connect::begin(connector, &Pair::new(remote, local), purpose, tell).await {
         Ok(talked) => talked,
         // With split DNS, other servers get a different answer.
-        Err(Failure::NotFound(NotFound::Private(address))) => {
+        Err(ConnectError::NotFound(NotFound::Private(address))) => {
             tell(format!(
                 "warning: not tested, because {local} resolves to the private address {address} from here"
             ));
             return Ok(());
         }
-        Err(failure @ Failure::NotFound(NotFound::NoServer | NotFound::NoAddress(_))) => {
+        Err(failure @ ConnectError::NotFound(NotFound::NoServer | NotFound::NoAddress(_))) => {
             let name = rookery_tls::ascii(local);
             return Err(format!(
                 "{failure}; check the SRV record _xmpp-server._tcp.{name} and its target"
@@ -100,7 +102,7 @@ async fn way_back(reach: &Reach, pair: &Pair, tell: Tell<'_>) -> Result<(), Stri
         Err(failure) => return Err(failure.to_string()),
     };
     connect::dismiss(talked.socket).await;
-    if talked.step != Step::Verdict(Verdict::Valid) {
+    if talked.step != NegotiationStep::Verdict(Verdict::Valid) {
         return Err("its DNS records lead to a different server".to_owned());
     }
     if !talked.opening.is_peer_proven() {

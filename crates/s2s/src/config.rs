@@ -1,4 +1,4 @@
-//! `[federation]`: other servers.
+//! The `[federation]` settings.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -11,114 +11,114 @@ use serde::{Deserialize, Serialize};
 
 use crate::policy;
 
-/// The most seconds that a stream may be idle.
-const LONGEST_IDLE: u64 = 365 * 24 * 60 * 60;
+/// Upper bound of `idle_seconds`.
+const MAX_IDLE_SECONDS: u64 = 365 * 24 * 60 * 60;
 
-/// `[federation]`: streams with other servers, so that people here talk with people there. Without an address to listen on there are
-/// none.
+/// `[federation]`: server-to-server (s2s) streams, which let local users talk to users of other servers.
+/// Federation is off unless a listen address is set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Federation {
-    /// Addresses to listen on for other servers, such as `0.0.0.0:5269` and `[::]:5269`, the second of which is for IPv6 alone. They
-    /// look for port 5269 unless the DNS names another one.
+    /// Listen addresses for s2s connections, such as `0.0.0.0:5269` and `[::]:5269` (IPv6 only). Other servers
+    /// use port 5269 unless an SRV record names another.
     pub address: Vec<SocketAddr>,
-    /// Addresses to listen on for other servers that begin with TLS (XEP-0368), such as `0.0.0.0:5270` and `[::]:5270`. They find
-    /// them by the records `_xmpps-server._tcp` of the DNS.
+    /// Listen addresses for s2s connections with direct TLS (XEP-0368), such as `0.0.0.0:5270` and `[::]:5270`.
+    /// Other servers find them through `_xmpps-server._tcp` SRV records.
     pub tls_address: Vec<SocketAddr>,
     /// The proxies in front of `address` and `tls_address`.
     pub proxy_protocol: ProxyProtocol,
-    /// Whether a server whose certificate does not prove its domain may prove itself by dialback (XEP-0220), which is as good as the
-    /// DNS is. TLS is required all the same.
+    /// Whether a server without a valid certificate for its domain may authenticate by dialback (XEP-0220), which
+    /// is only as secure as DNS. TLS is required either way.
     #[schemars(extend("x-reload" = true))]
     pub dialback: bool,
-    /// The domains that have to prove themselves by a certificate although `dialback` is on, such as `example.org` or `*.example.org`.
+    /// Domains that must authenticate by certificate even if `dialback` is on, such as `example.org` or
+    /// `*.example.org`.
     #[schemars(extend("x-reload" = true))]
     pub require_certificate: Vec<String>,
-    /// PEM file with the authorities whose certificates prove a domain. Left out, those that the system trusts.
+    /// PEM file with the certificate authorities trusted for s2s. If unset, the system's trust store is used.
     pub authorities: Option<PathBuf>,
-    /// The domains to talk with, such as `example.org` or `*.example.org`. Empty: all that are not denied.
+    /// Domains to federate with, such as `example.org` or `*.example.org`. If empty, all that are not denied.
     #[schemars(extend("x-reload" = true))]
     pub allow: Vec<String>,
-    /// The domains not to talk with.
+    /// Domains not to federate with.
     #[schemars(extend("x-reload" = true))]
     pub deny: Vec<String>,
-    /// Files that name whose stanzas are refused, one a line: a domain with all below it, somebody's address such as
-    /// `spammer@example.net`, or the SHA-256 of either in hexadecimal, as public lists have them. They are read again when they change.
+    /// Files that list blocked senders, one per line: a domain (including its subdomains), a JID such as
+    /// `spammer@example.net`, or the hexadecimal SHA-256 of either, as in public lists. Reloaded when they change.
     pub block_lists: Vec<PathBuf>,
-    /// Lists of the same kind that a service publishes while they change, each by the service and its node, such as
+    /// Pubsub nodes that publish block lists of the same kind, each as service and node, such as
     /// `example.org/muc_bans_sha256`.
     #[schemars(extend("x-reload" = true))]
     pub block_list_nodes: Vec<String>,
-    /// Name servers to ask, in place of those of the system.
+    /// DNS servers to use instead of the system's.
     pub name_servers: Vec<SocketAddr>,
-    /// Whether answers of the DNS have to prove where they are from, if their domain can do that (DNSSEC). Then certificates count that
-    /// a domain publishes there for its server (DANE, RFC 7673), and no others. The name servers have to pass on signatures.
+    /// Whether to validate DNS answers of signed zones (DNSSEC). If a domain publishes TLSA records (DANE,
+    /// RFC 7673), only matching certificates are then accepted. The name servers must forward signatures.
     pub dnssec: bool,
-    /// File with the keys of the DNS that are trusted, as records of type DNSKEY. Left out, those of its root.
+    /// File with the DNSSEC trust anchors, as DNSKEY records. If unset, the keys of the root zone are used.
     pub dnssec_keys: Option<PathBuf>,
-    /// Addresses of private networks, such as `10.0.0.0/8`, where other servers may be. All others are refused, so that nobody
-    /// reaches them by a name of his own.
+    /// Private address ranges, such as `10.0.0.0/8`, to which s2s connections are allowed. All other private
+    /// addresses are refused, so that an attacker cannot reach them by pointing a domain at them.
     #[schemars(with = "Vec<String>")]
     pub private_networks: Vec<AddressRange>,
-    /// The most connections that other servers may have open.
+    /// Maximum number of inbound s2s connections.
     #[schemars(extend("x-reload" = true))]
     pub connections: usize,
-    /// The most connections that one address may have open.
+    /// Maximum number of inbound connections from one IP address.
     #[schemars(extend("x-reload" = true))]
     pub connections_per_address: usize,
-    /// The most connections that one address may open in a minute. 0 turns this off.
+    /// Maximum number of new connections per minute from one IP address. 0 turns this off.
     #[schemars(extend("x-reload" = true))]
     pub connections_per_address_and_minute: u32,
-    /// The most stanzas that are read from one connection in a second; twice as many may come at once. Who sends more is read slowly.
-    /// 0 turns this off.
+    /// Maximum stanzas read per second from one connection, with bursts of twice as many. A faster peer is
+    /// throttled. 0 turns this off.
     #[schemars(extend("x-reload" = true))]
     pub stanzas_per_second: u32,
-    /// The same for bytes.
+    /// Maximum bytes read per second from one connection; works like `stanzas_per_second`.
     #[schemars(extend("x-reload" = true))]
     pub bytes_per_second: u32,
-    /// To how many accounts that do not exist somebody on another server may write in a minute. Who writes to more is refused for ten
-    /// minutes. When all people of a server write to ten times as many, none of them is told for ten minutes that an account does not
-    /// exist. 0 turns this off.
+    /// How many nonexistent accounts a remote user may write to per minute before being blocked for ten minutes.
+    /// If the users of one server together write to ten times as many, that server gets no errors about
+    /// nonexistent accounts for ten minutes. 0 turns this off.
     #[schemars(extend("x-reload" = true))]
     pub unknown_recipients_per_minute: usize,
-    /// The most other servers that this one talks to at one time. When there are as many, the stream that was idle for the longest time
-    /// ends for a new one. If none is idle, a stanza for one more server is answered with `remote-server-timeout`.
+    /// Maximum number of remote servers to send to at one time. At the limit, the longest-idle stream is closed to
+    /// make room. If none is idle, stanzas for a further server bounce with `remote-server-timeout`.
     #[schemars(extend("x-reload" = true))]
     pub servers: usize,
-    /// The most stanzas that wait for one other server. A further one is answered with `remote-server-timeout`.
+    /// Maximum stanzas queued for one remote server. Further stanzas bounce with `remote-server-timeout`.
     #[schemars(extend("x-reload" = true))]
     pub queue_stanzas: usize,
-    /// The most bytes of stanzas that wait for one other server, likewise.
+    /// Maximum bytes queued for one remote server. Further stanzas bounce with `remote-server-timeout`.
     #[schemars(extend("x-reload" = true))]
     pub queue_bytes: usize,
-    /// The most bytes of stanzas that wait for all other servers, likewise.
+    /// Maximum bytes queued for all remote servers together. Further stanzas bounce with `remote-server-timeout`.
     #[schemars(extend("x-reload" = true))]
     pub all_queues_bytes: usize,
-    /// The most stanzas of one connection that are under way inside of the server. While there are as many, it is not read from.
+    /// Maximum stanzas from one connection that are being processed. At the limit, reading from it pauses.
     #[schemars(extend("x-reload" = true))]
     pub in_flight_stanzas: usize,
-    /// The most bytes of stanzas of one connection that are under way inside of the server. While there are as many, it is not read
-    /// from.
+    /// Maximum bytes of stanzas from one connection that are being processed. At the limit, reading from it pauses.
     #[schemars(extend("x-reload" = true))]
     pub in_flight_bytes: usize,
-    /// After how many seconds without a stanza a stream to another server ends. One from another server ends after twice that time.
+    /// Seconds without a stanza after which an outbound stream is closed. Inbound streams get twice as long.
     #[schemars(extend("x-reload" = true))]
     pub idle_seconds: u64,
 }
 
-/// A value that is not allowed.
+/// An invalid `[federation]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A limit that leaves no room for anything.
+    /// A limit is zero.
     #[error("federation.{0} must be at least 1")]
     Nothing(&'static str),
-    /// A time that is too long.
-    #[error("federation.idle_seconds must be at most {LONGEST_IDLE}, which is a year")]
+    /// `idle_seconds` is too large.
+    #[error("federation.idle_seconds must be at most {MAX_IDLE_SECONDS}, which is a year")]
     Idle,
-    /// It matches no domain.
+    /// A domain pattern is malformed.
     #[error("federation.{0}: {1:?} is not a domain, such as example.org or *.example.org")]
     NoDomain(&'static str, String),
-    /// It names no service, or no node.
+    /// An entry of `block_list_nodes` lacks the service or the node.
     #[error(
         "federation.block_list_nodes: {0} is not a service and its node, such as example.org/node"
     )]
@@ -128,15 +128,15 @@ pub enum ConfigError {
 // === impl Federation ===
 
 impl Federation {
-    /// Whether there are streams with other servers.
+    /// Whether federation is enabled.
     pub fn is_on(&self) -> bool {
         !self.address.is_empty() || !self.tls_address.is_empty()
     }
 
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first value that is wrong.
+    /// The first invalid value.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("connections", self.connections),
@@ -152,7 +152,7 @@ impl Federation {
         if let Some((key, _)) = none {
             return Err(ConfigError::Nothing(key));
         }
-        if self.idle_seconds > LONGEST_IDLE {
+        if self.idle_seconds > MAX_IDLE_SECONDS {
             return Err(ConfigError::Idle);
         }
         for (key, patterns) in [

@@ -1,4 +1,4 @@
-//! Makes a stream to another server: where it is, a connection, TLS, and who both are.
+//! Establishes an outbound stream: DNS lookup, TCP connection, TLS and authentication.
 
 use std::io;
 use std::time::Duration;
@@ -15,88 +15,88 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 
 use crate::dialback::Verdict;
-use crate::line::Line;
+use crate::socket::BufferedSocket;
 use crate::metrics::Attempt;
-use crate::opening::{Effect, Opening, Purpose, Refusal};
+use crate::opening::{Effect, OutboundNegotiation, Purpose, NegotiationError};
 use crate::pair::Pair;
-use crate::reading::Reading;
+use crate::read_buffer::ReadBuffer;
 use crate::resolver::{NotFound, Target};
 use crate::stream::{Claim, Stream};
 use crate::targets::Targets;
-use crate::world::Reach;
+use crate::context::Connector;
 
-/// How long one address is waited for before the next one is tried as well (RFC 8305 §5), how many are at one time, and how long each.
-const NEXT_ADDRESS: Duration = Duration::from_millis(250);
-const AT_ONE_TIME: usize = 3;
-const ONE_ADDRESS: Duration = Duration::from_secs(5);
+/// Happy Eyeballs (RFC 8305 §5): delay between attempts, number of parallel attempts, and timeout of each.
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+const MAX_PARALLEL_ATTEMPTS: usize = 3;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a server may take to negotiate while there are others to try.
-const ONE_SERVER: Duration = Duration::from_secs(10);
+/// Negotiation timeout for one server while other addresses remain to be tried.
+const NEGOTIATION_TIMEOUT_PER_SERVER: Duration = Duration::from_secs(10);
 
-/// What has come of talking with a server.
-pub(crate) struct Talked {
+/// The result of a successful negotiation.
+pub(crate) struct Negotiated {
     pub(crate) socket: TlsStream<TcpStream>,
     identity: ServerIdentity,
-    pub(crate) opening: Opening,
-    pub(crate) step: Step,
+    pub(crate) opening: OutboundNegotiation,
+    pub(crate) step: NegotiationStep,
 }
 
 /// A stream to open.
-struct Request<'a> {
+struct ConnectRequest<'a> {
     pair: &'a Pair,
     /// `pair` as it is written on the stream.
     spelled: Pair,
     purpose: Purpose,
-    tell: Tell<'a>,
+    tell: ProgressCallback<'a>,
 }
 
-/// Who is told how far a stream comes.
-pub(crate) type Tell<'a> = &'a (dyn Fn(String) + Sync);
+/// Callback that receives progress messages.
+pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
-/// How far the stream has come.
+/// The point that the negotiation has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum NegotiationStep {
     Tls,
     Ready,
     Verdict(Verdict),
 }
 
-/// Why there is no stream.
+/// Why an outbound stream could not be established.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub(crate) enum ConnectError {
     #[error(transparent)]
     NotFound(#[from] NotFound),
-    #[error("nobody answers at its addresses: {0}")]
+    #[error("cannot connect to any of its addresses: {0}")]
     Unreachable(io::Error),
-    #[error("there is no TLS with it: {0}")]
+    #[error("TLS handshake failed: {0}")]
     Tls(io::Error),
     #[error("its certificate: {0}")]
     Unpublished(Unproven),
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] NegotiationError),
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
-    #[error("it took too long")]
+    #[error("timed out")]
     Late,
 }
 
-/// Makes a stream on which stanzas may be sent, and taken if the other server can do that and `both_ways` says so (XEP-0288).
+/// Opens a stream for sending stanzas. With `wants_bidi` it is bidirectional, if the peer supports that (XEP-0288).
 pub(crate) async fn open(
-    reach: &Reach,
+    connector: &Connector,
     pair: &Pair,
-    both_ways: bool,
-) -> Result<(Line, Stream), Failure> {
-    let talked = begin(reach, pair, Purpose::Stanzas { both_ways }, &quietly).await?;
-    let Talked {
+    wants_bidi: bool,
+) -> Result<(BufferedSocket, Stream), ConnectError> {
+    let talked = begin(connector, pair, Purpose::Stanzas { wants_bidi }, &quietly).await?;
+    let Negotiated {
         socket,
         identity,
         opening,
         ..
     } = talked;
     let stream = opening.finish(Box::new(move |domain| identity.proves(domain).is_ok()));
-    // Otherwise it is not ready.
+    // `None` means that the negotiation did not finish.
     let stream = stream.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset))?;
-    Ok((Line::new(socket), stream))
+    Ok((BufferedSocket::new(socket), stream))
 }
 
 fn quietly(step: String) {
@@ -104,25 +104,25 @@ fn quietly(step: String) {
 }
 
 /// Asks the authoritative server whether the key of a claim, sent on the stream `id`, is its own (XEP-0220 §2.1.2).
-pub(crate) async fn verify(reach: &Reach, claim: &Claim, id: String) -> Result<Verdict, Failure> {
+pub(crate) async fn verify(connector: &Connector, claim: &Claim, id: String) -> Result<Verdict, ConnectError> {
     let key = claim.key.clone();
-    let request = Request {
+    let request = ConnectRequest {
         pair: &Pair::new(&claim.local, &claim.remote),
         spelled: claim.spelled.clone(),
         purpose: Purpose::Verify { id, key },
         tell: &quietly,
     };
-    let talked = resolve_and_negotiate(reach, &request).await?;
+    let talked = resolve_and_negotiate(connector, &request).await?;
     dismiss(talked.socket).await;
     Ok(match talked.step {
-        Step::Verdict(verdict) => verdict,
-        Step::Tls | Step::Ready => Verdict::Error(Condition::UndefinedCondition),
+        NegotiationStep::Verdict(verdict) => verdict,
+        NegotiationStep::Tls | NegotiationStep::Ready => Verdict::Error(Condition::UndefinedCondition),
     })
 }
 
-/// Ends a stream that has served its purpose.
+/// Closes a stream that is no longer needed.
 pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
-    // Whoever does not hear of it sees it.
+    // Errors do not matter: the peer sees the connection close.
     drop(socket.write_all(b"</stream:stream>").await);
     drop(socket.shutdown().await);
 }
@@ -132,46 +132,46 @@ pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
 /// A server that does not know its internationalised domain in Unicode is asked again with A-labels: see
 /// [`spelled`](crate::header::spelled). That needs no memory of the peer, so it works on every node.
 pub(crate) async fn begin(
-    reach: &Reach,
+    connector: &Connector,
     pair: &Pair,
     purpose: Purpose,
-    tell: Tell<'_>,
-) -> Result<Talked, Failure> {
-    let mut request = Request {
+    tell: ProgressCallback<'_>,
+) -> Result<Negotiated, ConnectError> {
+    let mut request = ConnectRequest {
         pair,
         spelled: pair.clone(),
         purpose,
         tell,
     };
-    match resolve_and_negotiate(reach, &request).await {
+    match resolve_and_negotiate(connector, &request).await {
         Err(failure) if failure.is_host_unknown() && !pair.remote.is_ascii() => {
             request.spelled.remote = rookery_tls::ascii(&pair.remote);
             tell(format!("{failure}; trying {}", request.spelled.remote));
-            resolve_and_negotiate(reach, &request).await
+            resolve_and_negotiate(connector, &request).await
         }
         result => result,
     }
 }
 
-async fn resolve_and_negotiate(reach: &Reach, request: &Request<'_>) -> Result<Talked, Failure> {
-    let mut patience = Duration::from_secs(reach.stream.get().negotiation_timeout_seconds);
+async fn resolve_and_negotiate(connector: &Connector, request: &ConnectRequest<'_>) -> Result<Negotiated, ConnectError> {
+    let mut time_limit = Duration::from_secs(connector.stream.get().negotiation_timeout_seconds);
     if let Purpose::Verify { .. } = request.purpose {
-        // Whoever waits for the verdict hears of it before his own time is over.
-        patience = patience * 2 / 3;
+        // Leave time to send the verdict before the claiming peer's own timeout.
+        time_limit = time_limit * 2 / 3;
     }
-    let deadline = Instant::now() + patience;
-    let found = timeout_at(deadline, reach.resolver.find(&request.pair.remote)).await;
+    let deadline = Instant::now() + time_limit;
+    let found = timeout_at(deadline, connector.resolver.find(&request.pair.remote)).await;
     let targets = found.unwrap_or(Err(NotFound::Dns(NetError::Timeout)))?;
     // Boxed, because the future is large.
-    let negotiated = timeout_at(deadline, Box::pin(negotiate(reach, request, targets))).await;
-    negotiated.map_err(|_| Failure::Late)?
+    let negotiated = timeout_at(deadline, Box::pin(negotiate(connector, request, targets))).await;
+    negotiated.map_err(|_| ConnectError::Late)?
 }
 
 async fn negotiate(
-    reach: &Reach,
-    request: &Request<'_>,
+    connector: &Connector,
+    request: &ConnectRequest<'_>,
     mut targets: Targets<'_>,
-) -> Result<Talked, Failure> {
+) -> Result<Negotiated, ConnectError> {
     let tell = request.tell;
     let named: Vec<String> = targets.ready.iter().map(ToString::to_string).collect();
     tell(format!(
@@ -180,13 +180,13 @@ async fn negotiate(
         named.join(", ")
     ));
     loop {
-        let failure = match try_next(reach, request, &mut targets).await {
+        let failure = match try_next(connector, request, &mut targets).await {
             Err(
-                failure @ (Failure::Unreachable(_)
-                | Failure::Tls(_)
-                | Failure::Unpublished(_)
-                | Failure::Broken(_)
-                | Failure::Late),
+                failure @ (ConnectError::Unreachable(_)
+                | ConnectError::Tls(_)
+                | ConnectError::Unpublished(_)
+                | ConnectError::Broken(_)
+                | ConnectError::Late),
             ) => failure,
             done => return done,
         };
@@ -199,33 +199,33 @@ async fn negotiate(
 
 /// Negotiates with the first of the known addresses that accepts a connection.
 async fn try_next(
-    reach: &Reach,
-    request: &Request<'_>,
+    connector: &Connector,
+    request: &ConnectRequest<'_>,
     targets: &mut Targets<'_>,
-) -> Result<Talked, Failure> {
+) -> Result<Negotiated, ConnectError> {
     let connected = race(&mut targets.ready).await;
-    let (socket, target) = connected.map_err(Failure::Unreachable)?;
+    let (socket, target) = connected.map_err(ConnectError::Unreachable)?;
     (request.tell)(format!("{} answers", target.address));
-    let talking = talk(reach, request, socket, target);
+    let talking = talk(connector, request, socket, target);
     if targets.is_exhausted() {
         return talking.await;
     }
-    // A load balancer without a server behind it answers, too.
-    let talked = timeout(ONE_SERVER, talking).await;
-    talked.unwrap_or(Err(Failure::Late))
+    // A load balancer accepts connections even without a server behind it.
+    let talked = timeout(NEGOTIATION_TIMEOUT_PER_SERVER, talking).await;
+    talked.unwrap_or(Err(ConnectError::Late))
 }
 
 /// Negotiates with one server.
 async fn talk(
-    reach: &Reach,
-    request: &Request<'_>,
+    connector: &Connector,
+    request: &ConnectRequest<'_>,
     mut socket: TcpStream,
     target: Target,
-) -> Result<Talked, Failure> {
-    let Request { pair, tell, .. } = *request;
+) -> Result<Negotiated, ConnectError> {
+    let ConnectRequest { pair, tell, .. } = *request;
     socket.set_nodelay(true)?;
-    let (config, policy) = (reach.stream.keep(), reach.policy.clone());
-    let mut opening = Opening::new(config, policy, pair.clone(), request.purpose.clone())
+    let (config, policy) = (connector.stream.keep(), connector.policy.clone());
+    let mut opening = OutboundNegotiation::new(config, policy, pair.clone(), request.purpose.clone())
         .with_spelling(request.spelled.clone());
     let mut effects = Vec::new();
     if !target.is_direct {
@@ -234,15 +234,15 @@ async fn talk(
         effects = Vec::new();
     }
     let Pair { local, remote } = pair;
-    let connected = reach.tls.connect(socket, local, remote, target.is_direct);
-    let (mut stream, identity) = connected.await.map_err(Failure::Tls)?;
+    let connected = connector.tls.connect(socket, local, remote, target.is_direct);
+    let (mut stream, identity) = connected.await.map_err(ConnectError::Tls)?;
     let host = target.host.as_deref();
     let names: Vec<&str> = std::iter::once(&**remote).chain(host).collect();
     let mut proven = identity.proves(remote);
     if !target.published.is_empty() {
-        // RFC 7673 §4.2: nothing else counts.
+        // RFC 7673 §4.2: only the TLSA records decide.
         let published = identity.is_published(&target.published, &names);
-        published.map_err(Failure::Unpublished)?;
+        published.map_err(ConnectError::Unpublished)?;
         proven = Ok(());
     } else if proven.is_err()
         && let Some(host) = host
@@ -255,7 +255,7 @@ async fn talk(
     });
     opening.secured(proven.is_ok(), &mut effects);
     let step = drive(&mut stream, &mut opening, effects).await?;
-    Ok(Talked {
+    Ok(Negotiated {
         socket: stream,
         identity,
         opening,
@@ -263,24 +263,24 @@ async fn talk(
     })
 }
 
-/// Connects to the first address that answers (RFC 8305). Those that did not fail meanwhile are left.
+/// Connects to the first address that answers (RFC 8305). Addresses that have not failed stay in `targets`.
 async fn race(targets: &mut Vec<Target>) -> io::Result<(TcpStream, Target)> {
     let mut untried = std::mem::take(targets).into_iter();
     let mut trying: Vec<Target> = Vec::new();
     let mut attempts = FuturesUnordered::new();
     let mut failed = io::Error::from(io::ErrorKind::AddrNotAvailable);
     loop {
-        if attempts.len() < AT_ONE_TIME
+        if attempts.len() < MAX_PARALLEL_ATTEMPTS
             && let Some(target) = untried.next()
         {
             trying.push(target.clone());
             attempts.push(async move {
-                let connecting = timeout(ONE_ADDRESS, TcpStream::connect(target.address));
+                let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(target.address));
                 let connected = connecting.await.map_err(io::Error::from);
                 (connected.and_then(|done| done), target)
             });
         }
-        let has_more = untried.len() > 0 && attempts.len() < AT_ONE_TIME;
+        let has_more = untried.len() > 0 && attempts.len() < MAX_PARALLEL_ATTEMPTS;
         tokio::select! {
             attempt = attempts.next() => {
                 let Some((attempt, target)) = attempt else {
@@ -295,28 +295,28 @@ async fn race(targets: &mut Vec<Target>) -> io::Result<(TcpStream, Target)> {
                     Err(error) => failed = error,
                 }
             }
-            () = tokio::time::sleep(NEXT_ADDRESS), if has_more => {}
+            () = tokio::time::sleep(ATTEMPT_DELAY), if has_more => {}
         }
     }
 }
 
-/// Has the stream and the other server talk until something has come of it.
+/// Runs the negotiation on `socket` until it reaches the next [`NegotiationStep`].
 async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
-    opening: &mut Opening,
+    opening: &mut OutboundNegotiation,
     mut effects: Vec<Effect>,
-) -> Result<Step, Failure> {
-    let mut reading = Reading::default();
+) -> Result<NegotiationStep, ConnectError> {
+    let mut reading = ReadBuffer::default();
     loop {
         for effect in effects.drain(..) {
             match effect {
                 Effect::Send(bytes) => socket.write_all(&bytes).await?,
-                Effect::StartTls => return Ok(Step::Tls),
+                Effect::StartTls => return Ok(NegotiationStep::Tls),
                 Effect::Ready => {
                     socket.flush().await?;
-                    return Ok(Step::Ready);
+                    return Ok(NegotiationStep::Ready);
                 }
-                Effect::Verdict(verdict) => return Ok(Step::Verdict(verdict)),
+                Effect::Verdict(verdict) => return Ok(NegotiationStep::Verdict(verdict)),
                 Effect::Failed(refusal) => {
                     drop(socket.flush().await);
                     return Err(refusal.into());
@@ -333,9 +333,9 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-// === impl Failure ===
+// === impl ConnectError ===
 
-impl Failure {
+impl ConnectError {
     pub(crate) fn attempt(&self) -> Attempt {
         match self {
             Self::NotFound(NotFound::Dns(_)) => Attempt::Dns,
@@ -343,30 +343,30 @@ impl Failure {
             Self::Unreachable(_) | Self::Broken(_) => Attempt::Unreachable,
             Self::Tls(_)
             | Self::Unpublished(_)
-            | Self::Refused(Refusal::NoTls | Refusal::Untrusted) => Attempt::Tls,
+            | Self::Refused(NegotiationError::NoTls | NegotiationError::Untrusted) => Attempt::Tls,
             Self::Refused(_) => Attempt::Refused,
             Self::Late => Attempt::Timeout,
         }
     }
 
-    /// What the senders of stanzas are told (RFC 6120 §8.3.3.16, §8.3.3.17).
+    /// The reason with which queued stanzas bounce (RFC 6120 §8.3.3.16, §8.3.3.17).
     pub(crate) fn unreachable(&self) -> Unreachable {
         match self {
             Self::NotFound(NotFound::NoServer | NotFound::NoAddress(_) | NotFound::Private(_)) => {
                 Unreachable::NoServer
             }
             _ if self.is_host_unknown() => Unreachable::NoServer,
-            Self::Refused(Refusal::Disbelieved(Verdict::Invalid)) => Unreachable::Disbelieved,
+            Self::Refused(NegotiationError::AuthRefused(Verdict::Invalid)) => Unreachable::Disbelieved,
             Self::Refused(_) | Self::Tls(_) | Self::Unpublished(_) => Unreachable::Refused,
             _ => Unreachable::NoAnswer,
         }
     }
 
-    /// Whether the other server is there, and does not want this domain of ours.
+    /// Whether the peer is reachable but rejects this particular local domain.
     pub(crate) fn is_about_sender(&self) -> bool {
         match self {
-            Self::Refused(Refusal::NoProof | Refusal::Disbelieved(_)) => true,
-            Self::Refused(Refusal::Stream(error)) => matches!(
+            Self::Refused(NegotiationError::NoProof | NegotiationError::AuthRefused(_)) => true,
+            Self::Refused(NegotiationError::Stream(error)) => matches!(
                 error.condition,
                 StreamCondition::PolicyViolation | StreamCondition::NotAuthorized
             ),
@@ -375,7 +375,7 @@ impl Failure {
     }
 
     fn is_host_unknown(&self) -> bool {
-        matches!(self, Self::Refused(Refusal::Stream(error)) if error.condition == StreamCondition::HostUnknown)
+        matches!(self, Self::Refused(NegotiationError::Stream(error)) if error.condition == StreamCondition::HostUnknown)
     }
 
     pub(crate) fn condition(&self) -> Condition {

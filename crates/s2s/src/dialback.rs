@@ -1,4 +1,4 @@
-//! XEP-0220: Server Dialback. Keys are made as XEP-0185 recommends, and every node of a cluster knows those of the others.
+//! XEP-0220: Server Dialback. Keys are generated as in XEP-0185, so any node of a cluster can verify another's keys.
 
 use std::fmt;
 
@@ -9,21 +9,21 @@ use rookery_xml::escape_attribute;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq as _;
 
-/// The namespace of its elements, which have the prefix `db`.
+/// The namespace of dialback elements, which have the prefix `db`.
 pub(crate) const NAMESPACE: &str = "jabber:server:dialback";
-/// The feature that announces it (§2.4).
+/// The namespace of the stream feature (§2.4).
 pub(crate) const FEATURE: &str = "urn:xmpp:features:dialback";
 
-/// Makes keys, and knows them again.
+/// Generates and verifies dialback keys.
 #[derive(Clone)]
-pub(crate) struct Keys(String);
+pub(crate) struct DialbackKeys(String);
 
-/// One server's word about another.
+/// The result of verifying a dialback key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Valid,
     Invalid,
-    /// It has nothing to do with the key (§2.5).
+    /// Verification failed for a reason unrelated to the key (§2.5).
     Error(Condition),
 }
 
@@ -37,25 +37,25 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The addresses on an element of this protocol.
+/// The attributes of a dialback element.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addresses<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: &'a str,
-    /// The stream in question; only where a key is verified.
+    /// The stream id; only on `<db:verify/>`.
     pub(crate) id: Option<&'a str>,
 }
 
-// === impl Keys ===
+// === impl DialbackKeys ===
 
-impl Keys {
+impl DialbackKeys {
     pub(crate) fn new(secret: &[u8]) -> Self {
         Self(HEXLOWER.encode(&Sha256::digest(secret)))
     }
 
-    /// The key by which `originating` proves to `receiving` who it is, on the stream that this one has given the id.
+    /// The key with which `originating` authenticates to `receiving` on the stream `id`.
     pub(crate) fn key(&self, receiving: &str, originating: &str, id: &str) -> String {
-        // Keys of any length are taken.
+        // HMAC accepts keys of any length, so this cannot fail.
         let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(self.0.as_bytes()) else {
             return String::new();
         };
@@ -73,7 +73,7 @@ impl Keys {
     }
 }
 
-impl fmt::Debug for Keys {
+impl fmt::Debug for DialbackKeys {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Keys")
     }
@@ -86,7 +86,7 @@ pub(crate) fn ask(name: &str, addresses: Addresses<'_>, key: &str) -> Vec<u8> {
     out
 }
 
-/// Writes the answer to one.
+/// Writes the response to `<db:result/>` or `<db:verify/>`.
 pub(crate) fn answer(name: &str, addresses: Addresses<'_>, verdict: Verdict) -> Vec<u8> {
     let mut out = start(name, addresses);
     let rest = match verdict {
@@ -122,13 +122,13 @@ mod tests {
 
     #[test]
     fn keys_are_those_of_the_examples_s2_1_1_and_s2_2_2() {
-        let keys = Keys::new(b"s3cr3tf0rd14lb4ck");
+        let keys = DialbackKeys::new(b"s3cr3tf0rd14lb4ck");
         let right = "b4835385f37fe2895af6c196b59097b16862406db80559900d96bf6fa7d23df3";
         assert_eq!(
             keys.key("montague.example", "capulet.example", "D60000229F"),
             right
         );
-        let keys = Keys::new(b"d14lb4ck43v3r");
+        let keys = DialbackKeys::new(b"d14lb4ck43v3r");
         let right = "225cc5aa6a071133249d25fef42ae516fc7a86c523aa1c6980a7f73e784c972d";
         let judge = |id| keys.judge(right, "capulet.example", "montague.example", id);
         assert_eq!(judge("417GAF25"), Verdict::Valid);

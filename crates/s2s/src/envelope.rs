@@ -1,4 +1,5 @@
-//! Reads the routing attributes of a stanza that cannot be parsed as a whole, so that it can be answered with an error.
+//! Reads the routing attributes of a stanza that cannot be parsed as a whole, so that it can be answered with an
+//! error.
 
 use rookery_stanza::{Condition, IqType, Jid, JidFault, Kind, ParseError, Stanza, ns};
 use rookery_xml::{Element, Limits, StreamNamespaces};
@@ -57,7 +58,8 @@ impl Envelope {
     }
 }
 
-/// An IQ error that takes the place of a response which cannot be delivered, so that the request is answered (RFC 6120 §8.2.3).
+/// An IQ error that takes the place of a response which cannot be delivered, so that the request is answered (RFC 6120
+/// §8.2.3).
 pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stanza {
     let error = rookery_stanza::StanzaError::new(condition)
         .with_text("the response cannot be passed between the servers");
@@ -68,8 +70,8 @@ pub(crate) fn error_in_place_of(response: &Stanza, condition: Condition) -> Stan
     stanza
 }
 
-/// Parses an address. `Err` holds the domain of an address that another server may consider valid: servers differ in the
-/// characters they allow, and users choose their nicknames and resources. `None` is not an address by any rules.
+/// Parses an address. `Err` holds the domain of an address that another server may consider valid: servers differ in
+/// the characters they allow, and users choose their nicknames and resources. `None` is not an address by any rules.
 fn address(text: &str) -> Option<Result<Jid, Jid>> {
     let fault = match Jid::parse(text) {
         Ok(jid) => return Some(Ok(jid)),
@@ -81,7 +83,8 @@ fn address(text: &str) -> Option<Result<Jid, Jid>> {
     (fault != JidFault::Empty).then_some(Err(domain))
 }
 
-/// The start tag at the beginning of `bytes` as an empty element with only the routing attributes. `bytes` may end inside the tag.
+/// The start tag at the beginning of `bytes` as an empty element with only the routing attributes. `bytes` may end
+/// inside the tag.
 fn routing_tag(bytes: &[u8]) -> Option<Vec<u8>> {
     let is_name_end = |byte: &u8| byte.is_ascii_whitespace() || matches!(byte, b'/' | b'>');
     let (name, mut rest) = bytes.split_at_checked(bytes.iter().position(is_name_end)?)?;

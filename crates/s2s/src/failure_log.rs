@@ -1,6 +1,7 @@
 //! Logs why streams with other servers fail.
 //!
-//! The log limits the rate of each statement. Events that come in floods have statements of their own, so they cannot hide these.
+//! The log limits the rate of each statement. Events that come in floods have statements of their own, so they cannot
+//! hide these.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Headers of streams between servers (RFC 6120 §4.7), and the stanzas behind them.
+//! Reads and writes s2s stream headers (RFC 6120 §4.7), and stanzas in the namespaces that they declare.
 
 use std::sync::Arc;
 
@@ -9,15 +9,15 @@ use rookery_xml::{Element, Limits, StreamNamespaces, escape_attribute, read_head
 
 use crate::dialback;
 
-/// No language tag that is taken for one is longer (RFC 5646 §4.4.1).
-const LONGEST_LANGUAGE: usize = 35;
+/// Longer language tags are ignored (RFC 5646 §4.4.1).
+const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
-/// What another server's header says.
+/// The peer's stream header.
 #[derive(Debug)]
-pub(crate) struct Greeting {
-    /// Who speaks, prepared.
+pub(crate) struct PeerHeader {
+    /// The peer's domain, normalised.
     pub(crate) from: Option<String>,
-    /// To whom, prepared.
+    /// The local domain, normalised.
     pub(crate) to: Option<String>,
     /// `from` and `to` as they are sent back: see [`spelled`].
     pub(crate) spelled_from: Option<String>,
@@ -27,14 +27,14 @@ pub(crate) struct Greeting {
     pub(crate) has_features: bool,
     lang: Option<Arc<str>>,
     declared: StreamNamespaces,
-    /// The same, as if what it calls its content namespace were that of clients: its stanzas then need no rewriting.
+    /// `declared` with `jabber:client` in place of `jabber:server`, so that stanzas need no rewriting.
     as_of_client: StreamNamespaces,
 }
 
-// === impl Greeting ===
+// === impl PeerHeader ===
 
-impl Greeting {
-    /// Understands a header.
+impl PeerHeader {
+    /// Parses a stream header.
     pub(crate) fn read(header: &[u8], limits: &Limits) -> Result<Self, StreamError> {
         let header = read_header(header, limits).map_err(stream_error)?;
         let is_stream = header.namespace == ns::STREAM && header.name == "stream";
@@ -60,14 +60,14 @@ impl Greeting {
             has_features: header.attribute("version").is_some_and(is_one),
             lang: header
                 .attribute_ns("lang", ns::XML)
-                .filter(|tag| (1..=LONGEST_LANGUAGE).contains(&tag.len()))
+                .filter(|tag| (1..=MAX_LANGUAGE_TAG_BYTES).contains(&tag.len()))
                 .map(Into::into),
             as_of_client,
             declared: header.namespaces,
         })
     }
 
-    /// Whether the other server speaks of dialback at all (XEP-0220 §2.4).
+    /// Whether the header declares the dialback namespace (XEP-0220 §2.4).
     pub(crate) fn knows_dialback(&self) -> bool {
         self.declared.namespace_of("db") == Some(dialback::NAMESPACE)
     }
@@ -76,7 +76,7 @@ impl Greeting {
         Element::parse(bytes, &self.declared, limits).map_err(stream_error)
     }
 
-    /// Reads a stanza, which is then as if a client had sent it.
+    /// Parses a stanza into the `jabber:client` namespace.
     pub(crate) fn stanza(&self, bytes: Bytes, limits: &Limits) -> Result<Stanza, ParseError> {
         let names_content = |stanza: &Stanza| {
             let mut names = stanza.names().iter();
@@ -111,21 +111,22 @@ fn is_one(version: &str) -> bool {
     major.parse::<u32>().is_ok_and(|major| major >= 1)
 }
 
-/// How large stanzas may be that the other server takes, if it says so (XEP-0478).
-pub(crate) fn most_bytes(said: &Element) -> Option<usize> {
+/// The peer's stanza size limit, if it advertises one (XEP-0478).
+pub(crate) fn max_stanza_size(said: &Element) -> Option<usize> {
     let limits = said.child("limits", ns::STREAM_LIMITS)?;
     let most = limits.child("max-bytes", ns::STREAM_LIMITS)?;
     most.text().trim().parse().ok()
 }
 
-/// A domain as it is compared.
+/// Normalises a domain for comparison.
 pub(crate) fn prepared(domain: &str) -> Result<String, rookery_stanza::JidError> {
     BareJid::parse(domain).map(|jid| jid.domain().to_owned())
 }
 
 /// The prepared domain, but with A-labels if the peer wrote it in ASCII.
 ///
-/// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only that name.
+/// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only
+/// that name.
 pub(crate) fn spelled(domain: &str) -> Option<String> {
     let prepared = prepared(domain).ok()?;
     let has_a_labels = domain.is_ascii() && !prepared.is_ascii();
@@ -154,7 +155,7 @@ pub(crate) fn write_stanza(stanza: &Stanza, to_domain: Option<&str>, out: &mut V
     out.splice(after_name..after_name, attribute);
 }
 
-/// Writes a header, as who begins the stream (without `id`) or who answers; without a version to who has none (§4.7.5).
+/// Serialises a stream header. The initiator passes no `id`; a peer that sent no version gets none (§4.7.5).
 pub(crate) fn write(
     from: Option<&str>,
     to: Option<&str>,

@@ -1,4 +1,4 @@
-//! Connections of other servers: who is let in, and TLS.
+//! The s2s listener: accepts connections, applies the limits and negotiates TLS.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -16,26 +16,26 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-use crate::admission::Place;
+use crate::admission::ConnectionSlot;
 use crate::connection::Connection;
 use crate::failure_log;
-use crate::line::Line;
+use crate::socket::BufferedSocket;
 use crate::metrics::{Attempt, Direction};
-use crate::reading::{Reading, wait_for_end};
+use crate::read_buffer::{ReadBuffer, wait_for_end};
 use crate::stream::{Effect, Stream};
-use crate::world::World;
+use crate::context::S2sContext;
 
 /// Accepts connections until the node drains.
-pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<World>) {
-    let mut drain = world.drain.clone();
+pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context: Arc<S2sContext>) {
+    let mut drain = context.drain.clone();
     let mut pending = FuturesUnordered::new();
-    let refuse = |reason| world.metrics.attempts.of(Direction::In, reason).increment();
+    let refuse = |reason| context.metrics.attempts.of(Direction::In, reason).increment();
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
             Some(Proxied { proxy, outcome }) = pending.next() => {
                 match outcome {
-                    Ok((socket, peer)) => admit(&world, socket, peer, is_direct),
+                    Ok((socket, peer)) => admit(&context, socket, peer, is_direct),
                     Err(error) => {
                         tracing::warn!(%proxy, %error, "s2s connection from a trusted proxy refused");
                         refuse(Attempt::ProxyHeader);
@@ -48,9 +48,9 @@ pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<Worl
         let Some((socket, peer)) = accepted(outcome, "s2s").await else {
             continue;
         };
-        let proxies = &world.settings.get().proxy_protocol;
+        let proxies = &context.settings.get().proxy_protocol;
         if !proxies.trusts(peer) {
-            admit(&world, socket, peer, is_direct);
+            admit(&context, socket, peer, is_direct);
         } else if pending.len() < proxy::MAX_PENDING {
             pending.push(proxy::accept(socket, peer, proxies.header));
         } else {
@@ -60,38 +60,38 @@ pub(crate) async fn keep(listener: TcpListener, is_direct: bool, world: Arc<Worl
 }
 
 /// Starts to serve a connection from `peer`, unless a limit refuses it.
-fn admit(world: &Arc<World>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
-    let Some(place) = world.admission.admit(peer) else {
+fn admit(context: &Arc<S2sContext>, socket: TcpStream, peer: SocketAddr, is_direct: bool) {
+    let Some(place) = context.admission.admit(peer) else {
         tracing::info!(%peer, "s2s connection refused by a connection limit");
         return;
     };
-    let for_connection = Arc::clone(world);
+    let for_connection = Arc::clone(context);
     let serving = async move {
         let outcome = serve(&for_connection, socket, is_direct, place).await;
         let attempts = &for_connection.metrics.attempts;
         attempts.of(Direction::In, outcome).increment();
     };
-    if let Err(ScopeClosed::Full) = world.scope.spawn("s2s-in", serving) {
-        let attempts = &world.metrics.attempts;
+    if let Err(ScopeClosed::Full) = context.scope.spawn("s2s-in", serving) {
+        let attempts = &context.metrics.attempts;
         attempts.of(Direction::In, Attempt::Limit).increment();
     }
 }
 
-/// Serves one connection to its end, and says how far it has come.
+/// Serves one connection until it ends, and returns the outcome for the metrics.
 async fn serve(
-    world: &Arc<World>,
+    context: &Arc<S2sContext>,
     mut socket: TcpStream,
     is_direct: bool,
-    place: Place,
+    place: ConnectionSlot,
 ) -> Attempt {
     let mut random = [0; 16];
     if getrandom::fill(&mut random).is_err() || socket.set_nodelay(true).is_err() {
         return Attempt::Refused;
     }
     let secret = URL_SAFE_NO_PAD.encode(random);
-    let config = world.reach.stream.keep();
+    let config = context.connector.stream.keep();
     let deadline = Instant::now() + Duration::from_secs(config.negotiation_timeout_seconds);
-    let mut stream = Stream::new(config, world.reach.policy.clone(), secret);
+    let mut stream = Stream::new(config, context.connector.policy.clone(), secret);
     let peer = place.peer();
     let log = |stream: &Stream, cause: &str| failure_log::log(Some(peer), stream.peer(), cause);
     if !is_direct {
@@ -111,7 +111,7 @@ async fn serve(
             }
         }
     }
-    let handshake = world.reach.tls.accept(socket, stream.local(), is_direct);
+    let handshake = context.connector.tls.accept(socket, stream.local(), is_direct);
     let (socket, identity) = match timeout_at(deadline, handshake).await {
         Ok(Ok(secured)) => secured,
         // Health checks of load balancers connect and close.
@@ -129,16 +129,16 @@ async fn serve(
     };
     let proof = identity.clone();
     stream.secured(Box::new(move |domain| proof.proves(domain).is_ok()));
-    let connection = Connection::accepted(world, Line::new(socket), stream, place, identity);
+    let connection = Connection::accepted(context, BufferedSocket::new(socket), stream, place, identity);
     connection.run().await
 }
 
 /// Logs a failure of the stream.
 type Log<'a> = &'a (dyn Fn(&Stream, &str) + Sync);
 
-/// Talks without TLS until the other server begins it; false when it does not.
+/// Runs the plaintext stream until the peer starts TLS; false if it never does.
 async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -> bool {
-    let mut reading = Reading::default();
+    let mut reading = ReadBuffer::default();
     loop {
         let received = match reading.next(socket).await {
             Ok(received) if !received.is_empty() => received,
@@ -152,7 +152,7 @@ async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -
     }
 }
 
-/// Whether TLS begins now. None while the other server has said neither.
+/// Carries out the effects. Returns whether TLS starts now, or `None` while that is undecided.
 async fn carry_out(
     socket: &mut TcpStream,
     stream: &Stream,
@@ -169,13 +169,13 @@ async fn carry_out(
             Effect::Failed(cause) => log(stream, &cause),
             Effect::StartTls => return Some(true),
             Effect::End(last) => {
-                // Whoever has gone does not hear it.
+                // The peer may already have disconnected.
                 drop(socket.write_all(&last).await);
                 drop(socket.shutdown().await);
                 wait_for_end(socket).await;
                 return Some(false);
             }
-            // Nothing else is allowed before.
+            // Nothing else is allowed before TLS.
             _ => return Some(false),
         }
     }

@@ -1,8 +1,9 @@
 //! Tracks large outgoing stanzas, for peers that have a size limit and do not advertise it (XEP-0478).
 //!
-//! Such a peer closes the stream when it meets a stanza that is too large, after processing the earlier ones. To bounce only that
-//! stanza and to send the later ones exactly once, the link has to know which one it was. With stream management, an ack request
-//! goes before each large stanza. Without it, the link holds a large stanza and its successors for a while after writing them.
+//! Such a peer closes the stream when it meets a stanza that is too large, after processing the earlier ones. To
+//! bounce only that stanza and to send the later ones exactly once, the link has to know which one it was. With stream
+//! management, an ack request goes before each large stanza. Without it, the link holds a large stanza and its
+//! successors for a while after writing them.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 /// Limits in use are at least this, so a held stanza up to this size never makes a larger one wait.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
-/// A stanza is held for this long, plus the time that a peer needs to read it at 100 kB per second, as ejabberd's shaper does.
+/// A stanza is held for this long, plus the time that a peer needs to read it at 100 kB per second, as ejabberd's
+/// shaper does.
 const BASE_HOLD: Duration = Duration::from_secs(2);
 const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 
@@ -76,7 +78,8 @@ impl LargeStanzas {
     }
 }
 
-/// Whether a stream error says that a stanza was too large. Prosody adds the condition of RFC 6120 §4.9.3.14, ejabberd only a text.
+/// Whether a stream error says that a stanza was too large. Prosody adds the condition of RFC 6120 §4.9.3.14, ejabberd
+/// only a text.
 pub(crate) fn is_about_size(error: &StreamError) -> bool {
     let application = error.application.as_ref();
     let text = error.text.as_deref().unwrap_or_default().to_lowercase();

@@ -1,13 +1,17 @@
-//! Federation: streams between servers (RFC 6120), so that `juliet@capulet.example` writes to `romeo@montague.example`.
+//! Federation: streams between servers (RFC 6120), so that `juliet@capulet.example` writes to
+//! `romeo@montague.example`.
 //!
-//! * `stream`, `opening`: a stream, and how this server opens one, without I/O; `header`, `dialback`, `policy`: what they consist of.
-//! * `resolver`, `targets`, `connect`: where the other server is, and how it is reached; `incoming`, `admission`: who comes from there.
-//! * `connection`, `line`: an open stream; `taking`, `received`: what comes by it; `sending`: what goes by it.
-//! * `servers`, `queues`, `link`, `reaching`, `two_way`: what is for others, and by which stream it goes.
-//! * `large_stanzas`: the peer's size limit; `envelope`: the addresses of a rejected stanza; `failure_log`: why streams fail; `check`: `rookery s2s check`.
+//! * `stream`, `opening`: the stream and its outbound negotiation, without I/O. They use `header` and `dialback`.
+//! * `resolver`, `targets`, `connect`: outbound connections. `incoming`, `admission`: inbound connections.
+//! * `connection`, `socket`: an established stream. `inbound`, `received`, `duplicates`: receiving. `outbound`:
+//!   sending.
+//! * `servers`, `queues`, `link`, `route_task`, `bidi`: the outbound queues, and the choice of a stream for each.
+//! * `large_stanzas`: the peer's size limit. `envelope`: the addresses of a rejected stanza.
+//! * `policy`, `block_list`, `pubsub_block_lists`, `suspension`: which senders are refused.
+//! * `failure_log`: why streams fail. `check`: `rookery s2s check`.
 //!
-//! This crate knows neither accounts nor rooms: the other servers are one [`Service`](rookery_delivery::Service) for every domain that
-//! is not ours.
+//! This crate knows neither accounts nor rooms: it is one [`Service`](rookery_delivery::Service) for all remote
+//! domains.
 
 mod admission;
 mod block_list;
@@ -21,30 +25,30 @@ mod failure_log;
 mod header;
 mod incoming;
 mod large_stanzas;
-mod line;
+mod socket;
 mod link;
 mod metrics;
 mod opening;
 mod overview;
 mod pair;
 mod policy;
-mod published;
+mod pubsub_block_lists;
 mod queues;
-mod reaching;
-mod reading;
+mod route_task;
+mod read_buffer;
 mod received;
-mod repeats;
+mod duplicates;
 mod resolver;
-mod sending;
+mod outbound;
 mod servers;
 mod stream;
-mod suspended;
-mod taking;
+mod suspension;
+mod inbound;
 mod targets;
 #[cfg(test)]
 mod tests;
-mod two_way;
-mod world;
+mod bidi;
+mod context;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,69 +71,69 @@ use admission::Admission;
 use block_list::{BlockList, BlockListFiles};
 use metrics::Metrics;
 use policy::Policy;
-use received::Streams;
-use repeats::Repeats;
+use received::ResumableStreams;
+use duplicates::DuplicateFilter;
 use resolver::Resolver;
-use two_way::TwoWay;
-use world::{Reach, World};
+use bidi::BidiStreams;
+use context::{Connector, S2sContext};
 
-const ACCEPTING: Accepting = Accepting {
+const LISTENER_OPTIONS: Accepting = Accepting {
     backlog: 1024,
     keepalive: Duration::from_secs(180),
 };
 
-/// Who this server is to others.
+/// This server's domains and credentials for federation.
 pub struct Identity {
-    /// TLS with other servers.
+    /// TLS configuration for s2s connections.
     pub tls: ServerTls,
-    /// The domains that are served here, prepared.
+    /// The local domains, normalised.
     pub domains: Vec<String>,
-    /// What all nodes know, and nobody else.
+    /// The dialback secret, shared by all nodes.
     pub secret: Vec<u8>,
     /// `[stream]`: limits and timeouts, the same as for clients.
     pub stream: rookery_stream::Config,
 }
 
-/// What the streams work with.
-pub struct Running {
-    /// Who this server is.
+/// What federation needs from the rest of the server.
+pub struct FederationDependencies {
+    /// This server's domains and credentials.
     pub identity: Identity,
-    /// Where stanzas go.
+    /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,
     /// The other nodes, if there are any.
     pub nodes: Option<Arc<dyn Nodes>>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
     /// Owns the connections.
     pub scope: TaskScope,
 }
 
-/// Why there is no federation.
+/// Why federation cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The node ends.
+    /// The node is stopping.
     #[error(transparent)]
     Ended(#[from] ScopeClosed),
-    /// A list of who is refused that cannot be used.
+    /// A block list file is unusable.
     #[error(transparent)]
     BlockList(#[from] BlockListError),
-    /// No name servers are known, or the keys of the DNS cannot be read.
+    /// No name servers are known, or the DNSSEC trust anchors cannot be read.
     #[error("{0}")]
     Dns(String),
 }
 
 /// The limits of `[stream]` as they apply to other servers.
 ///
-/// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the size. Prosody
-/// and ejabberd have the same ratio.
+/// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the
+/// size. Prosody and ejabberd have the same ratio.
 fn server_limits(mut stream: rookery_stream::Config) -> rookery_stream::Config {
     stream.max_stanza_bytes = stream.max_stanza_bytes.saturating_mul(2);
     stream
 }
 
-// === impl Reach ===
+// === impl Connector ===
 
-impl Reach {
+impl Connector {
     fn new(
         config: &Federation,
         identity: Identity,
@@ -149,7 +153,7 @@ impl Reach {
 // === impl Servers ===
 
 impl Servers {
-    /// Other servers as `[federation]` has them. They are reached once it is [open](Self::open).
+    /// Creates the federation service. It delivers nothing until it is [opened](Self::open).
     pub fn prepare(config: &Federation, registry: &Registry, clock: &Clock) -> Self {
         let files = Reloads::of(registry);
         files.all_good(FileKind::BlockLists, clock.unix_seconds());
@@ -157,36 +161,37 @@ impl Servers {
         Self::new(config, Metrics::register(registry), lists)
     }
 
-    /// Reads the files that `[federation]` names for lists and for the DNS, as [`open`](Self::open) does.
+    /// Reads the block list and DNSSEC files named in `[federation]`, as [`open`](Self::open) does.
     ///
     /// # Errors
-    /// The first one that cannot be used.
+    /// The first unusable file.
     pub fn check_files(config: &Federation) -> Result<(), OpenError> {
         let servers = Self::prepare(config, &Registry::new(), &Clock::system());
-        servers.shared().block_lists.look()?;
+        servers.shared().block_lists.reload()?;
         let keys = resolver::trusted_keys(config);
         keys.map(drop)
             .map_err(|error| OpenError::Dns(error.to_string()))
     }
 
-    /// From now on these settings hold.
+    /// Applies reloaded settings.
     pub fn configure(&self, config: &Federation, stream: &rookery_stream::Config) {
         self.shared().settings.set(config.clone());
-        if let Some(world) = self.shared().running.get() {
-            world.reach.policy.configure(config);
-            world.reach.stream.set(server_limits(stream.clone()));
+        if let Some(context) = self.shared().running.get() {
+            context.connector.policy.configure(config);
+            context.connector.stream.set(server_limits(stream.clone()));
         }
     }
 
-    /// From now on stanzas go to them: before any service says something, since a room drops an occupant whom it cannot reach.
+    /// Starts outbound federation. Call it before any service sends stanzas: a room drops occupants that it cannot
+    /// reach.
     ///
     /// # Errors
-    /// When a block list cannot be read, or the DNS not asked.
-    pub fn open(&self, config: &Federation, running: Running) -> Result<(), OpenError> {
+    /// If a block list cannot be read or the DNS resolver cannot be created.
+    pub fn open(&self, config: &Federation, running: FederationDependencies) -> Result<(), OpenError> {
         let (metrics, settings) = (&self.shared().metrics, &self.shared().settings);
         let admission = Admission::new(settings.clone(), running.clock.clone(), metrics.clone());
-        let world = Arc::new(World {
-            reach: Reach::new(config, running.identity, self.shared().block_lists.holds())?,
+        let context = Arc::new(S2sContext {
+            connector: Connector::new(config, running.identity, self.shared().block_lists.holds())?,
             inlet: running.inlet,
             nodes: running.nodes,
             clock: running.clock,
@@ -195,55 +200,56 @@ impl Servers {
             metrics: metrics.clone(),
             settings: settings.clone(),
             admission: Arc::new(admission),
-            streams: Streams::default(),
-            repeats: Repeats::default(),
-            two_way: TwoWay::default(),
+            streams: ResumableStreams::default(),
+            repeats: DuplicateFilter::default(),
+            bidi_streams: BidiStreams::default(),
         });
-        self.follow_block_lists(&world)?;
-        // Nobody opens it twice.
-        drop(self.shared().running.set(world));
+        self.follow_block_lists(&context)?;
+        // Called only once, so this cannot fail.
+        drop(self.shared().running.set(context));
         Ok(())
     }
 
-    /// From now on they can connect, at the addresses that this gives: after all services are there. At none unless it is open.
+    /// Starts the listeners and returns their addresses; none unless federation is open. Call it after all services
+    /// start.
     ///
     /// # Errors
     /// When an address cannot be listened on.
     pub fn listen(&self, config: &Federation) -> Result<Vec<SocketAddr>, ListenError> {
-        let Some(world) = self.shared().running.get() else {
+        let Some(context) = self.shared().running.get() else {
             return Ok(Vec::new());
         };
-        let following = published::follow(Arc::clone(world));
-        world.scope.spawn("s2s-block-lists", following)?;
-        let _runtime = world.scope.runtime().enter();
+        let following = pubsub_block_lists::follow(Arc::clone(context));
+        context.scope.spawn("s2s-block-lists", following)?;
+        let _runtime = context.scope.runtime().enter();
         let mut local = Vec::new();
         for (addresses, is_direct) in [(&config.address, false), (&config.tls_address, true)] {
-            for listener in ACCEPTING.bind(addresses)? {
+            for listener in LISTENER_OPTIONS.bind(addresses)? {
                 local.extend(listener.local_addr());
-                let keeping = incoming::keep(listener, is_direct, Arc::clone(world));
-                world.scope.spawn("s2s-listener", keeping)?;
+                let keeping = incoming::accept_loop(listener, is_direct, Arc::clone(context));
+                context.scope.spawn("s2s-listener", keeping)?;
             }
         }
         Ok(local)
     }
 
-    /// Reads the lists of whose stanzas are refused, now and whenever they change.
-    fn follow_block_lists(&self, world: &World) -> Result<(), OpenError> {
+    /// Loads the block list files, and reloads them when they change.
+    fn follow_block_lists(&self, context: &S2sContext) -> Result<(), OpenError> {
         let lists = Arc::clone(&self.shared().block_lists);
-        lists.look()?;
+        lists.reload()?;
         if lists.is_empty() {
             return Ok(());
         }
-        let look = move || {
-            if let Err(error) = lists.look() {
-                tracing::error!(%error, "the lists stay as they were");
+        let reload = move || {
+            if let Err(error) = lists.reload() {
+                tracing::error!(%error, "block lists not reloaded; the previous lists stay in use");
             }
         };
         Ok(watch_files(
             "block_lists_watch",
-            &world.scope,
-            world.drain.clone(),
-            look,
+            &context.scope,
+            context.drain.clone(),
+            reload,
         )?)
     }
 }

@@ -1,10 +1,10 @@
-//! What is counted about other servers. No label names one: there are as many as anybody makes up.
+//! Federation metrics. No label holds a remote domain, because their number is unbounded.
 
 use rookery_delivery::StanzaKind;
 use rookery_telemetry::{Counter, CounterFamily2, Gauge, GaugeFamily, Registry, label};
 
 label! {
-    /// Which way stanzas go on a connection.
+    /// Direction of a connection or stanza.
     pub(crate) enum Direction("direction") {
         /// From another server.
         In = "in",
@@ -14,23 +14,23 @@ label! {
 }
 
 label! {
-    /// How an attempt to make a stream ended.
+    /// Outcome of an attempt to establish a stream.
     pub(crate) enum Attempt("outcome") {
         /// Stanzas may be sent.
         Open = "open",
         /// The domain has no server, or one in a private network.
         NotFound = "not_found",
-        /// The DNS does not answer.
+        /// The DNS lookup failed.
         Dns = "dns",
-        /// Nobody answers at its addresses.
+        /// No address accepts a connection.
         Unreachable = "unreachable",
-        /// There is no TLS with it, or its certificate proves nothing and has to.
+        /// TLS failed, or the required valid certificate is missing.
         Tls = "tls",
-        /// One side does not take the other for who it says it is, or does not want it.
+        /// Authentication failed, or one side's policy rejects the other.
         Refused = "refused",
-        /// It took too long.
+        /// The attempt timed out.
         Timeout = "timeout",
-        /// There are as many connections as there may be.
+        /// A connection limit was reached.
         Limit = "limit",
         /// A trusted proxy sent no valid PROXY header.
         ProxyHeader = "proxy_header",
@@ -59,31 +59,31 @@ impl Metrics {
         Self {
             connections: registry.gauges(
                 "s2s_connections",
-                "How many connections with other servers are open?",
+                "Open s2s connections.",
             ),
             attempts: registry.counters2(
                 "s2s_attempts_total",
-                "How do attempts to make a stream with another server end?",
+                "Attempts to establish an s2s stream, by outcome.",
             ),
             stanzas: registry.counters2(
                 "s2s_stanzas_total",
-                "How much do other servers send and get?",
+                "Stanzas received from and sent to remote servers.",
             ),
             returned: registry.counter(
                 "s2s_returned_total",
-                "How many stanzas did not reach their server, and went back to their senders?",
+                "Stanzas that did not reach the remote server and bounced to their senders.",
             ),
             queued: registry.gauge(
                 "s2s_queue_stanzas",
-                "How many stanzas wait for other servers?",
+                "Stanzas queued for remote servers.",
             ),
             repeated: registry.counter(
                 "s2s_repeated_total",
-                "How many messages of other servers came once more by another stream, and were left out?",
+                "Duplicate messages dropped because an earlier s2s stream had delivered them.",
             ),
             suspended: registry.counter(
                 "s2s_suspensions_total",
-                "How often did somebody on another server, or all of it, write to too many accounts that do not exist?",
+                "Remote users or servers suspended for writing to too many nonexistent accounts.",
             ),
             rejected: registry.counter(
                 "s2s_rejected_stanzas_total",
@@ -91,11 +91,11 @@ impl Metrics {
             ),
             listed: registry.gauge(
                 "s2s_block_list_entries",
-                "How many people and domains are on the block lists that services publish?",
+                "JIDs and domains on the block lists received by pubsub.",
             ),
             paused: registry.counter(
                 "s2s_pauses_total",
-                "How often was nothing read from another server for a while, because it sent more than it may?",
+                "Times that reading from a remote server paused because it exceeded a rate limit.",
             ),
         }
     }

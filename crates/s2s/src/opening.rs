@@ -9,68 +9,68 @@ use rookery_stream::{Config, Frame, Framing, limits, stream_error};
 use rookery_xml::Element;
 
 use crate::dialback::{self, Addresses, Verdict};
-use crate::header::{self, Greeting};
+use crate::header::{self, PeerHeader};
 use crate::pair::Pair;
 use crate::policy::Policy;
-use crate::stream::{Opened, Proof, Stream, addresses, verdict};
-use crate::two_way;
+use crate::stream::{NegotiatedStream, CertificateCheck, Stream, addresses, verdict};
+use crate::bidi;
 
-/// What the stream is for.
+/// The purpose of an outbound stream.
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
-    /// To send stanzas, and to take some if the other server can send them by it (XEP-0288).
-    Stanzas { both_ways: bool },
-    /// To ask whether a key that was sent on the stream of this id is its own (XEP-0220 §2.1.2).
+    /// To send stanzas; with `wants_bidi`, also to receive them if the peer supports that (XEP-0288).
+    Stanzas { wants_bidi: bool },
+    /// To ask the peer whether it issued the dialback key sent on stream `id` (XEP-0220 §2.1.2).
     Verify { id: String, key: String },
 }
 
-/// What the stream wants done.
+/// An action for the I/O layer.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send(Vec<u8>),
     StartTls,
     /// Stanzas may be sent.
     Ready,
-    /// Whether the key is the other server's.
+    /// The peer's answer to a dialback verification.
     Verdict(Verdict),
-    Failed(Refusal),
-    /// The other server ends the stream.
+    Failed(NegotiationError),
+    /// The peer closed the stream.
     End,
 }
 
-/// Why there is no stream.
+/// Why the negotiation failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum NegotiationError {
     #[error("the other server offers no TLS")]
     NoTls,
-    #[error("its certificate does not prove its domain, and nothing else counts")]
+    #[error("its certificate is not valid for its domain, and dialback is not allowed for it")]
     Untrusted,
-    #[error("it offers no way to prove who we are")]
+    #[error("it offers no authentication method that we can use")]
     NoProof,
-    #[error("it does not believe who we are: {0}")]
-    Disbelieved(Verdict),
-    #[error("it ends the stream: {0}")]
+    #[error("it refused to authenticate our domain: {0}")]
+    AuthRefused(Verdict),
+    #[error("stream error: {0}")]
     Stream(StreamError),
 }
 
-/// How far the stream has come.
+/// What the negotiation is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Header,
     Features,
     /// An answer to `<starttls/>`.
     Tls,
-    /// An answer to our certificate.
+    /// The result of SASL EXTERNAL.
     Sasl,
-    /// An answer to our key, or to the question about somebody's.
+    /// The response to `<db:result/>` or `<db:verify/>`.
     Dialback,
     Ready,
     Ended,
 }
 
-/// The stream.
+/// State machine that negotiates an outbound stream.
 #[derive(Debug)]
-pub(crate) struct Opening {
+pub(crate) struct OutboundNegotiation {
     config: Arc<Config>,
     policy: Arc<Policy>,
     pair: Pair,
@@ -78,24 +78,24 @@ pub(crate) struct Opening {
     spelled: Pair,
     purpose: Purpose,
     framing: Framing,
-    greeting: Option<Greeting>,
+    greeting: Option<PeerHeader>,
     state: State,
-    /// With TLS: whether the other server's certificate proves its domain.
+    /// Whether the peer's certificate is valid for its domain; `None` before TLS.
     is_proven: Option<bool>,
     has_authenticated: bool,
-    /// It has said that it takes keys, and that it takes more of them on an open stream (XEP-0220 §2.4).
+    /// The peer supports dialback; and it accepts further keys on an established stream (XEP-0220 §2.4).
     takes_keys: bool,
     takes_more_keys: bool,
-    /// It can acknowledge stanzas (XEP-0198 §3).
+    /// The peer supports stream management (XEP-0198 §3).
     acknowledges: bool,
-    is_two_way: bool,
-    /// How large stanzas may be that it takes (XEP-0478).
-    most_bytes: Option<usize>,
+    is_bidirectional: bool,
+    /// The peer's stanza size limit (XEP-0478).
+    max_stanza_size: Option<usize>,
 }
 
-// === impl Opening ===
+// === impl OutboundNegotiation ===
 
-impl Opening {
+impl OutboundNegotiation {
     pub(crate) fn new(
         config: Arc<Config>,
         policy: Arc<Policy>,
@@ -116,12 +116,12 @@ impl Opening {
             takes_keys: false,
             takes_more_keys: false,
             acknowledges: false,
-            is_two_way: false,
-            most_bytes: None,
+            is_bidirectional: false,
+            max_stanza_size: None,
         }
     }
 
-    /// Writes the domains this way.
+    /// Sets the spelling of the domains on the wire.
     pub(crate) fn with_spelling(self, spelled: Pair) -> Self {
         Self { spelled, ..self }
     }
@@ -131,29 +131,29 @@ impl Opening {
         self.is_proven == Some(true)
     }
 
-    /// Whether the other server believes our certificate.
+    /// Whether the peer has accepted our certificate.
     pub(crate) fn has_authenticated(&self) -> bool {
         self.has_authenticated
     }
 
-    /// The stream, when it is ready. `proof`: whether the other server's certificate proves a domain.
-    pub(crate) fn finish(self, proof: Proof) -> Option<Stream> {
-        let opened = Opened {
+    /// The established stream, if negotiation has finished. `proof` checks the peer's certificate against a domain.
+    pub(crate) fn finish(self, proof: CertificateCheck) -> Option<Stream> {
+        let opened = NegotiatedStream {
             greeting: self.greeting.filter(|_| self.state == State::Ready)?,
             config: self.config,
             policy: self.policy,
             framing: self.framing,
             pair: self.pair,
             spelled_remote: self.spelled.remote,
-            is_two_way: self.is_two_way,
+            is_bidirectional: self.is_bidirectional,
             takes_keys: self.takes_more_keys,
             acknowledges: self.acknowledges,
-            most_bytes: self.most_bytes,
+            max_stanza_size: self.max_stanza_size,
         };
         Some(Stream::opened(opened, proof))
     }
 
-    /// Opens the stream, once the connection is there and again whenever it begins anew.
+    /// Sends the stream header, after connecting and at each stream restart.
     pub(crate) fn begin(&mut self, effects: &mut Vec<Effect>) {
         self.framing = Framing::new(&self.config.limits(true));
         self.greeting = None;
@@ -167,19 +167,19 @@ impl Opening {
         )));
     }
 
-    /// TLS is there. Whether the certificate is one of the domain.
+    /// Continues after the TLS handshake. `is_proven`: the peer's certificate is valid for its domain.
     pub(crate) fn secured(&mut self, is_proven: bool, effects: &mut Vec<Effect>) {
         self.is_proven = Some(is_proven);
         if is_proven || self.policy.trusts_dns_for(&self.pair.remote) {
             self.begin(effects);
         } else {
-            self.fail(Refusal::Untrusted, effects);
+            self.fail(NegotiationError::Untrusted, effects);
         }
     }
 
     pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) {
         self.framing.push(bytes);
-        // What comes behind is said on the open stream.
+        // Later bytes belong to the established stream.
         while !matches!(self.state, State::Ready | State::Ended) {
             let done = match self.framing.next_frame() {
                 Ok(Some(frame)) => self.frame(frame, effects),
@@ -190,7 +190,7 @@ impl Opening {
                 let mut out = error.to_bytes().to_vec();
                 out.extend_from_slice(b"</stream:stream>");
                 effects.push(Effect::Send(out));
-                self.fail(Refusal::Stream(error), effects);
+                self.fail(NegotiationError::Stream(error), effects);
             }
             if let Some(Effect::StartTls) = effects.last() {
                 return;
@@ -198,7 +198,7 @@ impl Opening {
         }
     }
 
-    fn fail(&mut self, refusal: Refusal, effects: &mut Vec<Effect>) {
+    fn fail(&mut self, refusal: NegotiationError, effects: &mut Vec<Effect>) {
         self.state = State::Ended;
         effects.push(Effect::Failed(refusal));
     }
@@ -212,13 +212,13 @@ impl Opening {
                 Ok(())
             }
             Frame::Header(bytes) => {
-                let greeting = Greeting::read(&bytes, self.framing.limits())?;
+                let greeting = PeerHeader::read(&bytes, self.framing.limits())?;
                 let has_features = greeting.has_features;
                 self.takes_keys |= greeting.knows_dialback();
                 self.greeting = Some(greeting);
                 self.state = State::Features;
                 if !has_features {
-                    self.go_on(None, effects);
+                    self.continue_negotiation(None, effects);
                 }
                 Ok(())
             }
@@ -236,16 +236,16 @@ impl Opening {
         match (self.state, element.name(), element.namespace()) {
             (_, "error", ns::STREAM) => {
                 let error = StreamError::parse(element);
-                self.fail(Refusal::Stream(error), effects);
+                self.fail(NegotiationError::Stream(error), effects);
             }
-            (State::Features, "features", ns::STREAM) => self.go_on(Some(element), effects),
+            (State::Features, "features", ns::STREAM) => self.continue_negotiation(Some(element), effects),
             (State::Tls, "proceed", ns::TLS) => effects.push(Effect::StartTls),
-            (State::Tls, _, ns::TLS) => self.fail(Refusal::NoTls, effects),
+            (State::Tls, _, ns::TLS) => self.fail(NegotiationError::NoTls, effects),
             (State::Sasl, "success", ns::SASL) => {
                 self.has_authenticated = true;
                 self.begin(effects);
             }
-            // XEP-0178 §3: the other server may go on with dialback.
+            // XEP-0178 §3: the peer may still allow dialback.
             (State::Sasl, "failure", ns::SASL) => self.send_key(effects),
             (State::Dialback, "result" | "verify", dialback::NAMESPACE) => {
                 self.answered(element, effects)?;
@@ -256,13 +256,13 @@ impl Opening {
     }
 
     /// Takes the next step that the features allow.
-    fn go_on(&mut self, features: Option<&Element>, effects: &mut Vec<Effect>) {
+    fn continue_negotiation(&mut self, features: Option<&Element>, effects: &mut Vec<Effect>) {
         let has = |name: &str, namespace: &str| {
             features.is_some_and(|features| features.child(name, namespace).is_some())
         };
         if self.is_proven.is_none() {
             if !has("starttls", ns::TLS) {
-                return self.fail(Refusal::NoTls, effects);
+                return self.fail(NegotiationError::NoTls, effects);
             }
             effects.push(Effect::Send(
                 format!("<starttls xmlns='{}'/>", ns::TLS).into(),
@@ -273,16 +273,16 @@ impl Opening {
         self.takes_more_keys |= has("dialback", dialback::FEATURE);
         self.takes_keys |= self.takes_more_keys;
         self.acknowledges |= has("sm", ns::STREAM_MANAGEMENT);
-        // What is said before may be less than what it takes from whom it knows.
+        // The limit advertised before authentication may be lower than the real one.
         let features_of_known = features.filter(|_| self.has_authenticated);
-        self.most_bytes = features_of_known.and_then(header::most_bytes);
-        let both_ways = matches!(self.purpose, Purpose::Stanzas { both_ways: true });
-        if both_ways && !self.is_two_way && has("bidi", two_way::FEATURE) {
-            // XEP-0288 §2.2: before either server has proved who it is.
+        self.max_stanza_size = features_of_known.and_then(header::max_stanza_size);
+        let wants_bidi = matches!(self.purpose, Purpose::Stanzas { wants_bidi: true });
+        if wants_bidi && !self.is_bidirectional && has("bidi", bidi::FEATURE) {
+            // XEP-0288 §2.2: must be requested before authentication.
             let limits = limits(&self.config, true);
-            let wish = Element::new("bidi", two_way::NAMESPACE).with_child(limits);
+            let wish = Element::new("bidi", bidi::NAMESPACE).with_child(limits);
             effects.push(Effect::Send(wish.to_bytes(ns::SERVER).to_vec()));
-            self.is_two_way = true;
+            self.is_bidirectional = true;
         }
         if let Purpose::Verify { id, key } = &self.purpose {
             let question = dialback::ask("verify", self.addresses(Some(id)), key);
@@ -310,11 +310,11 @@ impl Opening {
         }
     }
 
-    /// Proves who we are by a key (XEP-0220 §2.1.1).
+    /// Authenticates by sending a dialback key (XEP-0220 §2.1.1).
     fn send_key(&mut self, effects: &mut Vec<Effect>) {
         let id = self.greeting.as_ref().and_then(|it| it.id.clone());
         let Some(id) = id.filter(|_| self.takes_keys) else {
-            return self.fail(Refusal::NoProof, effects);
+            return self.fail(NegotiationError::NoProof, effects);
         };
         let Pair { local, remote } = &self.pair;
         let key = self.policy.keys.key(remote, local, &id);
@@ -323,7 +323,7 @@ impl Opening {
         self.state = State::Dialback;
     }
 
-    /// The answer has to be one to what was asked here (XEP-0220 §3.1).
+    /// Handles a dialback response. Ignores it unless it matches our request (XEP-0220 §3.1).
     fn answered(&mut self, answer: &Element, effects: &mut Vec<Effect>) -> Result<(), StreamError> {
         let (from, to) = addresses(answer)?;
         let (name, id) = match &self.purpose {
@@ -346,7 +346,7 @@ impl Opening {
                 self.state = State::Ready;
                 effects.push(Effect::Ready);
             }
-            (Purpose::Stanzas { .. }, verdict) => self.fail(Refusal::Disbelieved(verdict), effects),
+            (Purpose::Stanzas { .. }, verdict) => self.fail(NegotiationError::AuthRefused(verdict), effects),
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Which streams there are, for whoever runs the server.
+//! Lists and closes s2s streams for the admin API.
 
 use std::net::SocketAddr;
 
@@ -9,13 +9,13 @@ use crate::servers::Servers;
 /// A stream with another server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamOverview {
-    /// The other server's domain and ours, once it has proved the former.
+    /// The remote and the local domain, once the peer has authenticated.
     pub domains: Option<(String, String)>,
-    /// Whether it carries our stanzas, and not those of the other server.
+    /// Whether the stream is outbound.
     pub is_ours: bool,
-    /// Where the other server is, if there is a connection.
+    /// The peer's address, if connected.
     pub peer: Option<SocketAddr>,
-    /// How many stanzas are not through.
+    /// Number of undelivered stanzas.
     pub waiting: usize,
 }
 
@@ -25,15 +25,15 @@ impl Servers {
     /// All streams of this node, in no order.
     pub fn streams(&self) -> Vec<StreamOverview> {
         let mut streams = Vec::new();
-        for (way, link) in self.shared().queues.lock().all() {
-            for (local, waiting) in link.speakers() {
+        for (route, link) in self.shared().queues.lock().all() {
+            for (local, waiting) in link.local_domains() {
                 let ours = StreamOverview {
-                    domains: Some((way.remote.clone(), local.to_owned())),
+                    domains: Some((route.remote.clone(), local.to_owned())),
                     is_ours: true,
                     peer: link.peer,
                     waiting,
                 };
-                let theirs = link.is_two_way.then(|| StreamOverview {
+                let theirs = link.is_bidirectional.then(|| StreamOverview {
                     is_ours: false,
                     waiting: 0,
                     ..ours.clone()
@@ -41,11 +41,11 @@ impl Servers {
                 streams.extend([Some(ours), theirs].into_iter().flatten());
             }
         }
-        let Some(world) = self.shared().running.get() else {
+        let Some(context) = self.shared().running.get() else {
             return streams;
         };
         let domains = |pair: &Pair| Some((pair.remote.clone(), pair.local.clone()));
-        for visitor in world.admission.visitors() {
+        for visitor in context.admission.inbound_connections() {
             let inward = |domains| StreamOverview {
                 domains,
                 is_ours: false,
@@ -58,19 +58,20 @@ impl Servers {
         streams
     }
 
-    /// Ends all streams with a domain as soon as nothing is left to say, and forgets that it could not be reached and all DNS
-    /// answers. Returns the number of streams.
+    /// Closes all streams with a domain once their queues are empty. Returns the number of streams.
+    ///
+    /// Also ends the domain's back-off and clears the DNS cache.
     pub fn end_streams(&self, domain: &str) -> usize {
         let Ok(domain) = header::prepared(domain) else {
             return 0;
         };
-        if let Some(world) = self.shared().running.get() {
+        if let Some(context) = self.shared().running.get() {
             // The cache cannot be searched for the SRV targets of one domain.
-            world.reach.resolver.clear_cache();
+            context.connector.resolver.clear_cache();
         }
         let mut queues = self.shared().queues.lock();
-        let ended = queues.each(|way, link| {
-            let is_meant = way.remote == domain;
+        let ended = queues.each(|route, link| {
+            let is_meant = route.remote == domain;
             if is_meant {
                 link.refused = None;
                 link.dismiss();
@@ -78,13 +79,13 @@ impl Servers {
             usize::from(is_meant)
         });
         drop(queues);
-        let visitors = self.shared().running.get();
-        let visitors = visitors.map(|world| world.admission.visitors());
-        let mut visitors = visitors.unwrap_or_default();
-        visitors.retain(|it| it.pairs.iter().any(|pair| pair.remote == domain));
-        for visitor in &visitors {
+        let inbound_connections = self.shared().running.get();
+        let inbound_connections = inbound_connections.map(|context| context.admission.inbound_connections());
+        let mut inbound_connections = inbound_connections.unwrap_or_default();
+        inbound_connections.retain(|it| it.pairs.iter().any(|pair| pair.remote == domain));
+        for visitor in &inbound_connections {
             visitor.leave.notify_one();
         }
-        ended.into_iter().sum::<usize>() + visitors.len()
+        ended.into_iter().sum::<usize>() + inbound_connections.len()
     }
 }

@@ -1,8 +1,8 @@
-//! The domains at both ends of a stream. Each pair is proved for itself (XEP-0220 §2).
+//! Domain pairs and routes. Each pair is authenticated separately (XEP-0220 §2).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Who talks with whom.
+/// A local and a remote domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Pair {
     /// One of our domains.
@@ -19,22 +19,22 @@ impl Pair {
     }
 }
 
-/// By which stream stanzas go to another server.
+/// The key of an outbound queue: a remote domain, and optionally a single local domain.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Way {
+pub(crate) struct Route {
     pub(crate) remote: String,
-    /// The only domain of ours that goes this way, since the other server does not believe it on the stream of all.
+    /// Set if this local domain needs its own stream, because the peer rejects it on the shared one.
     pub(crate) only: Option<String>,
 }
 
-/// Several pairs, by our domains.
+/// A set of domain pairs, indexed by local domain.
 #[derive(Debug, Default)]
 pub(crate) struct Pairs(BTreeMap<String, BTreeSet<String>>);
 
 // === impl Pairs ===
 
 impl Pairs {
-    /// Adds one; false if it was there.
+    /// Adds a pair; false if it was already present.
     pub(crate) fn insert(&mut self, Pair { local, remote }: Pair) -> bool {
         self.0.entry(local).or_default().insert(remote)
     }
@@ -56,7 +56,7 @@ impl Pairs {
         self.0.values().map(BTreeSet::len).sum()
     }
 
-    /// All of them: a domain of ours, and one of others.
+    /// Iterates over the pairs as (local, remote).
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let of_one = |(local, remotes)| {
             let remotes: &BTreeSet<String> = remotes;

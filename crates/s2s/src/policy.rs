@@ -1,4 +1,4 @@
-//! Who this server is to others, and with whom it talks.
+//! Federation policy: the local domains, and which remote domains and senders are allowed.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -7,35 +7,35 @@ use rookery_stanza::Jid;
 
 use crate::block_list::BlockList;
 use crate::config::Federation;
-use crate::dialback::Keys;
+use crate::dialback::DialbackKeys;
 use crate::header;
-use crate::published::Published;
-use crate::suspended::Suspended;
+use crate::pubsub_block_lists::PubsubBlockLists;
+use crate::suspension::Suspensions;
 
-/// What all streams with other servers keep to.
+/// The policy shared by all s2s streams.
 #[derive(Debug)]
 pub(crate) struct Policy {
-    /// Our name where it does not matter which.
+    /// The default local domain.
     name: String,
-    /// The domains that are served here, prepared.
+    /// The local domains, normalised.
     local: BTreeSet<String>,
-    pub(crate) keys: Keys,
-    rules: Settings<Rules>,
+    pub(crate) keys: DialbackKeys,
+    rules: Settings<ReloadableRules>,
     blocked: Settings<BlockList>,
-    pub(crate) published: Published,
-    pub(crate) suspended: Suspended,
+    pub(crate) published: PubsubBlockLists,
+    pub(crate) suspended: Suspensions,
 }
 
-/// What may change while the server runs.
+/// The reloadable part of the policy.
 #[derive(Debug)]
-struct Rules {
+struct ReloadableRules {
     has_dialback: bool,
     require_certificate: Domains,
     allow: Domains,
     deny: Domains,
 }
 
-/// Domains, of which `*.example.org` stands for every one below `example.org`.
+/// A set of domains, in which `*.example.org` matches every subdomain of `example.org`.
 #[derive(Debug)]
 struct Domains(HashSet<String>);
 
@@ -46,22 +46,22 @@ impl Policy {
         Self {
             name: local.first().cloned().unwrap_or_default(),
             local: local.into_iter().collect(),
-            keys: Keys::new(secret),
-            rules: Settings::new(Rules::of(config)),
+            keys: DialbackKeys::new(secret),
+            rules: Settings::new(ReloadableRules::of(config)),
             blocked: Settings::new(BlockList::default()),
-            published: Published::default(),
-            suspended: Suspended::default(),
+            published: PubsubBlockLists::default(),
+            suspended: Suspensions::default(),
         }
     }
 
-    /// Refuses what those send who are on this list.
+    /// Blocks the senders on this list.
     pub(crate) fn blocking(self, blocked: Settings<BlockList>) -> Self {
         Self { blocked, ..self }
     }
 
-    /// From now on these hold, also for streams that there are.
+    /// Applies reloaded settings, also to existing streams.
     pub(crate) fn configure(&self, config: &Federation) {
-        self.rules.set(Rules::of(config));
+        self.rules.set(ReloadableRules::of(config));
     }
 
     /// Whether dialback is on.
@@ -69,7 +69,7 @@ impl Policy {
         self.rules.get().has_dialback
     }
 
-    /// Whether the server of `domain` is believed where its certificate proves nothing.
+    /// Whether `domain` may authenticate by dialback, without a valid certificate.
     pub(crate) fn trusts_dns_for(&self, domain: &str) -> bool {
         let rules = self.rules.get();
         rules.has_dialback && !rules.require_certificate.cover(domain)
@@ -83,15 +83,15 @@ impl Policy {
         self.local.contains(domain)
     }
 
-    /// Whether this server talks with that of `domain`.
-    pub(crate) fn talks_with(&self, domain: &str) -> bool {
+    /// Whether federation with `domain` is allowed.
+    pub(crate) fn federates_with(&self, domain: &str) -> bool {
         let rules = self.rules.get();
         !self.is_local(domain)
             && !rules.deny.cover(domain)
             && (rules.allow.0.is_empty() || rules.allow.cover(domain))
     }
 
-    /// Whether what somebody sends is refused.
+    /// Whether the sender is on a block list or suspended.
     pub(crate) fn blocks(&self, sender: &Jid) -> bool {
         self.lists(sender) || self.suspended.names(sender)
     }
@@ -102,9 +102,9 @@ impl Policy {
     }
 }
 
-// === impl Rules ===
+// === impl ReloadableRules ===
 
-impl Rules {
+impl ReloadableRules {
     fn of(config: &Federation) -> Self {
         let domains =
             |list: &[String]| Domains(list.iter().filter_map(|it| prepared(it)).collect());
@@ -117,7 +117,7 @@ impl Rules {
     }
 }
 
-/// As domains are compared; nothing if it matches none.
+/// Normalises a domain pattern; `None` if it is malformed.
 pub(crate) fn prepared(pattern: &str) -> Option<String> {
     let (all, domain) = match pattern.strip_prefix("*.") {
         Some(domain) => ("*.", domain),
@@ -165,7 +165,7 @@ mod tests {
             ..Federation::default()
         };
         let policy = Policy::new(&config, vec!["own.example.org".to_owned()], b"");
-        let talks = |domain| policy.talks_with(domain);
+        let talks = |domain| policy.federates_with(domain);
         assert!(talks("a.example.org") && talks("b.a.example.org") && talks("example.net"));
         let others = [
             "bad.example.org",
@@ -175,6 +175,6 @@ mod tests {
         ];
         assert!(!others.into_iter().any(talks));
         policy.configure(&Federation::default());
-        assert!(policy.talks_with("bad.example.org"));
+        assert!(policy.federates_with("bad.example.org"));
     }
 }

@@ -1,4 +1,4 @@
-//! What waits for all other servers.
+//! The outbound queues of all remote servers, and their limits.
 
 use std::collections::HashMap;
 
@@ -7,15 +7,15 @@ use tokio::time::Instant;
 
 use crate::config::Federation;
 use crate::link::Link;
-use crate::pair::{Pair, Way};
+use crate::pair::{Pair, Route};
 
-/// The ways to all servers that there is anything for, or was of late.
+/// The links of all routes that are in use or were used recently.
 #[derive(Default)]
 pub(crate) struct Queues {
-    links: HashMap<Way, Link>,
-    /// Of all that is in them.
+    links: HashMap<Route, Link>,
+    /// Total bytes in all links.
     bytes: usize,
-    /// Nothing is taken any more.
+    /// No more stanzas are accepted.
     is_closed: bool,
     pub(crate) occupants: RemoteOccupants,
 }
@@ -23,29 +23,30 @@ pub(crate) struct Queues {
 // === impl Queues ===
 
 impl Queues {
-    /// By which way a stanza goes. All of our domains share one, but for those that are not believed there.
-    pub(crate) fn way(&self, Pair { local, remote }: Pair) -> Way {
+    /// The route for a domain pair. Local domains share one, except those that the peer rejects there.
+    pub(crate) fn route(&self, Pair { local, remote }: Pair) -> Route {
         let only = Some(local);
-        let mut way = Way { remote, only };
-        if !self.links.contains_key(&way) {
-            way.only = None;
+        let mut route = Route { remote, only };
+        if !self.links.contains_key(&route) {
+            route.only = None;
         }
-        way
+        route
     }
 
-    /// Has what waits of one of our domains go by a way of its own. None if nothing does; else the way, and whether it is new.
-    pub(crate) fn set_apart(
+    /// Moves the queued stanzas of `local` to their own route. Returns it and whether it is new; `None` without
+    /// stanzas.
+    pub(crate) fn move_to_own_route(
         &mut self,
-        way: &Way,
+        route: &Route,
         local: &str,
         now: Instant,
-    ) -> Option<(Way, bool)> {
-        let taken = self.links.get_mut(way)?.take_of(local);
+    ) -> Option<(Route, bool)> {
+        let taken = self.links.get_mut(route)?.take_of(local);
         if taken.is_empty() {
             return None;
         }
-        let own = Way {
-            remote: way.remote.clone(),
+        let own = Route {
+            remote: route.remote.clone(),
             only: Some(local.to_owned()),
         };
         let is_new = !self.links.contains_key(&own);
@@ -57,16 +58,16 @@ impl Queues {
         Some((own, is_new))
     }
 
-    /// Puts a stanza behind what waits for its server; whether it is the first.
+    /// Queues a stanza. Returns whether the route is new.
     pub(crate) fn push(
         &mut self,
-        way: &Way,
+        route: &Route,
         outward: ForService,
         limits: &Federation,
         now: Instant,
     ) -> Result<bool, Box<NotTaken>> {
         let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
-        let is_new = !self.links.contains_key(way);
+        let is_new = !self.links.contains_key(route);
         if self.is_closed {
             return refused(outward, Unreachable::NoAnswer);
         }
@@ -75,18 +76,18 @@ impl Queues {
         }
         let size = outward.stanza.size();
         let all = self.bytes.saturating_add(size);
-        let link = self.links.get(way);
+        let link = self.links.get(route);
         if let Some(why) = link.and_then(|link| link.refused) {
             return refused(outward, why);
         }
         let (stanzas, bytes) = link.map_or((0, 0), |link| (link.stanzas(), link.bytes()));
         let is_full =
             stanzas >= limits.queue_stanzas || bytes.saturating_add(size) > limits.queue_bytes;
-        // One that is larger than all of the room may wait alone.
+        // A stanza larger than the limit is accepted into an empty queue.
         if is_full && stanzas > 0 || all > limits.all_queues_bytes && self.bytes > 0 {
             return refused(outward, Unreachable::Full);
         }
-        let link = self.links.entry(way.clone());
+        let link = self.links.entry(route.clone());
         link.or_insert_with(|| Link::new(now)).push(outward, now);
         self.bytes = all;
         Ok(is_new)
@@ -95,50 +96,50 @@ impl Queues {
     /// Ends the stream that has been idle for the longest time; false if none is.
     fn make_room(&mut self) -> bool {
         let idle = self.links.iter_mut();
-        let idle = idle.filter_map(|(way, link)| Some((link.idle_since()?, way.clone(), link)));
-        let Some((_, way, link)) = idle.min_by_key(|(since, ..)| *since) else {
+        let idle = idle.filter_map(|(route, link)| Some((link.idle_since()?, route.clone(), link)));
+        let Some((_, route, link)) = idle.min_by_key(|(since, ..)| *since) else {
             return false;
         };
         if link.refused.is_some() {
-            self.links.remove(&way);
+            self.links.remove(&route);
         } else {
             link.dismiss();
         }
         true
     }
 
-    /// Does something with the link of a way.
-    pub(crate) fn with<T>(&mut self, way: &Way, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
-        let link = self.links.get_mut(way)?;
+    /// Runs `act` on the link of a route, and updates the byte count.
+    pub(crate) fn with<T>(&mut self, route: &Route, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
+        let link = self.links.get_mut(route)?;
         let before = link.bytes();
         let outcome = act(link);
         self.bytes = (self.bytes + link.bytes()).saturating_sub(before);
         Some(outcome)
     }
 
-    /// Forgets a server for which there is nothing.
-    pub(crate) fn let_go(&mut self, way: &Way) -> bool {
-        let link = self.links.get(way);
+    /// Removes the route's link if it has no work left; true if it is gone.
+    pub(crate) fn remove_if_done(&mut self, route: &Route) -> bool {
+        let link = self.links.get(route);
         let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.is_missed);
         if is_over {
-            self.links.remove(way);
+            self.links.remove(route);
         }
         is_over
     }
 
-    /// Takes nothing more, and has streams end when nothing is left to say.
+    /// Stops accepting stanzas, and closes each stream once its queue is empty.
     pub(crate) fn close(&mut self) {
         self.is_closed = true;
         self.links.values_mut().for_each(Link::dismiss);
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = (&Way, &Link)> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&Route, &Link)> {
         self.links.iter()
     }
 
     /// Empties the links that are still connecting, and whose domain has moved to another node.
     pub(crate) fn take_unstarted(&mut self, has_moved: impl Fn(&str) -> bool) -> Vec<ForService> {
-        let taken = self.each(|way, link| has_moved(&way.remote).then(|| link.take_unstarted()));
+        let taken = self.each(|route, link| has_moved(&route.remote).then(|| link.take_unstarted()));
         let taken: Vec<ForService> = taken.into_iter().flatten().flatten().collect();
         for stanza in &taken {
             self.occupants.forget(stanza.stanza.to.as_ref());
@@ -146,10 +147,10 @@ impl Queues {
         taken
     }
 
-    /// Does something with every link.
-    pub(crate) fn each<T>(&mut self, mut act: impl FnMut(&Way, &mut Link) -> T) -> Vec<T> {
+    /// Runs `act` on every link, and updates the byte count.
+    pub(crate) fn each<T>(&mut self, mut act: impl FnMut(&Route, &mut Link) -> T) -> Vec<T> {
         let links = self.links.iter_mut();
-        let outcomes = links.map(|(way, link)| act(way, link)).collect();
+        let outcomes = links.map(|(route, link)| act(route, link)).collect();
         self.bytes = self.links.values().map(Link::bytes).sum();
         outcomes
     }
@@ -161,17 +162,17 @@ mod tests {
 
     use super::*;
 
-    fn way(remote: &str) -> Way {
-        Way {
+    fn route(remote: &str) -> Route {
+        Route {
             remote: remote.to_owned(),
             only: None,
         }
     }
 
     fn push(queues: &mut Queues, remote: &str, limits: &Federation) -> bool {
-        let way = way(remote);
+        let route = route(remote);
         let outward = ForService::new(Stanza::message(MessageType::Chat), None, None);
-        queues.push(&way, outward, limits, Instant::now()).is_ok()
+        queues.push(&route, outward, limits, Instant::now()).is_ok()
     }
 
     #[test]
@@ -185,7 +186,7 @@ mod tests {
         let mut queues = Queues::default();
         let taken = ["b", "b", "b", "c", "c", "d"].map(|it| push(&mut queues, it, &limits));
         assert_eq!(taken, [true, true, false, true, false, false]);
-        assert_eq!(queues.with(&way("b"), Link::abandon).unwrap().len(), 2);
+        assert_eq!(queues.with(&route("b"), Link::abandon).unwrap().len(), 2);
         assert_eq!(queues.bytes, size);
     }
 

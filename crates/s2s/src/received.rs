@@ -1,4 +1,6 @@
-//! XEP-0198 between servers: what has been taken from another server, so that a stream can go on where a connection broke.
+//! Stream management (XEP-0198) for received stanzas: the counts for acks, and the resumable streams.
+//!
+//! A stanza is *settled* once it can no longer be lost in this server. Only settled stanzas are acknowledged.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -9,50 +11,50 @@ use rookery_delivery::Settling;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// How long a stream can be taken up again after its connection has ended.
-pub(crate) const RESUMABLE: Duration = Duration::from_secs(300);
+/// How long a stream stays resumable after its connection has ended.
+pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How often is looked whether what was taken is settled, and how long at the end.
-pub(crate) const SETTLING: Duration = Duration::from_millis(10);
-const LAST_SETTLING: Duration = Duration::from_secs(2);
+/// How often to check whether received stanzas are settled, and how long to wait for that at the end.
+pub(crate) const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many streams are remembered.
-const STREAMS: usize = 100_000;
+/// Maximum number of resumable streams.
+const MAX_RESUMABLE_STREAMS: usize = 100_000;
 
-/// What has been taken on one stream.
+/// Counts of the stanzas received on one stream.
 #[derive(Debug, Default)]
-pub(crate) struct Received {
-    /// Which stream this is among all.
+pub(crate) struct ReceivedStanzas {
+    /// The stream's number, for duplicate detection.
     pub(crate) number: u64,
-    /// Stanzas that were handed over.
+    /// Number of stanzas dispatched.
     count: u32,
-    /// Those of them that are settled, from the first one on.
+    /// How many of them, from the first on, are settled.
     settled: u32,
-    /// The rest: up to which number, and what has to be over for that.
+    /// Unsettled batches: the count after each, and what it waits for.
     pending: VecDeque<(u32, Vec<Settling>)>,
-    /// How many there were each time that the other server asked what is settled, and has no answer yet.
+    /// The stanza count at each unanswered ack request.
     asked: VecDeque<u32>,
-    /// Another connection goes on with the stream, and the one that had it is told.
+    /// Another connection has resumed the stream; `taken` notifies the previous one.
     is_taken: bool,
     taken: Arc<Notify>,
     /// When its connection ended.
     left: Option<Instant>,
 }
 
-/// The streams that can be taken up again, by their names.
+/// The resumable streams, by id.
 #[derive(Debug, Default)]
-pub(crate) struct Streams(Mutex<HashMap<String, Kept>>);
+pub(crate) struct ResumableStreams(Mutex<HashMap<String, ResumableStream>>);
 
-/// A stream, and whose it is.
+/// A resumable stream and its remote domain.
 #[derive(Debug)]
-struct Kept {
+struct ResumableStream {
     remote: String,
-    received: Arc<Mutex<Received>>,
+    received: Arc<Mutex<ReceivedStanzas>>,
 }
 
-// === impl Received ===
+// === impl ReceivedStanzas ===
 
-impl Received {
+impl ReceivedStanzas {
     pub(crate) fn of(number: u64) -> Self {
         Self {
             number,
@@ -60,12 +62,13 @@ impl Received {
         }
     }
 
-    /// Whether another connection goes on with the stream.
+    /// Whether another connection has resumed the stream.
     pub(crate) fn is_taken(&self) -> bool {
         self.is_taken
     }
 
-    /// So many stanzas are handed over, which are settled when all this is over; false if another connection has the stream.
+    /// Counts a dispatched batch, which is settled once all of `settling` is. False if the stream was resumed
+    /// elsewhere.
     pub(crate) fn take(&mut self, stanzas: usize, settling: Vec<Settling>) -> bool {
         if self.is_taken {
             return false;
@@ -73,12 +76,12 @@ impl Received {
         let stanzas = u32::try_from(stanzas).unwrap_or(u32::MAX);
         self.count = self.count.wrapping_add(stanzas);
         self.pending.push_back((self.count, settling));
-        // Not every server asks.
+        // Prune settled batches, because not every peer requests acks.
         self.settled();
         true
     }
 
-    /// The other server wants to know what is settled (§4). So many stanzas were read and are not handed over yet.
+    /// Records an ack request (§4). `held` stanzas were read but not yet dispatched.
     pub(crate) fn ask(&mut self, held: usize) {
         let held = u32::try_from(held).unwrap_or(u32::MAX);
         let count = self.count.wrapping_add(held);
@@ -87,24 +90,24 @@ impl Received {
         }
     }
 
-    /// Wakes the connection that has the stream when another one takes it up.
+    /// The signal that another connection has resumed the stream.
     pub(crate) fn taken(&self) -> Arc<Notify> {
         Arc::clone(&self.taken)
     }
 
-    /// Nothing more is taken here: another connection wants to go on with the stream.
+    /// Stops the current connection, because another one is about to resume the stream.
     pub(crate) fn release(&mut self) {
         self.is_taken = true;
         self.taken.notify_one();
     }
 
-    /// Another connection goes on with the stream.
-    pub(crate) fn go_on(&mut self) -> Self {
+    /// Moves the counts to the connection that resumes the stream.
+    pub(crate) fn take_over(&mut self) -> Self {
         self.release();
         Self {
             number: self.number,
             count: self.count,
-            // The node that took them lives: they are settled sooner or later.
+            // The node that received them is still running, so they will be settled eventually.
             settled: self.count,
             ..Self::default()
         }
@@ -114,17 +117,17 @@ impl Received {
         !self.asked.is_empty()
     }
 
-    /// How many stanzas are settled, once those are that there were when the other server asked.
+    /// The count to acknowledge, once all stanzas that preceded an ack request are settled.
     pub(crate) fn answer(&mut self) -> Option<u32> {
         let settled = self.settled();
-        // Counts begin again at 0 behind the greatest.
+        // Counts wrap around.
         let is_settled = |asked: &u32| settled.wrapping_sub(*asked) <= u32::MAX / 2;
         let answered = self.asked.iter().take_while(|it| is_settled(it)).count();
         self.asked.drain(..answered);
         (answered > 0).then_some(settled)
     }
 
-    /// How many stanzas are settled. What is acknowledged is not lost.
+    /// Number of settled stanzas, which can be acknowledged without risk of loss.
     pub(crate) fn settled(&mut self) -> u32 {
         while let Some((count, settling)) = self.pending.front()
             && settling.iter().all(Settling::is_over)
@@ -146,41 +149,41 @@ impl Received {
     }
 }
 
-/// Waits a little until everything is settled. What is not settled by then is not acknowledged.
-pub(crate) async fn settled(received: &Mutex<Received>) {
+/// Waits briefly until all stanzas are settled. The rest stay unacknowledged.
+pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
     let settled = async {
         while !received.lock().is_settled() {
-            tokio::time::sleep(SETTLING).await;
+            tokio::time::sleep(SETTLE_POLL_INTERVAL).await;
         }
     };
-    if timeout(LAST_SETTLING, settled).await.is_err() {
-        tracing::debug!("what another server has sent is not settled in time");
+    if timeout(SETTLE_TIMEOUT, settled).await.is_err() {
+        tracing::debug!("inbound s2s stanzas were not settled in time");
     }
 }
 
-// === impl Streams ===
+// === impl ResumableStreams ===
 
-impl Streams {
-    /// Remembers a stream of the server of `remote`; false when there are too many.
-    pub(crate) fn keep(&self, id: String, remote: String, received: Arc<Mutex<Received>>) -> bool {
+impl ResumableStreams {
+    /// Registers a resumable stream of `remote`; false if there are too many.
+    pub(crate) fn keep(&self, id: String, remote: String, received: Arc<Mutex<ReceivedStanzas>>) -> bool {
         let mut streams = self.0.lock();
-        if streams.len() >= STREAMS {
+        if streams.len() >= MAX_RESUMABLE_STREAMS {
             streams.retain(|_, kept| {
                 kept.received
                     .lock()
                     .left
-                    .is_none_or(|left| left.elapsed() < RESUMABLE)
+                    .is_none_or(|left| left.elapsed() < RESUME_TIMEOUT)
             });
         }
-        let has_room = streams.len() < STREAMS;
+        let has_room = streams.len() < MAX_RESUMABLE_STREAMS;
         if has_room {
-            streams.insert(id, Kept { remote, received });
+            streams.insert(id, ResumableStream { remote, received });
         }
         has_room
     }
 
-    /// The stream has ended in order, or its connection has broken. Another one may go on with it already.
-    pub(crate) fn left(&self, id: &str, received: &Arc<Mutex<Received>>, is_over: bool) {
+    /// Records that the stream was closed or its connection broke, unless another connection has resumed it.
+    pub(crate) fn left(&self, id: &str, received: &Arc<Mutex<ReceivedStanzas>>, is_over: bool) {
         let mut streams = self.0.lock();
         let kept = streams.get(id);
         if !kept.is_some_and(|kept| Arc::ptr_eq(&kept.received, received)) {
@@ -193,15 +196,15 @@ impl Streams {
         }
     }
 
-    /// The stream of this name, if this server can still take it up: what was taken on it.
-    pub(crate) fn resume(&self, id: &str, remote: &str) -> Option<Arc<Mutex<Received>>> {
+    /// Removes and returns the stream with this id, if `remote` can still resume it.
+    pub(crate) fn resume(&self, id: &str, remote: &str) -> Option<Arc<Mutex<ReceivedStanzas>>> {
         let mut streams = self.0.lock();
         if streams.get(id)?.remote != remote {
             return None;
         }
-        let Kept { received, .. } = streams.remove(id)?;
+        let ResumableStream { received, .. } = streams.remove(id)?;
         let left = received.lock().left;
-        let is_late = left.is_some_and(|left| left.elapsed() > RESUMABLE);
+        let is_late = left.is_some_and(|left| left.elapsed() > RESUME_TIMEOUT);
         (!is_late).then_some(received)
     }
 }
@@ -214,8 +217,8 @@ mod tests {
 
     #[test]
     fn a_stream_goes_on_once_and_for_the_same_server_xep0198_s5() {
-        let streams = Streams::default();
-        let received = Arc::new(Mutex::new(Received::default()));
+        let streams = ResumableStreams::default();
+        let received = Arc::new(Mutex::new(ReceivedStanzas::default()));
         streams.keep(
             "x".to_owned(),
             "a.example".to_owned(),
@@ -224,7 +227,7 @@ mod tests {
         assert!(received.lock().take(3, Vec::new()));
         assert!(streams.resume("x", "b.example").is_none());
         let resumed = streams.resume("x", "a.example").unwrap();
-        let mut resumed = resumed.lock().go_on();
+        let mut resumed = resumed.lock().take_over();
         assert_eq!(resumed.settled(), 3);
         assert!(!received.lock().take(1, Vec::new()));
         assert!(streams.resume("x", "a.example").is_none());
@@ -239,7 +242,7 @@ mod tests {
 
     #[test]
     fn an_answer_waits_for_what_there_was_when_it_was_asked_for_xep0198_s4() {
-        let (mut received, later) = (Received::default(), InFlight::default());
+        let (mut received, later) = (ReceivedStanzas::default(), InFlight::default());
         received.take(2, Vec::new());
         received.ask(0);
         received.take(1, vec![later.settling()]);
@@ -254,11 +257,11 @@ mod tests {
 
     #[test]
     fn nothing_is_acknowledged_before_it_is_settled() {
-        let (mut received, way) = (Received::default(), InFlight::default());
-        received.take(2, vec![way.settling()]);
+        let (mut received, tracker) = (ReceivedStanzas::default(), InFlight::default());
+        received.take(2, vec![tracker.settling()]);
         received.take(1, Vec::new());
         assert_eq!((received.settled(), received.is_settled()), (0, false));
-        drop(way);
+        drop(tracker);
         assert_eq!((received.settled(), received.is_settled()), (3, true));
     }
 }

@@ -1,5 +1,4 @@
-//! Where the server of a domain is (RFC 6120 §3.2, XEP-0368), which certificates it may show (RFC 7673), and which addresses are never
-//! asked.
+//! DNS lookup of a domain's servers (RFC 6120 §3.2, XEP-0368) and TLSA records (RFC 7673). Filters private addresses.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -24,21 +23,21 @@ use tokio::time::timeout;
 use crate::config::Federation;
 use crate::targets::{PREFERRED_LOOKUP_WAIT, Rank, Targets};
 
-/// Where servers listen that say nothing else (RFC 6120 §14.7).
+/// The default s2s port (RFC 6120 §14.7).
 const PORT: u16 = 5269;
 
-/// How long one name server may take, and how often another one is asked.
-const ONE_SERVER: Duration = Duration::from_secs(2);
+/// Timeout per name server, and number of attempts.
+const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 const ATTEMPTS: usize = 3;
 
 /// The most SRV records of one domain that are followed.
-const RECORDS: usize = 8;
+const MAX_SRV_RECORDS: usize = 8;
 
-/// How long a negative answer is cached at most, whatever the zone says. It expires before a failed domain is tried again.
+/// How long a negative answer is cached at most, whatever the zone says. It expires before a failed domain is tried
+/// again.
 const MAX_NEGATIVE_TTL: Duration = Duration::from_secs(5);
 
-/// Networks that no server of the public is in: of this machine, private, of links, for documents and tests, for many at once, and
-/// those that stand for others (RFC 6890).
+/// Non-public ranges: loopback, private, link-local, documentation, test, multicast and translation (RFC 6890).
 const NOT_PUBLIC: [&str; 24] = [
     "0.0.0.0/8",
     "10.0.0.0/8",
@@ -66,13 +65,13 @@ const NOT_PUBLIC: [&str; 24] = [
     "fe80::/9",
 ];
 
-/// Asks the DNS.
+/// The DNS resolver for s2s.
 #[derive(Debug)]
 pub(crate) struct Resolver {
     dns: TokioResolver,
     not_public: Vec<AddressRange>,
     private: Vec<AddressRange>,
-    /// Answers have to prove where they are from.
+    /// DNSSEC validation is on.
     is_validating: bool,
 }
 
@@ -80,27 +79,27 @@ pub(crate) struct Resolver {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
-    /// TLS begins at once (XEP-0368).
+    /// Direct TLS (XEP-0368).
     pub(crate) is_direct: bool,
-    /// The name of the machine, if the domain has proved that it is one of its own.
+    /// The SRV target's host name, if DNSSEC authenticated the record.
     pub(crate) host: Option<Arc<str>>,
-    /// What its certificate has to be one of, if this says anything (RFC 7673 §4).
+    /// TLSA records; if there are any, the certificate must match one (RFC 7673 §4).
     pub(crate) published: Arc<[Association]>,
 }
 
 /// A record of type SRV (RFC 2782).
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Service {
+struct SrvRecord {
     priority: u16,
     weight: u16,
     port: u16,
     host: String,
     is_direct: bool,
-    /// The domain has proved that it says so.
+    /// DNSSEC authenticated the record.
     is_secure: bool,
 }
 
-/// Why there is nowhere to connect.
+/// Why a domain yields no address to connect to.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotFound {
     #[error("the domain has no server")]
@@ -109,24 +108,24 @@ pub(crate) enum NotFound {
     NoAddress(String),
     #[error("its address {0} is in a private network; see federation.private_networks")]
     Private(IpAddr),
-    #[error("the DNS does not answer: {0}")]
+    #[error("DNS lookup failed: {0}")]
     Dns(NetError),
 }
 
-/// Why there is no resolver.
+/// Why the resolver cannot be created.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unusable {
-    #[error("federation.name_servers: the DNS cannot be asked: {0}")]
+pub(crate) enum ResolverError {
+    #[error("federation.name_servers: cannot create the DNS resolver: {0}")]
     Dns(#[from] NetError),
     #[error("federation.dnssec_keys: {0}")]
     Keys(String),
 }
 
-/// The keys of the DNS that are trusted in place of those of its root, if any.
-pub(crate) fn trusted_keys(config: &Federation) -> Result<Option<TrustAnchors>, Unusable> {
+/// The configured DNSSEC trust anchors, if any.
+pub(crate) fn trusted_keys(config: &Federation) -> Result<Option<TrustAnchors>, ResolverError> {
     let path = config.dnssec_keys.as_ref().filter(|_| config.dnssec);
     let keys = path.map(|path| TrustAnchors::from_file(path)).transpose();
-    keys.map_err(|error| Unusable::Keys(error.to_string()))
+    keys.map_err(|error| ResolverError::Keys(error.to_string()))
 }
 
 // === impl Target ===
@@ -142,9 +141,9 @@ impl fmt::Display for Target {
     }
 }
 
-// === impl Service ===
+// === impl SrvRecord ===
 
-impl Service {
+impl SrvRecord {
     /// False for the target `.`, which says that the service is not offered (RFC 6120 §3.2.1).
     fn has_target(&self) -> bool {
         self.host != "."
@@ -154,7 +153,7 @@ impl Service {
 // === impl Resolver ===
 
 impl Resolver {
-    pub(crate) fn new(config: &Federation) -> Result<Self, Unusable> {
+    pub(crate) fn new(config: &Federation) -> Result<Self, ResolverError> {
         let mut builder = if config.name_servers.is_empty() {
             TokioResolver::builder_tokio()?
         } else {
@@ -169,14 +168,15 @@ impl Resolver {
             let servers = ResolverConfig::from_name_servers(servers.collect());
             TokioResolver::builder_with_config(servers, TokioRuntimeProvider::default())
         };
-        // One that says nothing is passed over soon. Asked beside others, it would hold up an answer that has to come by TCP.
+        // Query one name server at a time, with a short timeout. In parallel, a silent one would delay answers over
+        // TCP.
         let options = builder.options_mut();
         options.num_concurrent_reqs = 1;
-        (options.timeout, options.attempts) = (ONE_SERVER, ATTEMPTS);
+        (options.timeout, options.attempts) = (NAME_SERVER_TIMEOUT, ATTEMPTS);
         options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
         options.validate = config.dnssec;
         if config.dnssec {
-            // What is remembered of an alias does not say who has made it.
+            // The cache does not keep the DNSSEC status of an alias.
             options.cache_size = 0;
             options.preserve_intermediates = true;
         }
@@ -214,7 +214,7 @@ impl Resolver {
         let (mut services, srv_failure) = self.all_services(&name).await?;
         // RFC 6120 §3.2.1, rule 9: the fallback also applies when the SRV lookup gets no answer.
         if services.is_empty() {
-            services.push(Service {
+            services.push(SrvRecord {
                 priority: 0,
                 weight: 0,
                 port: PORT,
@@ -223,8 +223,8 @@ impl Resolver {
                 is_secure: false,
             });
         }
-        services.retain(Service::has_target);
-        let services = ordered(services, random).into_iter().take(RECORDS);
+        services.retain(SrvRecord::has_target);
+        let services = ordered(services, random).into_iter().take(MAX_SRV_RECORDS);
         for (record, service) in services.enumerate() {
             for is_ipv4 in [false, true] {
                 let lookup = self.addresses(service.clone(), is_ipv4);
@@ -240,13 +240,13 @@ impl Resolver {
     }
 
     /// The SRV records for STARTTLS and for direct TLS, and the error if one of the two lookups failed.
-    async fn all_services(&self, name: &str) -> Result<(Vec<Service>, Option<NetError>), NotFound> {
+    async fn all_services(&self, name: &str) -> Result<(Vec<SrvRecord>, Option<NetError>), NotFound> {
         let mut lookups = FuturesUnordered::new();
         lookups.push(self.services(format!("_xmpps-server._tcp.{name}."), true));
         lookups.push(self.services(format!("_xmpp-server._tcp.{name}."), false));
         let (mut services, mut failure) = (Vec::new(), None);
         loop {
-            let next = if !self.is_validating && services.iter().any(Service::has_target) {
+            let next = if !self.is_validating && services.iter().any(SrvRecord::has_target) {
                 let next = timeout(PREFERRED_LOOKUP_WAIT, lookups.next()).await;
                 next.unwrap_or(Some(Err(NetError::Timeout)))
             } else {
@@ -259,7 +259,7 @@ impl Resolver {
                 Some(Err(error)) => {
                     tracing::debug!(domain = name, %error, "SRV lookup failed");
                     failure = Some(error);
-                    if services.iter().any(Service::has_target) {
+                    if services.iter().any(SrvRecord::has_target) {
                         break;
                     }
                 }
@@ -272,7 +272,7 @@ impl Resolver {
     }
 
     /// The IPv4 or IPv6 addresses of a service that may be connected to.
-    async fn addresses(&self, service: Service, is_ipv4: bool) -> Result<Vec<Target>, NotFound> {
+    async fn addresses(&self, service: SrvRecord, is_ipv4: bool) -> Result<Vec<Target>, NotFound> {
         let record_type = if is_ipv4 {
             RecordType::A
         } else {
@@ -285,10 +285,10 @@ impl Resolver {
         }
     }
 
-    /// The addresses of a service, and which certificates it may show.
+    /// Looks up the addresses and TLSA records of a service.
     async fn targets(
         &self,
-        service: &Service,
+        service: &SrvRecord,
         record_type: RecordType,
     ) -> Result<Vec<Target>, NetError> {
         let found = self.dns.lookup(service.host.as_str(), record_type).await?;
@@ -308,8 +308,8 @@ impl Resolver {
         Ok(LookupIp::from(found).iter().map(target).collect())
     }
 
-    /// Records of type TLSA (RFC 7673 §3.3). Whoever cannot be asked for them is not connected to.
-    async fn published(&self, service: &Service) -> Result<Arc<[Association]>, NetError> {
+    /// Looks up TLSA records (RFC 7673 §3.3). If that fails, the target is not used.
+    async fn published(&self, service: &SrvRecord) -> Result<Arc<[Association]>, NetError> {
         let name = format!("_{}._tcp.{}", service.port, service.host);
         let found = match self.dns.tlsa_lookup(name).await {
             Ok(found) => found,
@@ -334,7 +334,7 @@ impl Resolver {
         Ok(published.collect())
     }
 
-    async fn services(&self, name: String, is_direct: bool) -> Result<Vec<Service>, NetError> {
+    async fn services(&self, name: String, is_direct: bool) -> Result<Vec<SrvRecord>, NetError> {
         let found = match self.dns.srv_lookup(name).await {
             Ok(found) => found,
             Err(error) if is_nothing(&error) => return Ok(Vec::new()),
@@ -348,7 +348,7 @@ impl Resolver {
             let RData::SRV(service) = &record.data else {
                 return None;
             };
-            Some(Service {
+            Some(SrvRecord {
                 priority: service.priority,
                 weight: service.weight,
                 port: service.port,
@@ -360,7 +360,7 @@ impl Resolver {
         Ok(services.collect())
     }
 
-    /// Without addresses that no server of the public has.
+    /// Removes non-public addresses, unless `private_networks` allows them.
     fn reachable(&self, mut targets: Vec<Target>) -> Result<Vec<Target>, NotFound> {
         let is_in = |ranges: &[AddressRange], address| ranges.iter().any(|it| it.contains(address));
         let first = targets.first().map(|target| target.address.ip());
@@ -376,8 +376,8 @@ impl Resolver {
     }
 }
 
-/// The records of an answer that are about what was asked for, by itself or by its aliases, and whether all of them have proved where they
-/// are from. Others may be in it as well.
+/// The records for the queried name and its aliases, and whether DNSSEC authenticated all of them. An answer may
+/// also hold unrelated records.
 fn about(found: &Lookup) -> (Vec<&Record>, bool) {
     let mut names = vec![found.query().name().clone()];
     let mut records: Vec<&Record> = Vec::new();
@@ -399,7 +399,7 @@ fn about(found: &Lookup) -> (Vec<&Record>, bool) {
     (records, is_secure)
 }
 
-/// Whether there is nothing of what was asked for. A zone that cannot prove that says so, too.
+/// Whether the error is a negative answer, including one from an unsigned zone.
 fn is_nothing(error: &NetError) -> bool {
     let is_insecure = |error: &DnsError| match error {
         DnsError::Nsec { proof, .. } => proof.is_insecure(),
@@ -417,8 +417,8 @@ fn random(below: u32) -> u32 {
     u32::from_ne_bytes(bytes) % below.max(1)
 }
 
-/// By priority, and among equals by chance, as their weights say (RFC 2782).
-fn ordered(mut services: Vec<Service>, mut random: impl FnMut(u32) -> u32) -> Vec<Service> {
+/// Orders SRV records by priority, then randomly by weight (RFC 2782).
+fn ordered(mut services: Vec<SrvRecord>, mut random: impl FnMut(u32) -> u32) -> Vec<SrvRecord> {
     services.sort_by_key(|service| (service.priority, service.weight));
     let mut ordered = Vec::with_capacity(services.len());
     while let Some(priority) = services.first().map(|service| service.priority) {
@@ -440,8 +440,8 @@ fn ordered(mut services: Vec<Service>, mut random: impl FnMut(u32) -> u32) -> Ve
 mod tests {
     use super::*;
 
-    fn service(priority: u16, weight: u16, host: &str) -> Service {
-        Service {
+    fn service(priority: u16, weight: u16, host: &str) -> SrvRecord {
+        SrvRecord {
             priority,
             weight,
             port: PORT,

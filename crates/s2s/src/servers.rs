@@ -1,6 +1,6 @@
-//! Other servers as a service: whoever writes to a domain that is not ours writes to its server.
+//! The service that receives all stanzas for remote domains.
 //!
-//! What is for one waits while there is no stream to it, keeps its order, and comes back when there is none to be had.
+//! Stanzas are queued in order until there is a stream, and bounce if none can be established.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -16,28 +16,28 @@ use crate::block_list::BlockListFiles;
 use crate::config::Federation;
 use crate::link::Link;
 use crate::metrics::Metrics;
-use crate::pair::{Pair, Way};
-use crate::published;
+use crate::pair::{Pair, Route};
+use crate::pubsub_block_lists;
 use crate::queues::Queues;
-use crate::suspended;
-use crate::world::World;
+use crate::suspension;
+use crate::context::S2sContext;
 
-/// How often is looked whether what waits has gone.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often shutdown checks whether the queues have drained.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The other servers. Cheap to clone.
+/// The federation service. Cheap to clone.
 #[derive(Clone)]
 pub struct Servers {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
-pub(crate) struct Shared {
-    pub(crate) running: OnceLock<Arc<World>>,
+pub(crate) struct SharedState {
+    pub(crate) running: OnceLock<Arc<S2sContext>>,
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings<Federation>,
     pub(crate) block_lists: Arc<BlockListFiles>,
     pub(crate) queues: Mutex<Queues>,
-    /// Ends the streams. It begins after that of the node, whose clients and rooms have more to say.
+    /// Closes the streams. It starts after the node's drain, during which clients and rooms still send stanzas.
     drain: Drain,
     pub(crate) signal: DrainSignal,
 }
@@ -48,7 +48,7 @@ impl Servers {
     pub(crate) fn new(config: &Federation, metrics: Metrics, block_lists: BlockListFiles) -> Self {
         let (drain, signal) = Drain::new();
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedState {
                 running: OnceLock::new(),
                 metrics,
                 settings: Settings::new(config.clone()),
@@ -60,30 +60,31 @@ impl Servers {
         }
     }
 
-    pub(crate) fn shared(&self) -> &Shared {
+    pub(crate) fn shared(&self) -> &SharedState {
         &self.shared
     }
 
-    /// Brings over what waits, such as the last presence of clients, and ends the streams. What is left after `patience` is given back.
-    pub async fn stop(&self, patience: Duration) {
-        let Some(world) = self.shared.running.get() else {
+    /// Sends the queued stanzas, such as clients' last presence, and closes the streams. Bounces what remains after
+    /// `time_limit`.
+    pub async fn stop(&self, time_limit: Duration) {
+        let Some(context) = self.shared.running.get() else {
             return;
         };
         let is_any =
             |is: fn(&Link) -> bool| self.shared.queues.lock().all().any(|(_, link)| is(link));
-        let (share, is_sent) = (patience / 5, || !is_any(|link| link.stanzas() > 0));
+        let (share, is_sent) = (time_limit / 5, || !is_any(|link| link.stanzas() > 0));
         // Other servers can still connect meanwhile: a new stream may need dialback.
         until(2 * share, is_sent).await;
         self.shared.drain.start();
         let has_visitors = || {
-            world
+            context
                 .admission
-                .visitors()
+                .inbound_connections()
                 .iter()
                 .any(|it| !it.pairs.is_empty())
         };
-        until(share, || !has_visitors() && !is_any(|link| link.is_two_way)).await;
-        // What they sent last is answered.
+        until(share, || !has_visitors() && !is_any(|link| link.is_bidirectional)).await;
+        // Send the replies to their last stanzas.
         until(share, is_sent).await;
         self.shared.queues.lock().close();
         until(share, || !is_any(|link| link.peer.is_some())).await;
@@ -92,105 +93,105 @@ impl Servers {
         if !left.is_empty() {
             tracing::info!(
                 stanzas = left.len(),
-                "other servers do not get these any more, and their senders are told"
+                "undelivered s2s stanzas bounced at shutdown"
             );
         }
-        self.give_back(world, left, Unreachable::NoAnswer).await;
+        self.bounce(context, left, Unreachable::NoAnswer).await;
     }
 }
 
 impl Service for Servers {
-    /// They are those of others, and nobody is told of them.
+    /// Remote domains are not advertised.
     fn domains(&self) -> Vec<String> {
         Vec::new()
     }
 
     fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
         let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
-        let (Some(world), Some(from), Some(to)) = (
+        let (Some(context), Some(from), Some(to)) = (
             self.shared.running.get(),
             &outward.stanza.from,
             &outward.stanza.to,
         ) else {
             return refused(outward, Unreachable::NoServer);
         };
-        if !world.reach.policy.talks_with(to.domain()) {
+        if !context.connector.policy.federates_with(to.domain()) {
             return refused(outward, Unreachable::NoServer);
         }
         let pair = Pair::new(from.domain(), to.domain());
-        let (limits, now) = (self.shared.settings.get(), world.clock.now());
+        let (limits, now) = (self.shared.settings.get(), context.clock.now());
         let mut queues = self.shared.queues.lock();
-        let way = queues.way(pair);
-        let has_rooms = |domain: &str| world.inlet.has_rooms(domain);
+        let route = queues.route(pair);
+        let has_rooms = |domain: &str| context.inlet.has_rooms(domain);
         if queues.occupants.is_duplicate(&outward.stanza, has_rooms) {
             drop(queues);
-            world.inlet.written(outward.stanza.kind);
+            context.inlet.written(outward.stanza.kind);
             return Ok(());
         }
-        let is_new = match queues.push(&way, outward, &limits, now) {
+        let is_new = match queues.push(&route, outward, &limits, now) {
             Ok(is_new) => is_new,
             Err(untaken) => {
                 queues.occupants.forget(untaken.outward.stanza.to.as_ref());
-                world.metrics.returned.increment();
+                context.metrics.returned.increment();
                 return Err(untaken);
             }
         };
-        let running = self.clone().run(Arc::clone(world), way.clone());
-        if is_new && world.scope.spawn("s2s-out", running).is_err() {
-            // Nobody would send it.
-            let left = queues.with(&way, Link::abandon).unwrap_or_default();
-            queues.let_go(&way);
-            world.metrics.returned.increment();
+        let running = self.clone().run(Arc::clone(context), route.clone());
+        if is_new && context.scope.spawn("s2s-out", running).is_err() {
+            // No task would send it.
+            let left = queues.with(&route, Link::abandon).unwrap_or_default();
+            queues.remove_if_done(&route);
+            context.metrics.returned.increment();
             if let Some(outward) = left.into_iter().next() {
                 return refused(outward, Unreachable::NoAnswer);
             }
         }
-        world.metrics.queued.add(1);
+        context.metrics.queued.add(1);
         Ok(())
     }
 
-    /// All that is for one domain goes by one node, in order.
+    /// All stanzas for one domain go through one node, to keep their order.
     fn placement(&self, to: &Jid) -> Placement {
         BareJid::parse(to.domain()).map_or(Placement::AnyNode, Placement::Home)
     }
 
     fn is_told(&self, message: &Stanza) -> bool {
-        let world = self.shared.running.get();
-        world.is_none_or(|world| suspended::is_told(world, message))
+        let context = self.shared.running.get();
+        context.is_none_or(|context| suspension::is_told(context, message))
     }
 
     fn is_blocked(&self, sender: &Jid) -> bool {
-        let policy = self.shared.running.get().map(|world| &world.reach.policy);
-        policy.is_some_and(|policy| !policy.talks_with(sender.domain()) || policy.lists(sender))
+        let policy = self.shared.running.get().map(|context| &context.connector.policy);
+        policy.is_some_and(|policy| !policy.federates_with(sender.domain()) || policy.lists(sender))
     }
 
     fn notify(&self, notice: &Notice) {
-        let Some(world) = self.shared.running.get() else {
+        let Some(context) = self.shared.running.get() else {
             return;
         };
         match notice {
             Notice::Suspended(name) => {
-                let suspended = &world.reach.policy.suspended;
-                suspended.suspend(name.as_str(), world.clock.now());
+                let suspended = &context.connector.policy.suspended;
+                suspended.suspend(name.as_str(), context.clock.now());
             }
             // The node that got it asks for the next page.
-            Notice::BlockList(stanza) => drop(published::hear(world, stanza)),
+            Notice::BlockList(stanza) => drop(pubsub_block_lists::apply_stanza(context, stanza)),
         }
     }
 
     fn nodes_changed(&self) {
-        let Some(world) = self.shared.running.get() else {
+        let Some(context) = self.shared.running.get() else {
             return;
         };
-        world.reach.policy.published.ask_anew();
+        context.connector.policy.published.ask_anew();
         let has_moved = |domain: &str| {
-            let nodes = world.nodes.as_ref().zip(BareJid::parse(domain).ok());
+            let nodes = context.nodes.as_ref().zip(BareJid::parse(domain).ok());
             nodes.is_some_and(|(nodes, domain)| nodes.home(&domain).is_some())
         };
         let unstarted = self.shared.queues.lock().take_unstarted(has_moved);
         if !unstarted.is_empty() {
-            world.metrics.queued.add(-count(unstarted.len()));
-            world.inlet.not_owner(unstarted);
+            context.metrics.queued.add(-count(unstarted.len()));
+            context.inlet.not_owner(unstarted);
         }
     }
 
@@ -199,8 +200,8 @@ impl Service for Servers {
         let overdue = queues.each(|_, link| link.take_overdue(before));
         drop(queues);
         let overdue: Vec<_> = overdue.into_iter().flatten().collect();
-        if let Some(world) = self.shared.running.get() {
-            world.metrics.queued.add(-count(overdue.len()));
+        if let Some(context) = self.shared.running.get() {
+            context.metrics.queued.add(-count(overdue.len()));
         }
         overdue
     }
@@ -209,16 +210,16 @@ impl Service for Servers {
 impl fmt::Debug for Servers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let queues = self.shared.queues.lock();
-        let ways = queues.all().map(|(way, _)| way);
+        let ways = queues.all().map(|(route, _)| route);
         f.debug_set().entries(ways).finish()
     }
 }
 
-/// Waits until something holds, or the time is over.
-async fn until(patience: Duration, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + patience;
+/// Polls until the condition holds or the timeout expires.
+async fn until(time_limit: Duration, holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + time_limit;
     while Instant::now() < deadline {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         if holds() {
             return;
         }
@@ -229,11 +230,11 @@ pub(crate) fn count(stanzas: usize) -> i64 {
     i64::try_from(stanzas).unwrap_or(i64::MAX)
 }
 
-// === impl Shared ===
+// === impl SharedState ===
 
-impl Shared {
-    /// Does something with the link of a way.
-    pub(crate) fn with<T>(&self, way: &Way, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
-        self.queues.lock().with(way, act)
+impl SharedState {
+    /// Runs `act` on the link of a route.
+    pub(crate) fn with<T>(&self, route: &Route, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
+        self.queues.lock().with(route, act)
     }
 }

@@ -52,7 +52,8 @@ impl<'a> Targets<'a> {
     /// Waits for further addresses and appends them to `ready`.
     ///
     /// # Errors
-    /// No remaining lookup yields one. A DNS failure is reported before a negative answer, because it may be temporary.
+    /// No remaining lookup yields one. A DNS failure is reported before a negative answer, because it may be
+    /// temporary.
     pub(crate) async fn refill(&mut self) -> Result<(), NotFound> {
         let mut found: BTreeMap<Rank, Vec<Target>> = BTreeMap::new();
         let (mut failure, mut first_found_at) = (NotFound::NoServer, None);

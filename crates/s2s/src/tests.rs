@@ -6,7 +6,7 @@ use rookery_stanza::{Condition, StreamCondition};
 
 use crate::config::Federation;
 use crate::dialback::Verdict;
-use crate::opening::{self, Opening, Purpose, Refusal};
+use crate::opening::{self, OutboundNegotiation, Purpose, NegotiationError};
 use crate::pair::Pair;
 use crate::policy::Policy;
 use crate::stream::{self, Claim, Stream};
@@ -14,18 +14,18 @@ use crate::stream::{self, Claim, Stream};
 const CAPULET: &str = "capulet.example";
 const MONTAGUE: &str = "montague.example";
 
-const STANZAS: Purpose = Purpose::Stanzas { both_ways: true };
+const STANZAS: Purpose = Purpose::Stanzas { wants_bidi: true };
 
 /// One stream from capulet.example to montague.example.
 struct Streams {
-    opening: Opening,
+    opening: OutboundNegotiation,
     stream: Stream,
-    /// What montague.example is to have verified.
+    /// The dialback claims that montague.example has to verify.
     claims: Vec<Claim>,
-    /// What has become of the stream, as capulet.example sees it.
+    /// The outcome of the negotiation, as capulet.example sees it.
     outcome: Vec<opening::Effect>,
     stanzas: usize,
-    /// What the receiving server sent last.
+    /// The last output of the receiving server.
     last_word: String,
 }
 
@@ -52,7 +52,7 @@ impl Streams {
         };
         let own = policy(CAPULET, true);
         let mut streams = Self {
-            opening: Opening::new(config.clone(), own, pair, purpose),
+            opening: OutboundNegotiation::new(config.clone(), own, pair, purpose),
             stream: Stream::new(config, policy(MONTAGUE, has_dialback), "secret".to_owned()),
             claims: Vec::new(),
             outcome: Vec::new(),
@@ -65,7 +65,7 @@ impl Streams {
         streams
     }
 
-    /// Carries what one says to the other until nobody says anything.
+    /// Passes bytes between the two sides until both are silent.
     fn send(&mut self, effects: Vec<opening::Effect>, proven: [bool; 2]) {
         for effect in effects {
             match effect {
@@ -98,8 +98,8 @@ impl Streams {
                 stream::Effect::Fault(_)
                 | stream::Effect::Rejected(_)
                 | stream::Effect::Failed(_)
-                | stream::Effect::Management(_)
-                | stream::Effect::Disbelieved(..)
+                | stream::Effect::StreamManagement(_)
+                | stream::Effect::AuthRefused(..)
                 | stream::Effect::Proved(_) => {}
             }
         }
@@ -109,7 +109,7 @@ impl Streams {
         self.send(next, proven);
     }
 
-    /// The server of capulet.example has said whether the key is its own.
+    /// Applies the verdict of capulet.example's server on the dialback key.
     fn verify(&mut self, verdict: Verdict) {
         let claim = self.claims.remove(0);
         let mut answers = Vec::new();
@@ -162,7 +162,7 @@ fn a_key_that_is_not_its_own_ends_the_stream_xep0220_s2_2_1() {
     let mut streams = Streams::begin([false, false], true, STANZAS);
     streams.verify(Verdict::Invalid);
     let refused = &streams.outcome[0];
-    let expected = Refusal::Disbelieved(Verdict::Invalid).to_string();
+    let expected = NegotiationError::AuthRefused(Verdict::Invalid).to_string();
     assert!(matches!(refused, opening::Effect::Failed(why) if why.to_string() == expected));
     assert!(streams.last_word.ends_with("</stream:stream>"));
 }
@@ -230,7 +230,7 @@ fn what_is_wrong_with_one_pair_leaves_the_others_alone_xep0220_s2_5() {
     assert_eq!(streams.stanzas, 1);
 }
 
-/// What a server says on an open stream, and which stanzas it takes from that.
+/// Feeds bytes to an established stream, and returns its output and the stanzas that it accepts.
 fn hear(stream: &mut Stream, said: &[u8]) -> (Vec<u8>, usize) {
     let mut effects = Vec::new();
     stream.receive(said, &mut effects);
@@ -245,14 +245,14 @@ fn hear(stream: &mut Stream, said: &[u8]) -> (Vec<u8>, usize) {
 
 #[test]
 fn a_stream_goes_both_ways_if_both_servers_want_that_xep0288_s2() {
-    for both_ways in [true, false] {
-        let streams = Streams::begin([true, true], true, Purpose::Stanzas { both_ways });
+    for wants_bidi in [true, false] {
+        let streams = Streams::begin([true, true], true, Purpose::Stanzas { wants_bidi });
         let theirs = streams.stream;
-        assert_eq!(theirs.speaks_for(MONTAGUE, CAPULET), both_ways);
-        assert!(!theirs.speaks_for("verona.example", CAPULET));
+        assert_eq!(theirs.may_send_as(MONTAGUE, CAPULET), wants_bidi);
+        assert!(!theirs.may_send_as("verona.example", CAPULET));
         let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
         let (answer, stanzas) = hear(&mut ours, message(MONTAGUE, CAPULET).as_bytes());
-        assert_eq!((answer.len(), stanzas), (0, usize::from(both_ways)));
+        assert_eq!((answer.len(), stanzas), (0, usize::from(wants_bidi)));
     }
 }
 
@@ -260,7 +260,7 @@ fn a_stream_goes_both_ways_if_both_servers_want_that_xep0288_s2() {
 fn several_domains_share_a_stream_xep0220_s2_6() {
     let streams = Streams::begin([true, true], true, STANZAS);
     let (mut theirs, mut ours) = (streams.stream, streams.opening);
-    // What was sent with the last word of the negotiation is heard on the open stream.
+    // Bytes that arrive with the end of the negotiation are processed by the established stream.
     let mut nothing = Vec::new();
     ours.receive(message(MONTAGUE, CAPULET).as_bytes(), &mut nothing);
     let mut ours = ours.finish(Box::new(|_| true)).unwrap();
@@ -277,13 +277,13 @@ fn several_domains_share_a_stream_xep0220_s2_6() {
     };
     let (claim, mut answers) = (claim.clone(), Vec::new());
     theirs.verified(&claim, Verdict::Valid, &mut answers);
-    assert!(!ours.speaks_for(rooms, MONTAGUE));
+    assert!(!ours.may_send_as(rooms, MONTAGUE));
     for answer in answers {
         if let stream::Effect::Send(answer) = answer {
             assert!(hear(&mut ours, &answer).0.is_empty());
         }
     }
-    assert!(ours.speaks_for(rooms, MONTAGUE));
+    assert!(ours.may_send_as(rooms, MONTAGUE));
     assert_eq!(hear(&mut theirs, message(rooms, MONTAGUE).as_bytes()).1, 1);
 }
 
@@ -425,7 +425,7 @@ fn an_authenticated_peer_may_address_every_local_domain() {
 
 #[test]
 fn only_a_bidirectional_stream_is_shared_by_our_domains() {
-    let streams = Streams::begin([true, true], true, Purpose::Stanzas { both_ways: false });
+    let streams = Streams::begin([true, true], true, Purpose::Stanzas { wants_bidi: false });
     let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
     assert!(!ours.claim(&Pair::new("rooms.example", MONTAGUE), &mut Vec::new()));
 }
@@ -440,7 +440,7 @@ fn domains_are_sent_back_as_the_peer_spells_them() {
         let input = String::from_utf8(header_and_key(remote, local)).unwrap();
         let input = input.replace("<db:", "<bidi xmlns='urn:xmpp:bidi'/><db:");
         let (answer, _) = hear(&mut stream, input.as_bytes());
-        assert_eq!(stream.is_two_way(), !local.is_ascii());
+        assert_eq!(stream.is_bidirectional(), !local.is_ascii());
         let answer = String::from_utf8(answer).unwrap();
         let addresses = format!("from='{local}' to='{remote}'");
         assert_eq!(answer.matches(&addresses).count(), 2, "{answer}");

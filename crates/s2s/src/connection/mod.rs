@@ -1,6 +1,6 @@
-//! An open stream with another server: what that one says is taken, and what this one has for it is sent.
+//! The I/O loop of an established s2s stream: receives the peer's stanzas and sends the queued ones.
 
-mod ending;
+mod closing;
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -13,50 +13,50 @@ use rookery_xml::Element;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 
-use crate::admission::Place;
+use crate::admission::ConnectionSlot;
 use crate::connect;
 use crate::dialback::Verdict;
 use crate::failure_log;
-use crate::line::{Line, Moved};
+use crate::socket::{BufferedSocket, SocketEvent};
 use crate::metrics::Attempt;
-use crate::sending::{Order, Sending};
-use crate::stream::{Claim, Effect, Management, Stream};
-use crate::taking::Taking;
-use crate::two_way::Carrier;
-use crate::world::World;
+use crate::outbound::{SendOrder, OutboundHalf};
+use crate::stream::{Claim, Effect, StreamManagement, Stream};
+use crate::inbound::InboundHalf;
+use crate::bidi::BidiStream;
+use crate::context::S2sContext;
 
-/// A channel to the connection. Most need none, and it takes much memory.
+/// A channel to the connection, created on demand because it is large and most connections need none.
 type Channel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
 
-/// The connection.
+/// An established s2s connection, inbound or outbound.
 pub(crate) struct Connection {
-    world: Arc<World>,
+    context: Arc<S2sContext>,
     config: Arc<rookery_stream::Config>,
-    line: Line,
+    socket: BufferedSocket,
     stream: Stream,
-    taking: Taking,
-    sending: Option<Sending>,
-    /// Wakes nobody.
+    inbound: InboundHalf,
+    outbound: Option<OutboundHalf>,
+    /// Never notified; stands in for the queue's wake-up while nothing is being sent.
     nothing: Arc<Notify>,
-    /// Its place among those of other servers, if it is one.
-    place: Option<Place>,
+    /// The connection's slot in the limits, if it is inbound.
+    place: Option<ConnectionSlot>,
     /// The certificate of an incoming peer until it has authenticated, to explain a failure.
     identity: Option<ServerIdentity>,
-    /// Ways that a stream of the other server is to carry, and how many stanzas of ours that one has read on it.
-    orders: Channel<Order>,
+    /// Requests to send our stanzas on this inbound stream. `read` is how many of them the peer has acknowledged.
+    orders: Channel<SendOrder>,
     is_offered: bool,
     read: u32,
-    /// The stream that the other server wants to take up again, and how many stanzas of ours it has read on that.
+    /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     resumes: Option<(String, u32)>,
     verdicts: Channel<(Claim, Verdict)>,
-    /// By when the other server has to have proved a domain, or to end its side of the stream.
+    /// When the peer must have authenticated, or closed its side of the stream.
     deadline: Option<Instant>,
-    /// When it last took something of what is written, or had taken everything.
+    /// When a write last made progress, or the write buffer was last empty.
     took: Instant,
-    /// The stream is to end in order, at the latest then.
+    /// Set if the stream is to close gracefully: the latest time to do so.
     leaves: Option<Instant>,
     has_left: bool,
-    /// Nothing more is read. These are the last words if the stream has ended in order.
+    /// Reading has stopped. After a graceful close, `last` holds the final bytes to send.
     has_ended: bool,
     last: Option<Vec<u8>>,
 }
@@ -64,45 +64,45 @@ pub(crate) struct Connection {
 // === impl Connection ===
 
 impl Connection {
-    /// Of another server.
+    /// Creates an inbound connection.
     pub(crate) fn accepted(
-        world: &Arc<World>,
-        line: Line,
+        context: &Arc<S2sContext>,
+        socket: BufferedSocket,
         stream: Stream,
-        place: Place,
+        place: ConnectionSlot,
         identity: ServerIdentity,
     ) -> Self {
-        let mut connection = Self::new(world, line, stream);
-        let patience = Duration::from_secs(connection.config.negotiation_timeout_seconds);
-        connection.deadline = Some(connection.took + patience);
+        let mut connection = Self::new(context, socket, stream);
+        let time_limit = Duration::from_secs(connection.config.negotiation_timeout_seconds);
+        connection.deadline = Some(connection.took + time_limit);
         connection.place = Some(place);
         connection.identity = Some(identity);
         connection
     }
 
-    /// Of this one, for what the order says.
-    pub(crate) fn opened(world: &Arc<World>, line: Line, stream: Stream, order: Order) -> Self {
-        let mut connection = Self::new(world, line, stream);
-        let mut sending = Sending::new(world, order, &connection.line, &connection.stream);
+    /// Creates an outbound connection that carries the route of `order`.
+    pub(crate) fn opened(context: &Arc<S2sContext>, socket: BufferedSocket, stream: Stream, order: SendOrder) -> Self {
+        let mut connection = Self::new(context, socket, stream);
+        let mut outbound = OutboundHalf::new(context, order, &connection.socket, &connection.stream);
         let Self {
-            taking,
-            line,
+            inbound,
+            socket,
             stream,
             ..
         } = &mut connection;
-        sending.begin(stream, taking, line);
-        connection.sending = Some(sending);
+        outbound.begin(stream, inbound, socket);
+        connection.outbound = Some(outbound);
         connection
     }
 
-    fn new(world: &Arc<World>, line: Line, stream: Stream) -> Self {
+    fn new(context: &Arc<S2sContext>, socket: BufferedSocket, stream: Stream) -> Self {
         Self {
-            world: Arc::clone(world),
-            config: world.reach.stream.keep(),
-            line,
+            context: Arc::clone(context),
+            config: context.connector.stream.keep(),
+            socket,
             stream,
-            taking: Taking::new(world),
-            sending: None,
+            inbound: InboundHalf::new(context),
+            outbound: None,
             nothing: Arc::default(),
             place: None,
             identity: None,
@@ -112,7 +112,7 @@ impl Connection {
             resumes: None,
             verdicts: None,
             deadline: None,
-            took: world.clock.now(),
+            took: context.clock.now(),
             leaves: None,
             has_left: false,
             has_ended: false,
@@ -120,12 +120,12 @@ impl Connection {
         }
     }
 
-    /// Talks with the other server to the end, and says how far it has come.
+    /// Runs the connection until it ends, and returns the outcome for the metrics.
     pub(crate) async fn run(mut self) -> Attempt {
-        let mut drain = self.world.drain.clone();
-        let leave = self.place.as_ref().map(Place::leave).unwrap_or_default();
+        let mut drain = self.context.drain.clone();
+        let leave = self.place.as_ref().map(ConnectionSlot::leave).unwrap_or_default();
         let mut effects = Vec::new();
-        // What came with the last word of the negotiation.
+        // Process bytes that arrived together with the end of the negotiation.
         self.stream.receive(&[], &mut effects);
         loop {
             self.carry_out(effects);
@@ -138,22 +138,22 @@ impl Connection {
             if self.leave_if_due(&mut effects) {
                 continue;
             }
-            let (next, wake, taken) = (self.next_look(), self.wake(), self.taking.taken());
+            let (next, wake, taken) = (self.next_timer(), self.wake(), self.inbound.taken());
             let is_staying = self.leaves.is_none() && self.takes_stanzas();
-            let may_read = self.taking.may_read(self.stream.is_two_way());
+            let may_read = self.inbound.may_read(self.stream.is_bidirectional());
             tokio::select! {
-                moved = self.line.next(may_read) => match moved {
+                moved = self.socket.next(may_read) => match moved {
                     Ok(moved) => self.moved(moved, &mut effects),
                     Err(_) => self.has_ended = true,
                 },
-                () = self.taking.may_hand_over() => {}
+                () = self.inbound.may_dispatch() => {}
                 () = wake.notified() => {}
                 () = taken.notified() => self.has_ended = true,
-                Some(order) = next_of(&mut self.orders), if self.sending.is_none() && !self.has_left => self.join(order),
+                Some(order) = next_of(&mut self.orders), if self.outbound.is_none() && !self.has_left => self.join(order),
                 Some((claim, verdict)) = next_of(&mut self.verdicts) => {
                     self.stream.verified(&claim, verdict, &mut effects);
                 }
-                () = sleep_until(next) => self.look(&mut effects),
+                () = sleep_until(next) => self.handle_timer(&mut effects),
                 () = drain.draining(), if is_staying => self.leave_soon(),
                 () = leave.notified(), if is_staying => self.leave_soon(),
             }
@@ -162,40 +162,40 @@ impl Connection {
 
     /// Whether the other server may send stanzas.
     fn takes_stanzas(&self) -> bool {
-        self.place.is_some() || self.stream.is_two_way()
+        self.place.is_some() || self.stream.is_bidirectional()
     }
 
     fn wake(&self) -> Arc<Notify> {
-        let sending = self.sending.as_ref().map(Sending::wake);
-        sending.unwrap_or_else(|| Arc::clone(&self.nothing))
+        let outbound = self.outbound.as_ref().map(OutboundHalf::wake);
+        outbound.unwrap_or_else(|| Arc::clone(&self.nothing))
     }
 
-    fn moved(&mut self, moved: Moved, effects: &mut Vec<Effect>) {
+    fn moved(&mut self, moved: SocketEvent, effects: &mut Vec<Effect>) {
         match moved {
-            Moved::Read(received) if received.is_empty() => self.has_ended = true,
-            Moved::Read(received) => {
+            SocketEvent::Read(received) if received.is_empty() => self.has_ended = true,
+            SocketEvent::Read(received) => {
                 self.stream.receive(&received, effects);
                 let is_stanza = |it: &&Effect| matches!(it, Effect::Stanza(_) | Effect::Fault(_));
                 let stanzas = effects.iter().filter(is_stanza).count();
-                self.taking.spend(received.len(), stanzas);
+                self.inbound.spend(received.len(), stanzas);
             }
-            Moved::Written => self.took = self.world.clock.now(),
+            SocketEvent::Written => self.took = self.context.clock.now(),
         }
     }
 
     fn carry_out(&mut self, effects: Vec<Effect>) {
-        if self.line.is_quiet() {
-            self.took = self.world.clock.now();
+        if self.socket.is_quiet() {
+            self.took = self.context.clock.now();
         }
         for effect in effects {
             match effect {
-                Effect::Send(bytes) => self.line.say(&bytes),
-                Effect::Stanza(stanza) => self.taking.take(Ok(stanza)),
-                Effect::Fault(fault) => self.taking.take(Err(fault)),
+                Effect::Send(bytes) => self.socket.queue_write(&bytes),
+                Effect::Stanza(stanza) => self.inbound.take(Ok(stanza)),
+                Effect::Fault(fault) => self.inbound.take(Err(fault)),
                 Effect::Verify(claim) => self.verify(claim),
                 Effect::Failed(cause) => self.log_failure(&cause),
                 Effect::Rejected(cause) => {
-                    self.world.metrics.rejected.increment();
+                    self.context.metrics.rejected.increment();
                     tracing::info!(domain = self.stream.peer(), cause, "s2s stanza rejected");
                 }
                 Effect::Proved(pair) => {
@@ -205,17 +205,17 @@ impl Connection {
                         place.proved(pair);
                     }
                 }
-                Effect::Disbelieved(pair, verdict) => {
+                Effect::AuthRefused(pair, verdict) => {
                     tracing::debug!(
                         domain = pair.remote,
                         ?verdict,
-                        "one of our domains is not believed"
+                        "the peer refused to authenticate a local domain"
                     );
-                    if let Some(sending) = &self.sending {
-                        sending.set_apart(&pair);
+                    if let Some(outbound) = &self.outbound {
+                        outbound.move_to_own_route(&pair);
                     }
                 }
-                Effect::Management(management) => {
+                Effect::StreamManagement(management) => {
                     if let Err(error) = self.manage(management) {
                         let mut last = Vec::new();
                         self.stream.fail(&error, &mut last);
@@ -229,7 +229,7 @@ impl Connection {
     }
 
     fn peer_address(&self) -> Option<SocketAddr> {
-        self.place.as_ref().map(Place::peer).or(self.line.peer)
+        self.place.as_ref().map(ConnectionSlot::peer).or(self.socket.peer)
     }
 
     /// Logs a failure, with what is wrong with the certificate of a peer that has not authenticated.
@@ -242,70 +242,70 @@ impl Connection {
         failure_log::log(self.peer_address(), domain, cause);
     }
 
-    /// Carries out what is said about acknowledgements (XEP-0198).
-    fn manage(&mut self, management: Management) -> Result<(), StreamError> {
-        let (line, taking, stream) = (&mut self.line, &mut self.taking, &self.stream);
-        match (management, &mut self.sending) {
-            (Management::Ask, _) => taking.ask(),
-            (Management::Enable { .. }, _) if taking.is_managed => {
-                line.say(&failed(Condition::UnexpectedRequest));
+    /// Handles a stream management element (XEP-0198).
+    fn manage(&mut self, management: StreamManagement) -> Result<(), StreamError> {
+        let (socket, inbound, stream) = (&mut self.socket, &mut self.inbound, &self.stream);
+        match (management, &mut self.outbound) {
+            (StreamManagement::Ask, _) => inbound.ask(),
+            (StreamManagement::Enable { .. }, _) if inbound.is_managed => {
+                socket.queue_write(&failed(Condition::UnexpectedRequest));
             }
-            (Management::Enable { can_resume }, sending) => {
-                line.say(&taking.enable(stream, can_resume));
-                if let Some(sending) = sending {
-                    sending.managed(taking.resumable());
+            (StreamManagement::Enable { can_resume }, outbound) => {
+                socket.queue_write(&inbound.enable(stream, can_resume));
+                if let Some(outbound) = outbound {
+                    outbound.managed(inbound.resumable());
                 }
             }
-            (Management::Resume(id, read), _) => self.resumes = Some((id, read)),
-            (Management::Acknowledged(count), Some(sending)) => {
-                if !sending.acknowledged(count) {
-                    return Err(too_high(count, sending.written()));
+            (StreamManagement::Resume(id, read), _) => self.resumes = Some((id, read)),
+            (StreamManagement::Acknowledged(count), Some(outbound)) => {
+                if !outbound.acknowledged(count) {
+                    return Err(too_high(count, outbound.written()));
                 }
             }
-            (Management::Enabled(id), Some(sending)) => sending.enabled(id, taking),
-            (Management::Resumed(count), Some(sending)) => sending.resumed(count),
-            (Management::Failed(count), Some(sending)) => {
-                taking.begin();
-                sending.failed(count, line);
+            (StreamManagement::Enabled(id), Some(outbound)) => outbound.enabled(id, inbound),
+            (StreamManagement::Resumed(count), Some(outbound)) => outbound.resumed(count),
+            (StreamManagement::Failed(count), Some(outbound)) => {
+                inbound.begin();
+                outbound.failed(count, socket);
             }
-            // It was not asked for that.
+            // Unsolicited: this stream sends no stanzas.
             (_, None) => {}
         }
         Ok(())
     }
 
-    /// The other server goes on where an earlier connection broke (XEP-0198 §5), if that can be.
+    /// Answers the peer's request to resume an earlier stream (XEP-0198 §5).
     async fn resume(&mut self) {
         let Some((id, read)) = self.resumes.take() else {
             return;
         };
-        let resumed = self.taking.resume(&self.stream, &id).await;
+        let resumed = self.inbound.resume(&self.stream, &id).await;
         if resumed.is_some() {
             self.read = read;
         }
         let answer = resumed.unwrap_or_else(|| failed(Condition::ItemNotFound));
-        self.line.say(&answer);
+        self.socket.queue_write(&answer);
     }
 
-    /// Hands over what was taken, acknowledges what is settled, and sends what waits.
+    /// Dispatches received stanzas, acknowledges the settled ones, and writes queued ones.
     fn exchange(&mut self) {
-        if !self.taking.hand_over() {
+        if !self.inbound.dispatch() {
             self.has_ended = true;
             return;
         }
-        if let Some(acknowledgement) = self.taking.acknowledgement() {
-            self.line.say(acknowledgement.as_bytes());
+        if let Some(acknowledgement) = self.inbound.acknowledgement() {
+            self.socket.queue_write(acknowledgement.as_bytes());
         }
         self.offer();
-        if let Some(sending) = &mut self.sending {
-            sending.write(&mut self.stream, &mut self.line, self.leaves.is_some());
+        if let Some(outbound) = &mut self.outbound {
+            outbound.write(&mut self.stream, &mut self.socket, self.leaves.is_some());
         }
     }
 
-    /// Lets a stream of the other server carry our stanzas, once that one has begun to use it (XEP-0288).
+    /// Offers an inbound bidirectional stream for our stanzas, once the peer has begun to use it (XEP-0288).
     fn offer(&mut self) {
-        let is_free = !self.is_offered && self.sending.is_none() && self.leaves.is_none();
-        if !is_free || !self.stream.is_two_way() || !self.taking.has_begun() {
+        let is_free = !self.is_offered && self.outbound.is_none() && self.leaves.is_none();
+        if !is_free || !self.stream.is_bidirectional() || !self.inbound.has_begun() {
             return;
         }
         let Some(peer) = self.stream.proven_peer().filter(|_| self.place.is_some()) else {
@@ -314,12 +314,12 @@ impl Connection {
         let (orders, _) = self.orders.get_or_insert_with(|| mpsc::channel(1));
         let pairs = self.stream.pairs().iter();
         let pairs = pairs.filter(|(_, remote)| *remote == peer);
-        let carrier = Carrier {
-            id: self.taking.resumable().map(str::to_owned),
+        let carrier = BidiStream {
+            id: self.inbound.resumable().map(str::to_owned),
             locals: pairs.map(|(local, _)| local.to_owned()).collect(),
             orders: orders.clone(),
         };
-        self.world.two_way.add(peer, carrier);
+        self.context.bidi_streams.add(peer, carrier);
         self.is_offered = true;
     }
 
@@ -327,30 +327,30 @@ impl Connection {
         if std::mem::take(&mut self.is_offered)
             && let (Some(peer), Some((orders, _))) = (self.stream.proven_peer(), &self.orders)
         {
-            self.world.two_way.remove(peer, orders);
+            self.context.bidi_streams.remove(peer, orders);
         }
     }
 
-    fn join(&mut self, order: Order) {
-        let mut sending = Sending::new(&self.world, order, &self.line, &self.stream);
-        sending.join(&self.taking, self.read);
-        self.sending = Some(sending);
+    fn join(&mut self, order: SendOrder) {
+        let mut outbound = OutboundHalf::new(&self.context, order, &self.socket, &self.stream);
+        outbound.join(&self.inbound, self.read);
+        self.outbound = Some(outbound);
         self.is_offered = false;
     }
 
-    /// Asks the server of a domain whether the other one speaks for it.
+    /// Starts to verify a dialback key with the authoritative server of the claimed domain.
     fn verify(&mut self, claim: Claim) {
         let (verdicts, _) = self.verdicts.get_or_insert_with(|| mpsc::channel(16));
-        let (world, verdicts) = (Arc::clone(&self.world), verdicts.clone());
-        let peer = self.line.peer.map(|peer| peer.ip());
+        let (context, verdicts) = (Arc::clone(&self.context), verdicts.clone());
+        let peer = self.socket.peer.map(|peer| peer.ip());
         let (id, turn) = (
             self.stream.id(),
-            peer.and_then(|it| world.admission.verification(it)),
+            peer.and_then(|it| context.admission.verification(it)),
         );
         let address = self.peer_address();
         let verifying = async move {
             let verdict = if turn.is_some() {
-                let verified = connect::verify(&world.reach, &claim, id).await;
+                let verified = connect::verify(&context.connector, &claim, id).await;
                 verified.unwrap_or_else(|failure| {
                     let cause = format_args!("dialback key cannot be verified: {failure}");
                     failure_log::log(address, Some(&claim.remote), cause);
@@ -363,13 +363,13 @@ impl Connection {
             // The connection may have ended.
             drop(verdicts.send((claim, verdict)).await);
         };
-        if self.world.scope.spawn("s2s-verify", verifying).is_err() {
-            tracing::debug!("the node ends, and a key is not verified");
+        if self.context.scope.spawn("s2s-verify", verifying).is_err() {
+            tracing::debug!("dialback key not verified: the node is stopping");
         }
     }
 }
 
-/// What comes by a channel.
+/// Receives from the channel; never completes if there is none.
 async fn next_of<T>(channel: &mut Channel<T>) -> Option<T> {
     match channel {
         Some((_, receiver)) => receiver.recv().await,
@@ -377,7 +377,7 @@ async fn next_of<T>(channel: &mut Channel<T>) -> Option<T> {
     }
 }
 
-/// The other server has read more stanzas than were sent (XEP-0198 §6).
+/// The stream error for a peer that acknowledges more stanzas than were sent (XEP-0198 §6).
 fn too_high(read: u32, sent: u32) -> StreamError {
     let too_high = Element::new("handled-count-too-high", ns::STREAM_MANAGEMENT)
         .with_attribute("h", read.to_string())
@@ -385,7 +385,7 @@ fn too_high(read: u32, sent: u32) -> StreamError {
     StreamError::new(StreamCondition::UndefinedCondition).with_application(too_high)
 }
 
-/// A request of XEP-0198 that is refused.
+/// Serialises the `<failed/>` element of XEP-0198.
 fn failed(condition: Condition) -> Vec<u8> {
     let (namespace, conditions) = (ns::STREAM_MANAGEMENT, ns::STANZA_ERRORS);
     let condition = condition.as_str();

@@ -1,4 +1,4 @@
-//! What waits for one server, and what it has not acknowledged (XEP-0198).
+//! The outbound queue for one remote server, including the stanzas that it has not acknowledged (XEP-0198).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -13,13 +13,13 @@ use tokio::time::Instant as Moment;
 
 use crate::header;
 use crate::large_stanzas::{ALWAYS_ACCEPTED_BYTES, LargeStanzas};
-use crate::received::Received;
+use crate::received::ReceivedStanzas;
 
-/// About how much is written at once.
-const PIECE: usize = 64 * 1024;
+/// Approximate size of one write.
+const BATCH_BYTES: usize = 64 * 1024;
 
-/// How often a server may end the stream over a stanza until that is given up.
-const OBJECTIONS: u32 = 2;
+/// A stanza bounces after the peer has closed the stream over it this many times.
+const MAX_OBJECTIONS: u32 = 2;
 
 /// The hold of a large stanza ends early when more stanzas than this were written, or more bytes are queued.
 const MAX_HELD_STANZAS: usize = 256;
@@ -28,59 +28,59 @@ const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
 /// XEP-0198 §4.
 pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
-/// Who takes up a stream whose connection has broken, and its name.
+/// The id of a resumable stream, and which side would resume it.
 #[derive(Clone, Debug)]
 pub(crate) enum Resumable {
-    /// This server, which has opened it for this domain, and has taken these on it.
+    /// This server opened the stream for the domain `local`; `received` counts the stanzas received on it.
     ByUs {
         id: String,
         local: String,
-        received: Arc<Mutex<Received>>,
+        received: Arc<Mutex<ReceivedStanzas>>,
     },
-    /// The other one.
+    /// The peer opened the stream.
     ByThem(String),
 }
 
-/// What is written next.
+/// The next batch of stanzas to write.
 #[derive(Debug, Default)]
-pub(crate) struct Piece {
+pub(crate) struct WriteBatch {
     pub(crate) bytes: Vec<u8>,
-    /// Domains of ours for which the other server does not believe us yet. What they say waits.
-    pub(crate) unbelieved: BTreeSet<String>,
-    /// What it does not take.
+    /// Local domains that are not yet authenticated on the stream. Their stanzas stay queued.
+    pub(crate) unauthenticated: BTreeSet<String>,
+    /// Stanzas that are too large for the peer.
     pub(crate) refused: Vec<ForService>,
 }
 
-/// The way to one server.
+/// The queue and stream state of one route.
 pub(crate) struct Link {
     waiting: VecDeque<ForService>,
-    /// Written to it, and not acknowledged yet.
+    /// Written but not yet acknowledged.
     sent: VecDeque<ForService>,
-    /// How many of this stream it has acknowledged.
+    /// Number of stanzas that the peer has acknowledged on this stream.
     acknowledged: u32,
-    /// Bytes of all that is here.
+    /// Total size of `waiting` and `sent`.
     bytes: usize,
     pub(crate) resumable: Option<Resumable>,
-    /// The other server may have something to say by the stream whose connection has broken.
+    /// The connection broke and the peer may have stanzas for us, so the stream should be resumed.
     pub(crate) is_missed: bool,
     pub(crate) wake: Arc<Notify>,
-    /// It was there a moment ago.
+    /// The peer was reachable recently.
     pub(crate) is_there: bool,
-    /// It could not be reached a moment ago.
+    /// Why the last connection attempt failed, during the back-off.
     pub(crate) refused: Option<Unreachable>,
-    /// The domains of ours that have written to it.
-    speakers: BTreeSet<String>,
-    /// Its own streams do not carry ours, since it does not believe all of our domains there.
+    /// The local domains that have sent stanzas on this route.
+    local_domains: BTreeSet<String>,
+    /// The peer's bidirectional streams are not used, because they do not cover all of our sending domains.
     pub(crate) is_separate: bool,
-    /// It sends its stanzas by our stream, too.
-    pub(crate) is_two_way: bool,
-    /// Where it is, while there is a stream.
+    /// The stream is bidirectional.
+    pub(crate) is_bidirectional: bool,
+    /// The peer's address, while there is a stream.
     pub(crate) peer: Option<SocketAddr>,
-    /// When something was last put here.
+    /// When a stanza was last queued.
     used: Moment,
-    /// The stream is to end as soon as nothing is left to say.
+    /// The stream is to close once the queue is empty.
     pub(crate) is_dismissed: bool,
-    /// How often the server has ended the stream over the first stanza that it has not acknowledged.
+    /// How often the peer has closed the stream over the first unacknowledged stanza.
     objections: u32,
     /// How many of the next stanzas get an ack request each, to find the one that caused a stream error.
     suspects: usize,
@@ -107,9 +107,9 @@ impl Link {
             wake: Arc::default(),
             is_there: false,
             refused: None,
-            speakers: BTreeSet::new(),
+            local_domains: BTreeSet::new(),
             is_separate: false,
-            is_two_way: false,
+            is_bidirectional: false,
             peer: None,
             used: now,
             is_dismissed: false,
@@ -122,18 +122,18 @@ impl Link {
         }
     }
 
-    /// Since when nothing is here, if so.
+    /// When the link was last used, if it is empty and not closing.
     pub(crate) fn idle_since(&self) -> Option<Moment> {
         (self.stanzas() == 0 && !self.is_dismissed).then_some(self.used)
     }
 
-    /// Has its stream end when nothing is left to say.
+    /// Closes the stream once the queue is empty.
     pub(crate) fn dismiss(&mut self) {
         self.is_dismissed = true;
         self.wake.notify_one();
     }
 
-    /// How many stanzas are here.
+    /// Number of queued and unacknowledged stanzas.
     pub(crate) fn stanzas(&self) -> usize {
         self.waiting.len() + self.sent.len()
     }
@@ -144,29 +144,29 @@ impl Link {
 
     pub(crate) fn push(&mut self, outward: ForService, now: Moment) {
         self.used = now;
-        let speaker = sender(&outward);
-        if !self.speakers.contains(speaker) {
-            self.speakers.insert(speaker.to_owned());
+        let local_domain = sender(&outward);
+        if !self.local_domains.contains(local_domain) {
+            self.local_domains.insert(local_domain.to_owned());
         }
         self.bytes += outward.stanza.size();
         self.waiting.push_back(outward);
         self.wake.notify_one();
     }
 
-    /// The next piece of what waits, of domains that the other server believes. It stays here until it is acknowledged.
+    /// Serialises the next batch of stanzas from authenticated domains. They are kept until acknowledged.
     pub(crate) fn write(
         &mut self,
-        is_believed: impl Fn(&str) -> bool,
+        is_authenticated: impl Fn(&str) -> bool,
         takes: impl Fn(usize) -> bool,
-    ) -> Piece {
-        let (mut piece, mut left) = (Piece::default(), Vec::new());
-        while piece.bytes.len() < PIECE
+    ) -> WriteBatch {
+        let (mut piece, mut left) = (WriteBatch::default(), Vec::new());
+        while piece.bytes.len() < BATCH_BYTES
             && let Some(mut outward) = self.waiting.pop_front()
         {
             let (sender, size) = (sender(&outward), outward.stanza.size());
-            if !is_believed(sender) {
-                if !piece.unbelieved.contains(sender) {
-                    piece.unbelieved.insert(sender.to_owned());
+            if !is_authenticated(sender) {
+                if !piece.unauthenticated.contains(sender) {
+                    piece.unauthenticated.insert(sender.to_owned());
                 }
                 left.push(outward);
                 continue;
@@ -192,7 +192,7 @@ impl Link {
                 self.large.written(size);
             }
             if is_answer(&outward.stanza) {
-                // Else two servers that ask each other much would wait for each other.
+                // Otherwise two servers that send each other many requests could deadlock on credit.
                 outward.permit = None;
             }
             self.sent.push_back(outward);
@@ -204,39 +204,39 @@ impl Link {
         piece
     }
 
-    /// For which domain of ours something waits first.
+    /// The local domain of the oldest stanza, or else any local domain that has used this route.
     pub(crate) fn first_sender(&self) -> Option<String> {
         let mut all = self.sent.iter().chain(&self.waiting);
         let first = all.next().map(|outward| sender(outward).to_owned());
-        first.or_else(|| self.speakers.first().cloned())
+        first.or_else(|| self.local_domains.first().cloned())
     }
 
-    /// Each domain of ours that has written to the server, and how much of that is not through.
-    pub(crate) fn speakers(&self) -> impl Iterator<Item = (&str, usize)> {
-        let waiting = |speaker: &str| {
+    /// Each local domain that has used this route, with its number of undelivered stanzas.
+    pub(crate) fn local_domains(&self) -> impl Iterator<Item = (&str, usize)> {
+        let waiting = |local_domain: &str| {
             let all = self.sent.iter().chain(&self.waiting);
-            all.filter(|outward| sender(outward) == speaker).count()
+            all.filter(|outward| sender(outward) == local_domain).count()
         };
-        let speakers = self.speakers.iter();
-        speakers.map(move |speaker| (&**speaker, waiting(speaker)))
+        let local_domains = self.local_domains.iter();
+        local_domains.map(move |local_domain| (&**local_domain, waiting(local_domain)))
     }
 
-    /// Whether there is no reason to talk with the server.
+    /// Whether the link needs no stream.
     pub(crate) fn is_quiet(&self) -> bool {
         self.stanzas() == 0 && !self.is_dismissed && !self.is_missed
     }
 
-    /// What of one domain of ours is not written.
+    /// Removes the unwritten stanzas of one local domain.
     pub(crate) fn take_of(&mut self, domain: &str) -> Vec<ForService> {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = waiting.partition(|it| sender(it) == domain);
         self.waiting = left.into();
-        self.speakers.remove(domain);
+        self.local_domains.remove(domain);
         self.forget(&taken);
         taken
     }
 
-    /// The stream that has broken before the other server has acknowledged everything, or said all.
+    /// The broken stream, if it should be resumed because either side has stanzas outstanding.
     pub(crate) fn earlier(&mut self) -> Option<Resumable> {
         let resumable = self.resumable.clone()?;
         let is_needed = match resumable {
@@ -246,23 +246,23 @@ impl Link {
         is_needed.then_some(resumable)
     }
 
-    /// Whether something was written that is not acknowledged.
+    /// Whether any written stanza is unacknowledged.
     pub(crate) fn has_unread(&self) -> bool {
         !self.sent.is_empty()
     }
 
-    /// How many stanzas of this stream the server has read.
+    /// Number of stanzas that the peer has acknowledged on this stream.
     pub(crate) fn acknowledged(&self) -> u32 {
         self.acknowledged
     }
 
-    /// How many stanzas of this stream were written to it.
+    /// Number of stanzas written on this stream.
     pub(crate) fn written(&self) -> u32 {
         let unread = u32::try_from(self.sent.len()).unwrap_or(u32::MAX);
         self.acknowledged.wrapping_add(unread)
     }
 
-    /// The server has read so many stanzas of this stream: those that are through. None if there were never so many.
+    /// Applies an ack and returns the newly delivered stanzas. `None` if `count` exceeds the number written.
     pub(crate) fn acknowledge(&mut self, count: u32) -> Option<Vec<ForService>> {
         let new = usize::try_from(count.wrapping_sub(self.acknowledged)).unwrap_or(usize::MAX);
         if new > self.sent.len() {
@@ -278,14 +278,14 @@ impl Link {
         Some(through)
     }
 
-    /// All that was written is through, where nobody acknowledges it.
+    /// Counts all written stanzas as delivered, on a stream without acks.
     pub(crate) fn all_written(&mut self) -> Vec<ForService> {
         self.flushed = self.sent.len();
         self.release_flushed()
     }
 
-    /// The socket has taken all that was written, on a stream without stream management. Returns the stanzas that count as
-    /// delivered: none while a large one is held.
+    /// The socket has taken all that was written, on a stream without stream management. Returns the stanzas that
+    /// count as delivered: none while a large one is held.
     pub(crate) fn flush(&mut self, now: Moment) -> Vec<ForService> {
         let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
         if !has_room || self.is_dismissed || !self.large.holds(now) {
@@ -312,7 +312,7 @@ impl Link {
         self.large.held_until()
     }
 
-    /// A stream begins to carry this, on which the server has read so many stanzas before. What the last one did not bring over is sent again.
+    /// Attaches a stream on which the peer has already handled `read` stanzas. Unacknowledged stanzas are sent again.
     pub(crate) fn begin(&mut self, resumable: Option<Resumable>, read: u32) {
         self.acknowledged = read;
         self.is_dismissed = false;
@@ -320,7 +320,7 @@ impl Link {
         self.send_again();
     }
 
-    /// What is not acknowledged waits again, before the rest.
+    /// Moves the unacknowledged stanzas back to the front of the queue.
     pub(crate) fn send_again(&mut self) {
         self.flushed = 0;
         self.large.end_hold();
@@ -345,12 +345,12 @@ impl Link {
         Some((self.take_first()?, through))
     }
 
-    /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that stanza if
-    /// it happens again, because no later one would ever get through.
+    /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that
+    /// stanza if it happens again, because no later one would ever get through.
     pub(crate) fn objected(&mut self) -> Option<ForService> {
         self.suspects = self.sent.len();
         self.objections += 1;
-        if self.objections < OBJECTIONS {
+        if self.objections < MAX_OBJECTIONS {
             return None;
         }
         self.take_first()
@@ -365,7 +365,7 @@ impl Link {
         first
     }
 
-    /// Everything goes back.
+    /// Removes all stanzas, so that they can be bounced.
     pub(crate) fn abandon(&mut self) -> Vec<ForService> {
         self.send_again();
         self.bytes = 0;
@@ -388,7 +388,7 @@ impl Link {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// What was read before this moment, and still waits. Of what was sent, only the credit is returned.
+    /// Removes queued stanzas that entered the server before this time. Written ones only return their credit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
         let overdue = ForService::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.forget(&overdue);
@@ -401,7 +401,7 @@ impl Link {
     }
 }
 
-/// Whether nothing follows from a stanza.
+/// Whether the stanza is a response or an error, which is never answered.
 fn is_answer(stanza: &Stanza) -> bool {
     matches!(
         stanza.kind,
@@ -409,7 +409,7 @@ fn is_answer(stanza: &Stanza) -> bool {
     )
 }
 
-/// Which domain of ours speaks.
+/// The sender's domain.
 fn sender(outward: &ForService) -> &str {
     let from = outward.stanza.from.as_ref();
     from.map(Jid::domain).unwrap_or_default()

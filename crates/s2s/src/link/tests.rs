@@ -153,7 +153,7 @@ fn who_is_not_believed_waits_and_holds_up_nobody_xep0220_s2_6() {
         link.push(outward, Moment::now());
     }
     let piece = link.write(|domain| domain == "a.example", |_| true);
-    assert!(piece.unbelieved.into_iter().eq(["b.example"]));
+    assert!(piece.unauthenticated.into_iter().eq(["b.example"]));
     assert_eq!(ids(&link.acknowledge(2).unwrap()), ["1", "3"]);
     assert_eq!(ids(&link.take_of("b.example")), ["2"]);
     assert_eq!((link.stanzas(), link.bytes()), (0, 0));

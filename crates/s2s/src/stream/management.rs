@@ -1,31 +1,31 @@
-//! What servers say to each other about acknowledgements (XEP-0198).
+//! Stream management elements (XEP-0198).
 
 use rookery_xml::Element;
 
-/// One of its elements. Whoever has opened the stream asks for it.
+/// A stream management element from the peer. The initiating side enables the feature.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Management {
-    /// The other server wants stanzas acknowledged (§3), and perhaps to take up the stream again.
+pub(crate) enum StreamManagement {
+    /// `<enable/>` (§3), optionally with resumption.
     Enable {
         can_resume: bool,
     },
-    /// It goes on with an earlier stream of this name, of which it has read so many stanzas (§5).
+    /// `<resume/>` (§5), with the stream id and the peer's handled count.
     Resume(String, u32),
-    /// It acknowledges from now on; the stream can be taken up again by this name.
+    /// `<enabled/>`, with the id for resumption.
     Enabled(Option<String>),
-    /// It goes on with an earlier stream, of which it has read so many stanzas; or with none, and may say how many.
+    /// `<resumed/>`, with the peer's handled count. `<failed/>` may carry one too.
     Resumed(u32),
     Failed(Option<u32>),
-    /// It asks how many stanzas have been taken (§4).
+    /// `<r/>`: an ack request (§4).
     Ask,
-    /// It has read so many stanzas (§4).
+    /// `<a/>`, with the peer's handled count (§4).
     Acknowledged(u32),
 }
 
-// === impl Management ===
+// === impl StreamManagement ===
 
-impl Management {
-    /// What an element of XEP-0198 says.
+impl StreamManagement {
+    /// Parses an element; `None` if it is malformed or not allowed in this direction.
     pub(super) fn read(element: &Element, is_ours: bool) -> Option<Self> {
         let is_true = |name| matches!(element.attribute(name), Some("true" | "1"));
         let count = element.attribute("h").and_then(|count| count.parse().ok());

@@ -1,11 +1,11 @@
-//! A stream with another server, without I/O (RFC 6120 §4 to §6): what the other one says on it.
+//! State machine of an s2s stream, without I/O (RFC 6120 §4 to §6). It processes the peer's input.
 //!
-//! Stanzas are accepted from the domains that the peer has authenticated, by certificate (XEP-0178) or by dialback (XEP-0220).
-//! On a bidirectional stream they also go the other way (XEP-0288).
+//! Stanzas are accepted from the domains that the peer has authenticated, by certificate (XEP-0178) or by dialback
+//! (XEP-0220). On a bidirectional stream, stanzas also flow in the reverse direction (XEP-0288).
 
 mod management;
-mod proof;
-mod speaking;
+mod authentication;
+mod piggybacking;
 mod stanzas;
 
 use std::collections::BTreeSet;
@@ -16,89 +16,89 @@ use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError, ns};
 use rookery_stream::{Config, Frame, Framing, Scanned, limits, stream_error};
 
 use crate::dialback::{self, Verdict};
-use crate::header::{self, Greeting};
+use crate::header::{self, PeerHeader};
 use crate::pair::{Pair, Pairs};
 use crate::policy::Policy;
-use crate::two_way;
+use crate::bidi;
 
-pub(crate) use management::Management;
-pub(crate) use proof::{Claim, addresses};
-pub(crate) use speaking::verdict;
+pub(crate) use management::StreamManagement;
+pub(crate) use authentication::{Claim, addresses};
+pub(crate) use piggybacking::verdict;
 
 const END: &[u8] = b"</stream:stream>";
 
-/// Whether the other server's certificate proves a domain.
-pub(crate) type Proof = Box<dyn Fn(&str) -> bool + Send + Sync>;
+/// Checks whether the peer's certificate is valid for a domain.
+pub(crate) type CertificateCheck = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What the stream wants done.
+/// An action for the I/O layer.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send(Vec<u8>),
-    /// Behind what is sent, TLS begins.
+    /// Start TLS after the pending bytes are sent.
     StartTls,
-    /// The server of this domain is to say whether the key is its own.
+    /// Verify this dialback key with the authoritative server.
     Verify(Claim),
     Stanza(Stanza),
-    /// A stanza that is refused by itself.
+    /// A stanza that is rejected without closing the stream.
     Fault(Box<StanzaFault>),
     /// The next effect stands for a stanza that was rejected for this reason.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
-    /// Stanzas of this pair are taken from now on.
+    /// The peer has authenticated this pair, so its stanzas are accepted.
     Proved(Pair),
-    /// The other server does not believe that this one speaks for a domain of ours.
-    Disbelieved(Pair, Verdict),
-    /// What it says about acknowledgements.
-    Management(Management),
-    /// The stream is over behind these last bytes.
+    /// The peer refused to authenticate a local domain.
+    AuthRefused(Pair, Verdict),
+    /// A stream management element.
+    StreamManagement(StreamManagement),
+    /// Send these final bytes and close.
     End(Vec<u8>),
 }
 
-/// A stream that this server has opened, as far as that goes.
-pub(crate) struct Opened {
+/// The negotiated state of an outbound stream.
+pub(crate) struct NegotiatedStream {
     pub(crate) config: Arc<Config>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) framing: Framing,
-    pub(crate) greeting: Greeting,
-    /// For which domains stanzas may be sent.
+    pub(crate) greeting: PeerHeader,
+    /// The authenticated domain pair.
     pub(crate) pair: Pair,
     /// The remote domain as the peer spells it.
     pub(crate) spelled_remote: String,
-    pub(crate) is_two_way: bool,
+    pub(crate) is_bidirectional: bool,
     pub(crate) takes_keys: bool,
     pub(crate) acknowledges: bool,
-    pub(crate) most_bytes: Option<usize>,
+    pub(crate) max_stanza_size: Option<usize>,
 }
 
-/// The stream.
+/// The protocol state of an s2s stream.
 pub(crate) struct Stream {
     config: Arc<Config>,
     policy: Arc<Policy>,
     framing: Framing,
-    /// What nobody can guess, and how often the stream has begun anew: each has an id of its own (§4.7.3).
+    /// A random value and the number of stream restarts, which together form the stream id (§4.7.3).
     secret: String,
     begun: u32,
-    greeting: Option<Greeting>,
+    greeting: Option<PeerHeader>,
     /// None without TLS.
-    proof: Option<Proof>,
+    proof: Option<CertificateCheck>,
     has_authenticated: bool,
     /// This server has opened it.
     is_ours: bool,
     /// Both servers may send stanzas (XEP-0288).
-    is_two_way: bool,
-    /// Whose stanzas are taken: a domain of theirs and one of ours.
+    is_bidirectional: bool,
+    /// The pairs that the peer has authenticated.
     pairs: Pairs,
     verifying: usize,
-    /// For which domains of ours the other server believes this one, and for which it was asked to.
-    believed: Pairs,
+    /// The pairs that the peer has accepted from us, and those that await its dialback result.
+    accepted_pairs: Pairs,
     claimed: BTreeSet<Pair>,
-    /// What the other server can: take keys on an open stream, and acknowledge stanzas (XEP-0198).
+    /// The peer supports dialback on an established stream, and stream management (XEP-0198).
     takes_keys: bool,
     acknowledges: bool,
-    /// How large stanzas may be that it takes (XEP-0478).
-    most_bytes: Option<usize>,
-    /// This side has said its last word, and hears what the other one had sent before.
+    /// The peer's stanza size limit (XEP-0478).
+    max_stanza_size: Option<usize>,
+    /// This side has sent its closing tag, and still reads what the peer had sent.
     is_closing: bool,
     has_ended: bool,
     /// The stream error that the peer sent.
@@ -112,7 +112,7 @@ pub(crate) struct Stream {
 // === impl Stream ===
 
 impl Stream {
-    /// A connection that was just accepted. Nobody can guess the secret.
+    /// Creates an inbound stream. `secret` must be unguessable.
     pub(crate) fn new(config: Arc<Config>, policy: Arc<Policy>, secret: String) -> Self {
         Self {
             framing: Framing::new(&config.limits(false)),
@@ -124,14 +124,14 @@ impl Stream {
             proof: None,
             has_authenticated: false,
             is_ours: false,
-            is_two_way: false,
+            is_bidirectional: false,
             pairs: Pairs::default(),
             verifying: 0,
-            believed: Pairs::default(),
+            accepted_pairs: Pairs::default(),
             claimed: BTreeSet::new(),
             takes_keys: false,
             acknowledges: false,
-            most_bytes: None,
+            max_stanza_size: None,
             is_closing: false,
             has_ended: false,
             peer_error: None,
@@ -140,33 +140,33 @@ impl Stream {
         }
     }
 
-    /// One that this server has opened.
-    pub(crate) fn opened(opened: Opened, proof: Proof) -> Self {
+    /// Creates an outbound stream from its negotiated state.
+    pub(crate) fn opened(opened: NegotiatedStream, proof: CertificateCheck) -> Self {
         let mut stream = Self::new(opened.config, opened.policy, String::new());
         stream.framing = opened.framing;
         stream.greeting = Some(opened.greeting);
         stream.proof = Some(proof);
-        (stream.is_ours, stream.is_two_way) = (true, opened.is_two_way);
+        (stream.is_ours, stream.is_bidirectional) = (true, opened.is_bidirectional);
         (stream.takes_keys, stream.acknowledges) = (opened.takes_keys, opened.acknowledges);
-        stream.most_bytes = opened.most_bytes;
+        stream.max_stanza_size = opened.max_stanza_size;
         stream.ascii_peer = Some(opened.spelled_remote).filter(|it| *it != opened.pair.remote);
-        if opened.is_two_way {
-            // XEP-0288 §2.2: whom this server has connected to speaks for its domain.
+        if opened.is_bidirectional {
+            // XEP-0288 §2.2: the server that we connected to counts as authenticated for its domain.
             stream.pairs.insert(opened.pair.clone());
         }
-        stream.believed.insert(opened.pair);
+        stream.accepted_pairs.insert(opened.pair);
         stream
     }
 
-    /// TLS is there, and the stream begins anew (§5.4.3.3).
-    pub(crate) fn secured(&mut self, proof: Proof) {
+    /// Restarts the stream after the TLS handshake (§5.4.3.3).
+    pub(crate) fn secured(&mut self, proof: CertificateCheck) {
         self.proof = Some(proof);
         self.greeting = None;
         self.begun += 1;
         self.framing = Framing::new(&self.config.limits(false));
     }
 
-    /// What the stream is called; the receiving server says so (§4.7.3).
+    /// The stream id, which the receiving server assigns (§4.7.3).
     pub(crate) fn id(&self) -> String {
         let given = self.greeting.as_ref().filter(|_| self.is_ours);
         let given = given.and_then(|greeting| greeting.id.clone());
@@ -182,17 +182,17 @@ impl Stream {
         self.is_ours
     }
 
-    pub(crate) fn is_two_way(&self) -> bool {
-        self.is_two_way
+    pub(crate) fn is_bidirectional(&self) -> bool {
+        self.is_bidirectional
     }
 
     pub(crate) fn acknowledges(&self) -> bool {
         self.acknowledges
     }
 
-    /// Whether the other server takes a stanza of this size.
+    /// Whether the peer accepts a stanza of this size.
     pub(crate) fn takes(&self, bytes: usize) -> bool {
-        self.most_bytes.is_none_or(|most| bytes <= most)
+        self.max_stanza_size.is_none_or(|most| bytes <= most)
     }
 
     pub(crate) fn was_refused(&self) -> bool {
@@ -218,17 +218,17 @@ impl Stream {
         self.greeting.as_ref()?.to.as_deref()
     }
 
-    /// Whose stanzas are taken.
+    /// The pairs that the peer has authenticated.
     pub(crate) fn pairs(&self) -> &Pairs {
         &self.pairs
     }
 
-    /// Who it says it is.
+    /// The domain that the peer's header claims.
     pub(crate) fn peer(&self) -> Option<&str> {
         self.greeting.as_ref()?.from.as_deref()
     }
 
-    /// Who it says it is, and has proved to be.
+    /// The domain in the peer's header, if it is authenticated.
     pub(crate) fn proven_peer(&self) -> Option<&str> {
         let peer = self.peer()?;
         let mut pairs = self.pairs.iter();
@@ -254,7 +254,7 @@ impl Stream {
                         self.fail(&error, effects);
                     }
                     if let Some(Effect::StartTls) = effects.last() {
-                        return; // What came behind it was not said under TLS, and does not count.
+                        return; // Bytes after `<starttls/>` were sent without TLS and are discarded.
                     }
                 }
                 Ok(None) => break,
@@ -293,7 +293,7 @@ impl Stream {
         self.end(out, effects);
     }
 
-    /// Ends the stream in order (§4.4): what the other server has sent until it hears of that still counts. Whether that is new.
+    /// Closes the stream gracefully (§4.4) and keeps reading what the peer has sent. False if it was already closing.
     pub(crate) fn close(&mut self, effects: &mut Vec<Effect>) -> bool {
         let is_new = !self.is_closing && !self.has_ended;
         if is_new {
@@ -303,7 +303,7 @@ impl Stream {
         is_new
     }
 
-    /// Ends the stream in order, and hears nothing more.
+    /// Closes the stream gracefully and stops reading.
     pub(crate) fn finish(&mut self, effects: &mut Vec<Effect>) {
         if !self.has_ended {
             self.end(END.to_vec(), effects);
@@ -339,11 +339,11 @@ impl Stream {
 
     /// Answers the header (§4.7).
     fn open(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) -> Result<(), StreamError> {
-        let greeting = Greeting::read(bytes, self.framing.limits())?;
+        let greeting = PeerHeader::read(bytes, self.framing.limits())?;
         let (from, to) = (greeting.from.clone(), greeting.to.clone());
         let has_features = greeting.has_features;
         let is_known = to.as_ref().is_none_or(|to| self.policy.is_local(to));
-        // §4.9.1.3: who is not here does not answer.
+        // §4.9.1.3: never answer in the name of a domain that is not served here.
         let name = greeting.spelled_to.as_deref().filter(|_| is_known);
         let name = name.unwrap_or(self.policy.name());
         let peer = greeting.spelled_from.as_deref();
@@ -359,10 +359,10 @@ impl Stream {
             return Err(StreamError::new(StreamCondition::HostUnknown).with_text(text));
         }
         if !has_features && self.proof.is_none() {
-            // §4.7.5: it does not know how to begin TLS.
+            // §4.7.5: a peer without stream features cannot start TLS.
             return Err(StreamCondition::UnsupportedVersion.into());
         }
-        if let Some(from) = from.as_ref().filter(|from| !self.policy.talks_with(from)) {
+        if let Some(from) = from.as_ref().filter(|from| !self.policy.federates_with(from)) {
             let error = StreamError::new(StreamCondition::PolicyViolation);
             return Err(error.with_text(not_allowed(from)));
         }
@@ -379,20 +379,20 @@ impl Stream {
             ns::SASL
         );
         let management = format!("<sm xmlns='{}'/>", ns::STREAM_MANAGEMENT);
-        let two_way = format!("<bidi xmlns='{}'/>", two_way::FEATURE);
+        let bidi_feature = format!("<bidi xmlns='{}'/>", bidi::FEATURE);
         let dialback = format!(
             "<dialback xmlns='{}'><errors/></dialback>",
             dialback::FEATURE
         );
         let limits = limits(&self.config, self.proof.is_some()).to_bytes(ns::SERVER);
         let limits = String::from_utf8_lossy(&limits);
-        let is_proven = |proof: &Proof| !self.has_authenticated && from.is_some_and(proof);
+        let is_proven = |proof: &CertificateCheck| !self.has_authenticated && from.is_some_and(proof);
         let offered = [
             (self.proof.is_none(), tls),
             (self.proof.as_ref().is_some_and(is_proven), external),
             (self.proof.is_some() && self.policy.has_dialback(), dialback),
             (self.proof.is_some(), management),
-            (!self.is_open(), two_way),
+            (!self.is_open(), bidi_feature),
         ];
         let offered = offered.into_iter().filter(|(is_offered, _)| *is_offered);
         let offered: String = offered.map(|(_, feature)| feature).collect();
@@ -411,11 +411,12 @@ impl Stream {
                 ));
                 effects.push(Effect::StartTls);
             }
-            // XEP-0288 §2.1: it counts behind TLS.
-            ("bidi", two_way::NAMESPACE) if !self.is_open() => {
-                // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in Unicode.
-                self.is_two_way = self.proof.is_some() && greeting.spelled_to == greeting.to;
-                self.most_bytes = header::most_bytes(&element);
+            // XEP-0288 §2.1: the request counts only after TLS.
+            ("bidi", bidi::NAMESPACE) if !self.is_open() => {
+                // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in
+                // Unicode.
+                self.is_bidirectional = self.proof.is_some() && greeting.spelled_to == greeting.to;
+                self.max_stanza_size = header::max_stanza_size(&element);
             }
             ("auth", ns::SASL) if !self.is_ours && !self.has_authenticated => {
                 self.authenticate(&element, effects);
@@ -435,13 +436,13 @@ impl Stream {
             }
             _ if !self.is_open() => return Err(StreamCondition::NotAuthorized.into()),
             (_, ns::STREAM_MANAGEMENT) => {
-                let management = Management::read(&element, self.is_ours);
+                let management = StreamManagement::read(&element, self.is_ours);
                 let management = management.ok_or(StreamCondition::UnsupportedStanzaType)?;
-                effects.push(Effect::Management(management));
+                effects.push(Effect::StreamManagement(management));
             }
-            // Not every server keeps to what was agreed on.
+            // Some servers send elements that were not negotiated.
             (name, _) if self.is_ours => {
-                tracing::debug!(name, "another server says what nobody asked for");
+                tracing::debug!(name, "unexpected element on an outbound s2s stream ignored");
             }
             _ => return Err(StreamCondition::UnsupportedStanzaType.into()),
         }
@@ -453,7 +454,7 @@ fn not_allowed(remote: &str) -> String {
     format!("federation with {remote} is not allowed")
 }
 
-/// Whether it can be a stanza, by its first letters.
+/// Whether the element name is that of a stanza.
 fn is_stanza(bytes: &[u8]) -> bool {
     let name = bytes.get(1..).unwrap_or_default();
     let end = name.iter().position(|byte| !byte.is_ascii_alphanumeric());

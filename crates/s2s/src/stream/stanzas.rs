@@ -1,7 +1,8 @@
 //! Incoming stanzas: address checks (RFC 6120 §8.1) and the rejection of single stanzas.
 //!
-//! One stream carries the stanzas of all users of a server. Whatever a user can cause therefore costs only that stanza. The stream
-//! ends for faults of the server: XML that is not well-formed, a missing address, a domain that it has not authenticated.
+//! One stream carries the stanzas of all users of a server. Whatever a user can cause therefore costs only that
+//! stanza. The stream ends for faults of the server: XML that is not well-formed, a missing address, a domain that it
+//! has not authenticated.
 
 use bytes::Bytes;
 use rookery_stanza::{
@@ -68,7 +69,8 @@ impl Stream {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
             // §13.12, rule 4.
             _ if cause.is_over_limit() => Condition::PolicyViolation,
-            // §11.3, rule 4. The fifth edition of XML 1.0 allows names that we refuse because the parsers of clients do.
+            // §11.3, rule 4. The fifth edition of XML 1.0 allows names that we refuse because the parsers of clients
+            // do.
             XmlError::UnboundPrefix | XmlError::BadNamespace(_) | XmlError::ILLEGAL_NAME => {
                 Condition::NotAcceptable
             }
@@ -117,10 +119,11 @@ impl Stream {
         }
     }
 
-    /// Checks that the sender's domain is authenticated on this stream and the recipient's is local (§8.1.1.2, §8.1.2.2).
+    /// Checks that the sender's domain is authenticated on this stream and the recipient's is local (§8.1.1.2,
+    /// §8.1.2.2).
     ///
-    /// Any local domain is accepted, as in Prosody and ejabberd. Prosody sends the replies for a piggybacked domain on its stream
-    /// to the domain that opened ours.
+    /// Any local domain is accepted, as in Prosody and ejabberd. Prosody sends the replies for a piggybacked domain on
+    /// its stream to the domain that opened ours.
     fn check(&self, stanza: &Stanza) -> Result<(), StreamError> {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return Err(StreamCondition::ImproperAddressing.into());
@@ -132,7 +135,7 @@ impl Stream {
         } else if !self.pairs.contains(local, remote) && !self.pairs.has_remote(remote) {
             let text = format!("{remote} is not authenticated on this stream");
             (StreamCondition::InvalidFrom, text)
-        } else if !self.policy.talks_with(remote) {
+        } else if !self.policy.federates_with(remote) {
             (StreamCondition::PolicyViolation, super::not_allowed(remote))
         } else {
             return Ok(());

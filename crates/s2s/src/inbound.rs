@@ -1,4 +1,4 @@
-//! What another server sends by an open stream: it goes to the homes, and what is settled is acknowledged (XEP-0198).
+//! The receiving half of a stream: dispatches stanzas to their homes and acknowledges the settled ones (XEP-0198).
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -15,66 +15,66 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
 use crate::metrics::Direction;
-use crate::published;
-use crate::received::{RESUMABLE, Received, settled};
+use crate::pubsub_block_lists;
+use crate::received::{RESUME_TIMEOUT, ReceivedStanzas, settled};
 use crate::stream::Stream;
-use crate::world::World;
+use crate::context::S2sContext;
 
-/// How much is read of a stream for both ways when no more may be under way: behind it, the other server says what it has read of ours.
-const HELD: usize = 1024 * 1024;
+/// Read-ahead on a bidirectional stream that is out of credit, needed to reach the peer's acks behind its stanzas.
+const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// So many stanzas are handed over together, so that an open stream overdraws its credit by few.
-const AT_ONCE: usize = 64;
+/// Stanzas dispatched per batch, which bounds how far a stream overdraws its credit.
+const DISPATCH_BATCH_SIZE: usize = 64;
 
-/// For how long a server that has said something is expected to say more.
-const RECENT: Duration = Duration::from_secs(60);
+/// How long after its last stanza a peer is expected to send more.
+const ACTIVE_PEER_WINDOW: Duration = Duration::from_secs(60);
 
-/// What was taken.
-pub(crate) struct Taking {
-    world: Arc<World>,
+/// The receiving half of a stream.
+pub(crate) struct InboundHalf {
+    context: Arc<S2sContext>,
     credit: Arc<Credit>,
-    /// Whether the other server hears what is settled, and by what name it can take up the stream again.
+    /// Whether stream management is enabled. `resumable` is the id for resumption.
     pub(crate) is_managed: bool,
     resumable: Option<String>,
-    pub(crate) received: Arc<Mutex<Received>>,
-    /// Which stream this is among all.
+    pub(crate) received: Arc<Mutex<ReceivedStanzas>>,
+    /// The stream's number, for duplicate detection.
     number: u64,
-    /// Read, and not handed over yet.
-    held: VecDeque<Heard>,
+    /// Read but not yet dispatched.
+    held: VecDeque<InboundStanza>,
     held_bytes: usize,
-    /// What it has left of its rates, and until when nothing is read from it.
+    /// The rate limiters, and until when reading is paused.
     stanzas: Option<TokenBucket>,
     bytes: Option<TokenBucket>,
     paused: Option<Instant>,
-    /// When it last sent a stanza.
+    /// When the peer last sent a stanza.
     pub(crate) heard: Instant,
 }
 
-/// A stanza of another server, or one that is refused by itself.
-pub(crate) type Heard = Result<Stanza, Box<StanzaFault>>;
+/// A received stanza, or the fault for which it was rejected.
+pub(crate) type InboundStanza = Result<Stanza, Box<StanzaFault>>;
 
-// === impl Taking ===
+// === impl InboundHalf ===
 
-impl Taking {
-    pub(crate) fn new(world: &Arc<World>) -> Self {
-        let limits = world.settings.get();
+impl InboundHalf {
+    pub(crate) fn new(context: &Arc<S2sContext>) -> Self {
+        let limits = context.settings.get();
         let in_flight = Load {
             stanzas: limits.in_flight_stanzas,
             bytes: limits.in_flight_bytes,
         };
         Self {
-            world: Arc::clone(world),
+            context: Arc::clone(context),
             credit: Credit::new(in_flight),
             is_managed: false,
             resumable: None,
             received: Arc::default(),
-            number: world.repeats.stream(),
+            number: context.repeats.stream(),
             held: VecDeque::new(),
             held_bytes: 0,
             stanzas: None,
             bytes: None,
             paused: None,
-            heard: world.clock.now(),
+            heard: context.clock.now(),
         }
     }
 
@@ -82,10 +82,10 @@ impl Taking {
         self.resumable.as_deref()
     }
 
-    /// Ends when more may be read; never while too much is held.
-    pub(crate) fn may_read(&self, is_two_way: bool) -> impl Future<Output = ()> + use<> {
+    /// Completes when reading may continue; never while too much is held.
+    pub(crate) fn may_read(&self, is_bidirectional: bool) -> impl Future<Output = ()> + use<> {
         let paused = self.paused;
-        let has_room = self.held.is_empty() || (is_two_way && self.held_bytes < HELD);
+        let has_room = self.held.is_empty() || (is_bidirectional && self.held_bytes < MAX_READ_AHEAD_BYTES);
         async move {
             if !has_room {
                 return std::future::pending().await;
@@ -96,8 +96,8 @@ impl Taking {
         }
     }
 
-    /// Ends when what is held can be handed over; never if nothing is.
-    pub(crate) fn may_hand_over(&self) -> impl Future<Output = ()> + use<> {
+    /// Completes when held stanzas can be dispatched; never if there are none.
+    pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
         let held = (!self.held.is_empty()).then(|| Arc::clone(&self.credit));
         async move {
             match held {
@@ -107,9 +107,9 @@ impl Taking {
         }
     }
 
-    /// Reads nothing for a while from who sends more than it may.
+    /// Charges the rate limiters, and pauses reading if the peer exceeds them.
     pub(crate) fn spend(&mut self, bytes: usize, stanzas: usize) {
-        let (limits, now) = (self.world.settings.get(), self.world.clock.now());
+        let (limits, now) = (self.context.settings.get(), self.context.clock.now());
         let spend = |bucket: &mut Option<TokenBucket>, most: u32, tokens| {
             let rate = Rate::new(most, most.saturating_mul(2))?;
             let bucket = bucket.get_or_insert_with(|| TokenBucket::new(rate, now));
@@ -119,28 +119,28 @@ impl Taking {
         let pause = for_stanzas.max(spend(&mut self.bytes, limits.bytes_per_second, bytes));
         self.paused = pause.map(|pause| now + pause);
         if pause.is_some() {
-            self.world.metrics.paused.increment();
+            self.context.metrics.paused.increment();
         }
     }
 
-    /// The other server has said this.
-    pub(crate) fn take(&mut self, said: Heard) {
-        self.heard = self.world.clock.now();
+    /// Queues a received stanza for dispatch.
+    pub(crate) fn take(&mut self, said: InboundStanza) {
+        self.heard = self.context.clock.now();
         self.held_bytes += size(&said);
         self.held.push_back(said);
     }
 
-    /// Hands over what was said, until as much is under way as may be. False if another connection has the stream.
-    pub(crate) fn hand_over(&mut self) -> bool {
+    /// Dispatches held stanzas until the credit is used up. False if another connection has resumed the stream.
+    pub(crate) fn dispatch(&mut self) -> bool {
         while !self.held.is_empty() && self.credit.is_within_limit() {
-            if !self.hand_over_first(AT_ONCE) {
+            if !self.dispatch_first(DISPATCH_BATCH_SIZE) {
                 return false;
             }
         }
         true
     }
 
-    fn hand_over_first(&mut self, most: usize) -> bool {
+    fn dispatch_first(&mut self, most: usize) -> bool {
         let mut stanzas = Vec::new();
         for _ in 0..most {
             let Some(said) = self.held.pop_front() else {
@@ -150,7 +150,7 @@ impl Taking {
             match said {
                 Ok(stanza) => stanzas.push(stanza),
                 Err(fault) => {
-                    // What came before counts before.
+                    // Dispatch the earlier stanzas first, to keep the count in order.
                     if !self.submit(std::mem::take(&mut stanzas))
                         || !self.received.lock().take(1, Vec::new())
                     {
@@ -172,25 +172,25 @@ impl Taking {
             return true;
         }
         for stanza in &stanzas {
-            let metrics = &self.world.metrics.stanzas;
+            let metrics = &self.context.metrics.stanzas;
             metrics.of(Direction::In, stanza.kind.into()).increment();
         }
         let all = stanzas.len();
-        published::leave_out(&self.world, &mut stanzas);
-        let (way, new) = (InFlight::default(), stanzas.len());
+        pubsub_block_lists::extract_block_list_stanzas(&self.context, &mut stanzas);
+        let (tracker, new) = (InFlight::default(), stanzas.len());
         let mut received = self.received.lock();
         if received.is_taken() {
-            // The other server has come back by another connection, and sends them there again.
+            // The peer has resumed the stream on another connection and resends them there.
             return false;
         }
         let by = (self.number, self.heard);
-        let (mut brought, mut settling) = (self.world.repeats).leave_out(stanzas, &way, by);
-        settling.push(way.settling());
+        let (mut brought, mut settling) = (self.context.repeats).filter_batch(stanzas, &tracker, by);
+        settling.push(tracker.settling());
         received.take(all, settling);
         drop(received);
-        (brought.len()..new).for_each(|_| self.world.metrics.repeated.increment());
-        if self.world.nodes.is_none() {
-            // Nothing has come to another one.
+        (brought.len()..new).for_each(|_| self.context.metrics.repeated.increment());
+        if self.context.nodes.is_none() {
+            // Without a cluster, no other node can have received a duplicate.
             for (_, id) in &mut brought {
                 *id = None;
             }
@@ -199,29 +199,29 @@ impl Taking {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        // Not since it was read: it may have been held for long, and the homes refuse what is overdue.
-        let permit = self.credit.take(load, self.world.clock.now().into_std());
-        let permit = permit.by(&way);
-        drop(way);
-        self.world.inlet.submit(brought, permit);
+        // The deadline starts now: a stanza may have been held for long, and homes refuse overdue ones.
+        let permit = self.credit.take(load, self.context.clock.now().into_std());
+        let permit = permit.by(&tracker);
+        drop(tracker);
+        self.context.inlet.submit(brought, permit);
         true
     }
 
-    /// An answer to another server goes the way of all stanzas for it.
+    /// Sends an error reply through the normal outbound route.
     fn answer(&self, reply: Option<Stanza>) {
         let Some(reply) = reply else { return };
         let routed = Routed {
             content: Stanzas::One(reply, None),
             permit: None,
         };
-        if let Some(passing) = self.world.inlet.pass(vec![routed])
-            && self.world.scope.spawn("s2s-answer", passing).is_err()
+        if let Some(passing) = self.context.inlet.pass(vec![routed])
+            && self.context.scope.spawn("s2s-answer", passing).is_err()
         {
-            tracing::debug!("the node ends, and a faulty stanza is not answered");
+            tracing::debug!("error reply to an s2s stanza not sent: the node is stopping");
         }
     }
 
-    /// The other server asks what is settled (§4).
+    /// Records an ack request (§4).
     pub(crate) fn ask(&self) {
         self.received.lock().ask(self.held.len());
     }
@@ -235,17 +235,19 @@ impl Taking {
         self.received.lock().is_asked()
     }
 
-    /// Tells it, once everything is that there was when it asked.
+    /// The ack to send, once all stanzas that preceded the request are settled.
     pub(crate) fn acknowledgement(&self) -> Option<String> {
         self.received.lock().answer().map(acknowledgement)
     }
 
-    /// Nothing more comes. The rest is handed over at once, whatever the credit, since the next stream must not overtake it. Waits a
-    /// little until all is settled, so that nothing comes again by that stream, and gives the last acknowledgement.
+    /// Ends the input and returns the final ack.
+    ///
+    /// Dispatches the held stanzas regardless of credit, so that the next stream cannot overtake them. Then waits
+    /// briefly for them to settle, so that the peer does not resend them.
     pub(crate) async fn finish(&mut self) -> Option<String> {
-        // A node that ends may have no time to settle the rest. The other server sends again what is not acknowledged.
-        let is_left = self.is_managed && self.world.drain.is_draining();
-        if !(is_left || self.hand_over_first(usize::MAX)) || !self.is_managed {
+        // A stopping node may have no time to settle the rest. The peer resends unacknowledged stanzas.
+        let is_left = self.is_managed && self.context.drain.is_draining();
+        if !(is_left || self.dispatch_first(usize::MAX)) || !self.is_managed {
             return None;
         }
         settled(&self.received).await;
@@ -253,37 +255,37 @@ impl Taking {
         (!received.is_taken()).then(|| acknowledgement(received.settled()))
     }
 
-    /// Acknowledges from now on (§3), as the other server wants. It may be able to take up the stream again.
+    /// Handles the peer's `<enable/>` (§3) and returns the response.
     pub(crate) fn enable(&mut self, stream: &Stream, can_resume: bool) -> Vec<u8> {
         let (namespace, id) = (ns::STREAM_MANAGEMENT, stream.id());
         if let Some(earlier) = self.resumable.take() {
-            self.world.streams.left(&earlier, &self.received, true);
+            self.context.streams.left(&earlier, &self.received, true);
         }
         self.count_anew();
         let received = Arc::clone(&self.received);
         let peer = stream.proven_peer().filter(|_| can_resume);
-        let keep = |peer: &str| (self.world.streams).keep(id.clone(), peer.to_owned(), received);
+        let keep = |peer: &str| (self.context.streams).keep(id.clone(), peer.to_owned(), received);
         if !peer.is_some_and(keep) {
             return format!("<enabled xmlns='{namespace}'/>").into();
         }
-        let max = RESUMABLE.as_secs();
+        let max = RESUME_TIMEOUT.as_secs();
         let enabled = format!("<enabled xmlns='{namespace}' id='{id}' resume='true' max='{max}'/>");
         self.resumable = Some(id);
         enabled.into()
     }
 
-    /// Acknowledges from now on, since the other server does.
-    pub(crate) fn count_anew(&mut self) -> Arc<Mutex<Received>> {
-        // What came before is not counted.
-        self.hand_over_first(usize::MAX);
-        self.received = Arc::new(Mutex::new(Received::of(self.number)));
+    /// Starts counting stanzas for stream management.
+    pub(crate) fn count_anew(&mut self) -> Arc<Mutex<ReceivedStanzas>> {
+        // Earlier stanzas are not counted.
+        self.dispatch_first(usize::MAX);
+        self.received = Arc::new(Mutex::new(ReceivedStanzas::of(self.number)));
         self.is_managed = true;
         Arc::clone(&self.received)
     }
 
-    /// Goes on where an earlier connection broke (§5): how many stanzas came by it.
-    pub(crate) fn go_on(&mut self, earlier: &Mutex<Received>) -> u32 {
-        let mut received = earlier.lock().go_on();
+    /// Takes over the counts of an earlier stream (§5). Returns the number of stanzas received on it.
+    pub(crate) fn take_over(&mut self, earlier: &Mutex<ReceivedStanzas>) -> u32 {
+        let mut received = earlier.lock().take_over();
         let count = received.settled();
         self.number = received.number;
         self.received = Arc::new(Mutex::new(received));
@@ -291,21 +293,21 @@ impl Taking {
         count
     }
 
-    /// The other server does not go on with an earlier stream: what comes now may have come by that.
+    /// Starts afresh after resumption failed: new stanzas may duplicate those of the earlier stream.
     pub(crate) fn begin(&mut self) {
-        (self.is_managed, self.number) = (false, self.world.repeats.stream());
+        (self.is_managed, self.number) = (false, self.context.repeats.stream());
     }
 
-    /// The other server goes on so, once what came is settled. None: there is no such stream.
+    /// Handles the peer's `<resume/>`, once the earlier stanzas are settled. `None` if the stream is unknown.
     pub(crate) async fn resume(&mut self, stream: &Stream, id: &str) -> Option<Vec<u8>> {
-        let (namespace, world) = (ns::STREAM_MANAGEMENT, Arc::clone(&self.world));
-        let streams = &world.streams;
+        let (namespace, context) = (ns::STREAM_MANAGEMENT, Arc::clone(&self.context));
+        let streams = &context.streams;
         let peer = stream.proven_peer().unwrap_or_default().to_owned();
         let earlier = streams.resume(id, &peer)?;
-        // The connection that had it takes nothing more.
+        // Stop the previous connection.
         earlier.lock().release();
         settled(&earlier).await;
-        let count = self.go_on(&earlier);
+        let count = self.take_over(&earlier);
         if streams.keep(id.to_owned(), peer, Arc::clone(&self.received)) {
             self.resumable = Some(id.to_owned());
         }
@@ -315,7 +317,7 @@ impl Taking {
         Some(out)
     }
 
-    /// Wakes the connection when another one takes up the stream.
+    /// The signal that another connection has resumed the stream.
     pub(crate) fn taken(&self) -> Arc<Notify> {
         self.received.lock().taken()
     }
@@ -325,23 +327,23 @@ impl Taking {
         self.is_managed || self.received.lock().has_any()
     }
 
-    /// Whether it may have more to say.
+    /// Whether the peer may have more stanzas to send.
     pub(crate) fn expects(&self) -> bool {
-        let silence = self.world.clock.now().saturating_duration_since(self.heard);
-        self.is_managed && self.received.lock().has_any() && silence < RECENT
+        let silence = self.context.clock.now().saturating_duration_since(self.heard);
+        self.is_managed && self.received.lock().has_any() && silence < ACTIVE_PEER_WINDOW
     }
 
-    /// The stream is over in order, or its connection has broken.
+    /// Records that the stream was closed gracefully (`is_over`) or its connection broke.
     pub(crate) fn left(&self, stream: &Stream, is_over: bool) {
         let is_known = || {
             let mut received = self.received.lock();
             !received.is_taken() && received.is_settled()
         };
         if is_over && !stream.was_refused() && is_known() {
-            self.world.repeats.end(self.number, stream.pairs());
+            self.context.repeats.end(self.number, stream.pairs());
         }
         if let Some(id) = &self.resumable {
-            self.world.streams.left(id, &self.received, is_over);
+            self.context.streams.left(id, &self.received, is_over);
         }
     }
 }
@@ -351,7 +353,7 @@ fn acknowledgement(count: u32) -> String {
     format!("<a xmlns='{namespace}' h='{count}'/>")
 }
 
-fn size(said: &Heard) -> usize {
+fn size(said: &InboundStanza) -> usize {
     said.as_ref().unwrap_or_else(|fault| &fault.stanza).size()
 }
 

@@ -1,4 +1,4 @@
-//! XEP-0288: Bidirectional Server-to-Server Connections: which streams of other servers may carry our stanzas.
+//! XEP-0288: Bidirectional Server-to-Server Connections. Tracks the inbound streams that can carry our stanzas.
 
 use std::collections::HashMap;
 
@@ -6,35 +6,35 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::pair::Pair;
-use crate::sending::Order;
+use crate::outbound::SendOrder;
 
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
 
-/// The streams that other servers have opened for both ways, by their domains. Each carries one way at a time.
+/// The free inbound bidirectional streams, by remote domain. Each carries one route at a time.
 #[derive(Debug, Default)]
-pub(crate) struct TwoWay {
-    free: Mutex<HashMap<String, Vec<Carrier>>>,
-    /// There is one more.
+pub(crate) struct BidiStreams {
+    free: Mutex<HashMap<String, Vec<BidiStream>>>,
+    /// Notified when a stream is added.
     added: Notify,
 }
 
 /// A stream that can carry our stanzas.
 #[derive(Clone, Debug)]
-pub(crate) struct Carrier {
-    /// By what name the other server can take it up again, or has.
+pub(crate) struct BidiStream {
+    /// The stream's id for resumption.
     pub(crate) id: Option<String>,
-    /// For whom the other server believes us already.
+    /// The local domains that the stream may send for.
     pub(crate) locals: Vec<String>,
-    /// Whoever takes care of the stream.
-    pub(crate) orders: mpsc::Sender<Order>,
+    /// The channel to the connection's task.
+    pub(crate) orders: mpsc::Sender<SendOrder>,
 }
 
-// === impl TwoWay ===
+// === impl BidiStreams ===
 
-impl TwoWay {
-    /// A stream of the server of `remote` is free.
-    pub(crate) fn add(&self, remote: &str, carrier: Carrier) {
+impl BidiStreams {
+    /// Registers a free stream from `remote`.
+    pub(crate) fn add(&self, remote: &str, carrier: BidiStream) {
         self.remove(remote, &carrier.orders);
         let mut free = self.free.lock();
         free.entry(remote.to_owned()).or_default().push(carrier);
@@ -42,11 +42,11 @@ impl TwoWay {
         self.added.notify_waiters();
     }
 
-    /// It carries something, or is over.
-    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<Order>) {
+    /// Unregisters a stream that is now in use or has ended.
+    pub(crate) fn remove(&self, remote: &str, orders: &mpsc::Sender<SendOrder>) {
         let mut free = self.free.lock();
         if let Some(carriers) = free.get_mut(remote) {
-            let is_it = |it: &Carrier| it.orders.same_channel(orders) || it.orders.is_closed();
+            let is_it = |it: &BidiStream| it.orders.same_channel(orders) || it.orders.is_closed();
             carriers.retain(|carrier| !is_it(carrier));
             if carriers.is_empty() {
                 free.remove(remote);
@@ -54,15 +54,14 @@ impl TwoWay {
         }
     }
 
-    /// Gives the order to a stream of the other server, which then carries what it is about; or gives it back if none can. `id`: only
-    /// this stream will do.
+    /// Passes the order to a suitable stream, or returns it if there is none. With `id`, only that stream qualifies.
     pub(crate) fn carry(
         &self,
         pair: &Pair,
         id: Option<&str>,
-        mut order: Order,
-    ) -> Result<(), Order> {
-        let fits = |carrier: &Carrier| carrier.locals.contains(&pair.local) && carrier.is(id);
+        mut order: SendOrder,
+    ) -> Result<(), SendOrder> {
+        let fits = |carrier: &BidiStream| carrier.locals.contains(&pair.local) && carrier.is(id);
         loop {
             let mut free = self.free.lock();
             let carriers = free.get_mut(&pair.remote);
@@ -80,12 +79,12 @@ impl TwoWay {
         }
     }
 
-    /// Ends when the server has one more free stream, or when the one of this name is.
+    /// Waits until the stream `id` is free or, without `id`, until `remote` has a newly added free stream.
     pub(crate) async fn free(&self, remote: &str, id: Option<&str>) {
         let mut counts = id.is_some();
         loop {
             let added = self.added.notified();
-            let is_free = |all: &Vec<Carrier>| all.iter().any(|carrier| carrier.is(id));
+            let is_free = |all: &Vec<BidiStream>| all.iter().any(|carrier| carrier.is(id));
             if counts && self.free.lock().get(remote).is_some_and(is_free) {
                 return;
             }
@@ -95,9 +94,9 @@ impl TwoWay {
     }
 }
 
-// === impl Carrier ===
+// === impl BidiStream ===
 
-impl Carrier {
+impl BidiStream {
     fn is(&self, id: Option<&str>) -> bool {
         id.is_none() || self.id.as_deref() == id
     }

@@ -1,8 +1,8 @@
-//! Messages that come once more.
+//! Detects duplicate messages across s2s streams.
 //!
-//! When a node of another server falls, or its stream is not taken up again, the others send what nobody has acknowledged to them: some
-//! of it had arrived. Such a message is known by its sender, its `id` and what it says, if an earlier stream has brought it. Where that came
-//! to another node, the home of the recipient knows it (see [`IngressId`]).
+//! When a remote node crashes or a stream is not resumed, the peer resends its unacknowledged stanzas, some of which
+//! had arrived. A message is a duplicate if an earlier stream delivered the same addresses, `id` and payload. If that
+//! stream went to another node, the recipient's home detects the duplicate (see [`IngressId`]).
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,48 +16,48 @@ use tokio::time::Instant;
 
 use crate::pair::{Pair, Pairs};
 
-/// How many messages of a pair of domains are remembered, and for how long, which is longer than it takes to notice that a node has
-/// fallen.
-const MESSAGES: usize = 2048;
-const RECENT: Duration = Duration::from_secs(180);
+/// Messages remembered per domain pair, and for how long: longer than it takes to detect a crashed node.
+const MAX_MESSAGES_PER_PAIR: usize = 2048;
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
 /// How many pairs are remembered.
-const PAIRS: usize = 4096;
+const MAX_PAIRS: usize = 4096;
 
-/// What came of late, by pairs of domains.
+/// Recently received messages, by domain pair.
 #[derive(Debug, Default)]
-pub(crate) struct Repeats {
-    pairs: Mutex<HashMap<Pair, Recent>>,
+pub(crate) struct DuplicateFilter {
+    pairs: Mutex<HashMap<Pair, RecentMessages>>,
     last: AtomicU64,
 }
 
 #[derive(Debug)]
-struct Recent {
-    messages: HashMap<u64, Brought>,
+struct RecentMessages {
+    messages: HashMap<u64, SeenMessage>,
     order: VecDeque<u64>,
     used: Instant,
 }
 
-/// When a message came last, by which stream, how often it was said before, and whether it is settled.
+/// When and on which stream a message last arrived, how often it was sent before, and whether it is settled.
 #[derive(Clone, Debug)]
-struct Brought {
+struct SeenMessage {
     at: Instant,
     by: Option<u64>,
     before: u64,
     settling: Settling,
 }
 
-/// What is to be handed over, and what else has to be settled before the other server may hear that all is.
-pub(crate) type New = (Vec<(Stanza, Option<IngressId>)>, Vec<Settling>);
+/// The stanzas to dispatch, and the originals of dropped duplicates, which must settle before the batch is
+/// acknowledged.
+pub(crate) type FilteredBatch = (Vec<(Stanza, Option<IngressId>)>, Vec<Settling>);
 
-// === impl Repeats ===
+// === impl DuplicateFilter ===
 
-impl Repeats {
-    /// The number of one more stream.
+impl DuplicateFilter {
+    /// Allocates a stream number.
     pub(crate) fn stream(&self) -> u64 {
         self.last.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A stream has ended in order: nothing that it has brought comes again.
+    /// Records a graceful close: the peer will not resend this stream's messages.
     pub(crate) fn end(&self, stream: u64, of: &Pairs) {
         let mut pairs = self.pairs.lock();
         for (local, remote) in of.iter() {
@@ -69,13 +69,13 @@ impl Repeats {
         }
     }
 
-    /// What of this a stream brings for the first time, with ids of messages that are the same on every node.
-    pub(crate) fn leave_out(
+    /// Drops duplicates, and gives the other messages ids that are the same on every node.
+    pub(crate) fn filter_batch(
         &self,
         stanzas: Vec<Stanza>,
-        way: &InFlight,
+        tracker: &InFlight,
         (by, now): (u64, Instant),
-    ) -> New {
+    ) -> FilteredBatch {
         let known = stanzas
             .into_iter()
             .map(|stanza| (known_by(&stanza), stanza));
@@ -85,14 +85,14 @@ impl Repeats {
             let Some((pair, message)) = known else {
                 return Some((stanza, None));
             };
-            if pairs.len() >= PAIRS && !pairs.contains_key(&pair) {
-                pairs.retain(|_, recent| now.saturating_duration_since(recent.used) < RECENT);
-                if pairs.len() >= PAIRS {
+            if pairs.len() >= MAX_PAIRS && !pairs.contains_key(&pair) {
+                pairs.retain(|_, recent| now.saturating_duration_since(recent.used) < DUPLICATE_WINDOW);
+                if pairs.len() >= MAX_PAIRS {
                     return Some((stanza, None));
                 }
             }
-            let recent = pairs.entry(pair).or_insert_with(|| Recent::new(now));
-            match recent.bring(message, way, (by, now)) {
+            let recent = pairs.entry(pair).or_insert_with(|| RecentMessages::new(now));
+            match recent.bring(message, tracker, (by, now)) {
                 Ok(count) => Some((stanza, Some(IngressId::of_content(message, count)))),
                 Err(settling) => {
                     earlier.push(settling);
@@ -104,7 +104,7 @@ impl Repeats {
     }
 }
 
-/// The domains of a message that has an `id`, and a number for all that makes it what it is.
+/// The domain pair and content hash of a message that has an `id`.
 fn known_by(stanza: &Stanza) -> Option<(Pair, u64)> {
     let (Some(from), Some(to), Some(id), Kind::Message(_)) =
         (&stanza.from, &stanza.to, &stanza.id, stanza.kind)
@@ -125,9 +125,9 @@ fn known_by(stanza: &Stanza) -> Option<(Pair, u64)> {
     Some((Pair::new(to.domain(), from.domain()), message))
 }
 
-// === impl Recent ===
+// === impl RecentMessages ===
 
-impl Recent {
+impl RecentMessages {
     fn new(now: Instant) -> Self {
         Self {
             messages: HashMap::new(),
@@ -136,35 +136,35 @@ impl Recent {
         }
     }
 
-    /// How often a message was said before; or what settles it, if this is the same one, which another stream has brought.
+    /// Returns how often the message was sent before, or `Err` with the original's settling if it is a duplicate.
     fn bring(
         &mut self,
         message: u64,
-        way: &InFlight,
+        tracker: &InFlight,
         (by, now): (u64, Instant),
     ) -> Result<u64, Settling> {
         self.used = now;
         let earlier = self.messages.get_mut(&message);
         if let Some(earlier) = earlier {
-            let is_recent = now.saturating_duration_since(earlier.at) < RECENT;
+            let is_recent = now.saturating_duration_since(earlier.at) < DUPLICATE_WINDOW;
             let is_repeat = is_recent && earlier.by.is_some_and(|before| before != by);
             (earlier.at, earlier.by) = (now, Some(by));
             if is_repeat {
                 return Err(earlier.settling.clone());
             }
             earlier.before += 1;
-            earlier.settling = way.settling();
+            earlier.settling = tracker.settling();
             return Ok(earlier.before);
         }
-        let brought = Brought {
+        let brought = SeenMessage {
             at: now,
             by: Some(by),
             before: 0,
-            settling: way.settling(),
+            settling: tracker.settling(),
         };
         self.messages.insert(message, brought);
         self.order.push_back(message);
-        if self.order.len() > MESSAGES
+        if self.order.len() > MAX_MESSAGES_PER_PAIR
             && let Some(oldest) = self.order.pop_front()
         {
             self.messages.remove(&oldest);
@@ -189,12 +189,12 @@ mod tests {
 
     #[test]
     fn what_another_stream_has_brought_comes_once() {
-        let (repeats, now) = (Repeats::default(), Instant::now());
-        let (mut pairs, way) = (Pairs::default(), InFlight::default());
+        let (repeats, now) = (DuplicateFilter::default(), Instant::now());
+        let (mut pairs, tracker) = (Pairs::default(), InFlight::default());
         pairs.insert(Pair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
-            let (brought, _) = repeats.leave_out(stanzas, &way, (stream, now));
+            let (brought, _) = repeats.filter_batch(stanzas, &tracker, (stream, now));
             brought.len()
         };
         let [first, second, third] = [(); 3].map(|()| repeats.stream());
@@ -207,7 +207,7 @@ mod tests {
             "that one was cut off, too"
         );
         assert_eq!(left(&["2"], third, now), 1, "he says it again");
-        assert_eq!(left(&["3"], first, now + 2 * RECENT), 1);
+        assert_eq!(left(&["3"], first, now + 2 * DUPLICATE_WINDOW), 1);
         repeats.end(third, &pairs);
         assert_eq!(left(&["2"], first, now), 1, "somebody counts anew");
         (0..4000).for_each(|id| assert_eq!(left(&[&format!("n{id}")], first, now), 1));
@@ -216,30 +216,30 @@ mod tests {
                 .pairs
                 .lock()
                 .values()
-                .all(|it| it.messages.len() == MESSAGES)
+                .all(|it| it.messages.len() == MAX_MESSAGES_PER_PAIR)
         );
     }
 
     #[test]
     fn what_comes_again_is_settled_with_the_first_one() {
-        let (repeats, way) = (Repeats::default(), InFlight::default());
-        let bring = |way: &InFlight| {
+        let (repeats, tracker) = (DuplicateFilter::default(), InFlight::default());
+        let bring = |tracker: &InFlight| {
             let by = (repeats.stream(), Instant::now());
-            repeats.leave_out(vec![message("1")], way, by)
+            repeats.filter_batch(vec![message("1")], tracker, by)
         };
-        bring(&way);
+        bring(&tracker);
         let (brought, settling) = bring(&InFlight::default());
         assert!(brought.is_empty() && !settling[0].is_over());
-        drop(way);
+        drop(tracker);
         assert!(settling[0].is_over());
     }
 
     #[test]
     fn every_node_gives_a_message_the_same_id() {
         let ids = || {
-            let (repeats, stanzas) = (Repeats::default(), ["1", "1", "2"].map(message).to_vec());
+            let (repeats, stanzas) = (DuplicateFilter::default(), ["1", "1", "2"].map(message).to_vec());
             let by = (repeats.stream(), Instant::now());
-            let (brought, _) = repeats.leave_out(stanzas, &InFlight::default(), by);
+            let (brought, _) = repeats.filter_batch(stanzas, &InFlight::default(), by);
             brought
                 .into_iter()
                 .map(|(_, id)| id.unwrap())

@@ -1,5 +1,4 @@
-//! A connection with another server behind TLS. It is read and written at the same time, so that two servers that both send much do not
-//! wait for each other.
+//! The TLS socket of an s2s connection. It reads and writes concurrently, so that two busy servers cannot deadlock.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,40 +10,41 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsStream;
 
-use crate::reading::{Reading, wait_for_end};
+use crate::read_buffer::{ReadBuffer, wait_for_end};
 
-/// How much may wait for the other server to take it until nothing more is read from it.
-const UNWRITTEN: usize = 256 * 1024;
+/// Reading pauses while this many bytes are unwritten.
+const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
 
-/// How long the last bytes may take.
-const LAST_BYTES: Duration = Duration::from_secs(5);
+/// Timeout for writing the final bytes.
+const FINAL_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The connection.
+/// A TLS socket with a write buffer.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct BufferedSocket {
     pub(crate) peer: Option<SocketAddr>,
     reader: ReadHalf<TlsStream<TcpStream>>,
-    reading: Reading,
+    reading: ReadBuffer,
     writer: WriteHalf<TlsStream<TcpStream>>,
-    /// What is to be written.
+    /// The write buffer.
     out: BytesMut,
     is_flushed: bool,
-    /// A write has failed. Reading continues to the end, because the peer's last acks and its stream error may be unread.
+    /// A write has failed. Reading continues to the end, because the peer's last acks and its stream error may be
+    /// unread.
     is_write_closed: bool,
 }
 
-/// What has happened on a connection.
+/// The result of one I/O step.
 #[derive(Debug)]
-pub(crate) enum Moved {
-    /// This was read; nothing at the end.
+pub(crate) enum SocketEvent {
+    /// Received bytes; empty at end of file.
     Read(BytesMut),
-    /// A write has ended.
+    /// A write or flush has finished.
     Written,
 }
 
-// === impl Line ===
+// === impl BufferedSocket ===
 
-impl Line {
+impl BufferedSocket {
     pub(crate) fn new(stream: impl Into<TlsStream<TcpStream>>) -> Self {
         let stream = stream.into();
         let peer = stream.get_ref().0.peer_addr().ok();
@@ -52,7 +52,7 @@ impl Line {
         Self {
             peer,
             reader,
-            reading: Reading::default(),
+            reading: ReadBuffer::default(),
             writer,
             out: BytesMut::new(),
             is_flushed: true,
@@ -60,34 +60,34 @@ impl Line {
         }
     }
 
-    /// Has this written.
-    pub(crate) fn say(&mut self, bytes: &[u8]) {
+    /// Appends bytes to the write buffer.
+    pub(crate) fn queue_write(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// How much is not written yet.
+    /// Number of bytes in the write buffer.
     pub(crate) fn unwritten(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether the other server has taken everything.
+    /// Whether everything is written and flushed.
     pub(crate) fn is_quiet(&self) -> bool {
         self.out.is_empty() && self.is_flushed
     }
 
-    /// What happens next. Nothing is read before `may_read` ends. Whoever waits for something else meanwhile loses nothing.
-    pub(crate) async fn next(&mut self, may_read: impl Future<Output = ()>) -> io::Result<Moved> {
+    /// Performs the next read or write. Reads only after `may_read` completes. Cancel safe.
+    pub(crate) async fn next(&mut self, may_read: impl Future<Output = ()>) -> io::Result<SocketEvent> {
         let (reader, reading) = (&mut self.reader, &mut self.reading);
         let read = async {
             may_read.await;
             reading.next(reader).await
         };
         let (writer, out, is_flushed) = (&mut self.writer, &mut self.out, &mut self.is_flushed);
-        let (has_room, has_more) = (out.len() < UNWRITTEN, !out.is_empty() || !*is_flushed);
+        let (has_room, has_more) = (out.len() < MAX_UNWRITTEN_BYTES, !out.is_empty() || !*is_flushed);
         let write = async {
             if out.is_empty() {
                 writer.flush().await?;
-                // Nothing may come for long.
+                // Free the buffer: the connection may stay idle for long.
                 (*is_flushed, *out) = (true, BytesMut::new());
             } else {
                 *is_flushed = false;
@@ -98,22 +98,22 @@ impl Line {
             io::Result::Ok(())
         };
         tokio::select! {
-            read = read, if has_room || self.is_write_closed => Ok(Moved::Read(read?)),
+            read = read, if has_room || self.is_write_closed => Ok(SocketEvent::Read(read?)),
             written = write, if has_more && !self.is_write_closed => {
                 self.is_write_closed = written.is_err();
-                Ok(Moved::Written)
+                Ok(SocketEvent::Written)
             }
         }
     }
 
-    /// Writes what is left and closes the connection, once the other server has closed its side or a while is over.
+    /// Writes the remaining bytes, then closes the connection once the peer has closed its side or a timeout expires.
     pub(crate) async fn end(mut self) {
         let writing = async {
             self.writer.write_all(&self.out).await?;
             self.writer.shutdown().await
         };
-        // Whoever has gone does not hear it.
-        if let Ok(Ok(())) = timeout(LAST_BYTES, writing).await {
+        // The peer may already have disconnected.
+        if let Ok(Ok(())) = timeout(FINAL_WRITE_TIMEOUT, writing).await {
             wait_for_end(&mut self.reader).await;
         }
     }

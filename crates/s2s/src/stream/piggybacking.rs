@@ -1,4 +1,4 @@
-//! For which of our domains this server may speak on a stream: several share one that it has opened (XEP-0220 §2.6).
+//! Piggybacking: authenticates further local domains on an outbound stream (XEP-0220 §2.6).
 
 use rookery_stanza::{Condition, StreamError, ns};
 use rookery_xml::Element;
@@ -11,18 +11,18 @@ use crate::pair::Pair;
 
 impl Stream {
     /// Whether stanzas of this pair may be sent.
-    pub(crate) fn speaks_for(&self, local: &str, remote: &str) -> bool {
-        // XEP-0288 §2.2: on a stream of the other server, the other way round of what it has proved.
-        self.believed.contains(local, remote)
-            || self.is_two_way && self.pairs.contains(local, remote)
+    pub(crate) fn may_send_as(&self, local: &str, remote: &str) -> bool {
+        // XEP-0288 §2.2: on an inbound stream, the reverse of each pair that the peer has authenticated.
+        self.accepted_pairs.contains(local, remote)
+            || self.is_bidirectional && self.pairs.contains(local, remote)
     }
 
     /// Piggybacks another local domain by sending a dialback key. False if the domain needs a stream of its own.
     ///
-    /// Only bidirectional streams are shared. Otherwise Prosody sends all replies to the domain that opened the stream, and they
-    /// are lost if that one has no DNS records.
+    /// Only bidirectional streams are shared. Otherwise Prosody sends all replies to the domain that opened the
+    /// stream, and they are lost if that one has no DNS records.
     pub(crate) fn claim(&mut self, pair: &Pair, effects: &mut Vec<Effect>) -> bool {
-        if !self.is_two_way || !self.takes_keys || !self.policy.has_dialback() {
+        if !self.is_bidirectional || !self.takes_keys || !self.policy.has_dialback() {
             return false;
         }
         if self.claimed.insert(pair.clone()) {
@@ -38,18 +38,18 @@ impl Stream {
         true
     }
 
-    /// Whether the other server has still to say if it believes this one.
+    /// Whether a dialback result is outstanding.
     pub(crate) fn is_asked(&self) -> bool {
         !self.claimed.is_empty()
     }
 
-    /// The other server does not answer. It is asked nothing more.
+    /// Disables piggybacking because the peer does not answer. Returns the unanswered pairs.
     pub(crate) fn give_up(&mut self) -> Vec<Pair> {
         self.takes_keys = false;
         std::mem::take(&mut self.claimed).into_iter().collect()
     }
 
-    /// What the other server says of a key. An answer to nothing that was asked here says nothing (XEP-0220 §3.1).
+    /// Handles a dialback result. Unsolicited results are ignored (XEP-0220 §3.1).
     pub(super) fn answered(
         &mut self,
         answer: &Element,
@@ -60,16 +60,16 @@ impl Stream {
         if answer.name() == "result" && self.claimed.remove(&pair) {
             match verdict(answer) {
                 Verdict::Valid => {
-                    self.believed.insert(pair);
+                    self.accepted_pairs.insert(pair);
                 }
-                verdict => effects.push(Effect::Disbelieved(pair, verdict)),
+                verdict => effects.push(Effect::AuthRefused(pair, verdict)),
             }
         }
         Ok(())
     }
 }
 
-/// What an answer of dialback says.
+/// Parses the verdict of a dialback response.
 pub(crate) fn verdict(answer: &Element) -> Verdict {
     match answer.attribute("type") {
         Some("valid") => Verdict::Valid,

@@ -1,7 +1,7 @@
-//! XEP-0060: Publish-Subscribe, as a subscriber: lists of whose stanzas are refused, which change while providers talk of spammers.
+//! Block lists that other services publish by pubsub (XEP-0060), with this server as the subscriber.
 //!
-//! The node that has the stream to a service asks it. Whatever the service says reaches any node, which tells the others. One that has
-//! missed it asks as well.
+//! The cluster node that owns the stream to a service subscribes. Replies may reach any node, which forwards them to
+//! the others. A node that has missed the list requests it itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,68 +16,68 @@ use tokio::time::Instant;
 
 use crate::block_list::BlockList;
 use crate::servers::count;
-use crate::world::World;
+use crate::context::S2sContext;
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 
-/// What the ids of our requests are: whoever gets the answer knows by them what it is.
+/// Fixed request ids, so that any node can tell what a response is for.
 const SUBSCRIBE: &str = "block-list-subscribe";
-const BEGINNING: &str = "block-list-beginning";
-const REST: &str = "block-list-rest";
+const FIRST_PAGE_ID: &str = "block-list-beginning";
+const NEXT_PAGE_ID: &str = "block-list-rest";
 
-/// How often is looked whether a service has to be asked, how soon again if it does not answer, and how often for everything.
-const LOOK: Duration = Duration::from_secs(5);
-const AGAIN: Duration = Duration::from_secs(20);
-const ANEW: Duration = Duration::from_secs(3600);
+/// How often to check for due requests, to retry an unanswered one, and to fetch a whole list again.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(20);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// How many items are asked for at once, and how many there may be in one list.
-const PAGE: u32 = 500;
-const ENTRIES: usize = 1_000_000;
+/// Items per page, and maximum entries per list.
+const PAGE_SIZE: u32 = 500;
+const MAX_ENTRIES: usize = 1_000_000;
 
-/// The lists, by the names that they have in the configuration: that of the service, and that of the node.
+/// The subscribed block lists, keyed by `service/node` as in the configuration.
 #[derive(Debug, Default)]
-pub(crate) struct Published(RwLock<HashMap<String, List>>);
+pub(crate) struct PubsubBlockLists(RwLock<HashMap<String, SubscribedList>>);
 
 #[derive(Debug, Default)]
-struct List {
+struct SubscribedList {
     holds: BlockList,
-    /// What has come of a new copy, page by page.
+    /// The pages received so far of a new copy.
     copy: Option<BlockList>,
     asked: Option<Instant>,
     is_there: bool,
 }
 
-/// What a service says about one of its nodes.
-struct News {
+/// Items from a pubsub event or result page.
+struct PubsubItems {
     list: String,
     items: Vec<Element>,
-    /// How to ask for the rest of a copy, if there may be more, and how many items there are in all.
+    /// The request for the next page, if there may be one. `count` is the total number of items.
     next: Option<Stanza>,
     count: Option<u64>,
 }
 
-// === impl Published ===
+// === impl PubsubBlockLists ===
 
-impl Published {
-    /// Whether somebody is on one of the lists.
+impl PubsubBlockLists {
+    /// Whether the JID is on one of the lists.
     pub(crate) fn names(&self, somebody: &Jid) -> bool {
         let lists = self.0.read();
         lists.values().any(|list| list.holds.names(somebody))
     }
 
-    /// How many they name.
+    /// Total number of entries.
     fn len(&self) -> usize {
         self.0.read().values().map(|list| list.holds.len()).sum()
     }
 
-    /// Everything is asked for again: the nodes are others now.
+    /// Schedules all lists to be fetched again, after the cluster membership has changed.
     pub(crate) fn ask_anew(&self) {
         for list in self.0.write().values_mut() {
             list.asked = None;
         }
     }
 
-    /// The lists that are to be asked for now, and whether that has been in vain before.
+    /// The lists to request now, each with whether an earlier request went unanswered.
     fn due(&self, named: &[String], now: Instant) -> Vec<(String, bool)> {
         let named: Vec<String> = named.iter().filter_map(|name| prepared(name)).collect();
         let mut lists = self.0.write();
@@ -85,8 +85,8 @@ impl Published {
         let mut due = Vec::new();
         for name in &named {
             let list = lists.entry(name.clone()).or_default();
-            let patience = if list.is_there { ANEW } else { AGAIN };
-            if list.asked.is_none_or(|asked| asked + patience <= now) {
+            let time_limit = if list.is_there { REFRESH_INTERVAL } else { RETRY_INTERVAL };
+            if list.asked.is_none_or(|asked| asked + time_limit <= now) {
                 let is_missing = !list.is_there && list.asked.is_some();
                 list.asked = Some(now);
                 due.push((name.clone(), is_missing));
@@ -95,7 +95,7 @@ impl Published {
         due
     }
 
-    /// Whether this may be about a list: a service that has one says it to this server, and not to one of its people.
+    /// Whether the stanza is from a block list service and addressed to this server rather than a user.
     fn is_for(&self, own: &str, said: &Stanza) -> bool {
         let lists = self.0.read();
         let is_service = |from: &Jid| {
@@ -108,8 +108,8 @@ impl Published {
             && said.from.as_ref().is_some_and(is_service)
     }
 
-    /// Takes what a service says, if it is about one of these lists. What it is to be asked next.
-    pub(crate) fn hear(&self, said: &Stanza) -> Option<Vec<Stanza>> {
+    /// Applies a stanza from a block list service and returns follow-up requests. `None` if it is not about a list.
+    pub(crate) fn apply_stanza(&self, said: &Stanza) -> Option<Vec<Stanza>> {
         let from = said.from.as_ref()?;
         let mut lists = self.0.write();
         if lists.is_empty() {
@@ -123,9 +123,9 @@ impl Published {
             Kind::Iq(IqType::Result) => items(from, said)?,
             Kind::Iq(IqType::Error) => {
                 let id = said.id.as_deref()?;
-                let is_ours = [SUBSCRIBE, BEGINNING, REST].contains(&id);
+                let is_ours = [SUBSCRIBE, FIRST_PAGE_ID, NEXT_PAGE_ID].contains(&id);
                 if is_ours {
-                    tracing::warn!(service = %from, request = id, "there is no block list to be had from a service");
+                    tracing::warn!(service = %from, request = id, "block list request failed; check federation.block_list_nodes");
                 }
                 return is_ours.then(Vec::new);
             }
@@ -140,7 +140,7 @@ impl Published {
             return Some(Vec::new());
         }
         list.asked = Some(Instant::now());
-        if said.id.as_deref() == Some(BEGINNING) {
+        if said.id.as_deref() == Some(FIRST_PAGE_ID) {
             list.copy = Some(BlockList::default());
         }
         if let Some(copy) = &mut list.copy {
@@ -154,7 +154,7 @@ impl Published {
             tracing::info!(
                 list = news.list,
                 entries = copy.len(),
-                "a block list is there"
+                "block list loaded"
             );
             (list.holds, list.is_there) = (copy, true);
         }
@@ -162,23 +162,23 @@ impl Published {
     }
 }
 
-/// Adds and removes what the items name.
+/// Applies published and retracted items to a list.
 fn change(list: &mut BlockList, items: &[Element]) {
     for item in items {
         let id = item.attribute("id").unwrap_or_default();
         let is_known = match item.name() {
-            "item" if list.len() >= ENTRIES => false,
+            "item" if list.len() >= MAX_ENTRIES => false,
             "item" => list.add(id),
             "retract" => list.remove(id),
             _ => true,
         };
         if !is_known {
-            tracing::debug!(id, "an item of a block list names nobody, or one too many");
+            tracing::debug!(id, "block list item ignored: unknown, malformed or over the limit");
         }
     }
 }
 
-/// The name of a list as answers have it.
+/// Normalises the service JID in `service/node`.
 fn prepared(name: &str) -> Option<String> {
     let (service, node) = name.split_once('/')?;
     Some(format!("{}/{node}", Jid::parse(service).ok()?))
@@ -188,11 +188,11 @@ fn name(service: &Jid, items: &Element) -> Option<String> {
     Some(format!("{service}/{}", items.attribute("node")?))
 }
 
-/// What was published or retracted (§7.1.2.1).
-fn event(from: &Jid, message: &Stanza) -> Option<News> {
+/// Parses a publish or retract notification (§7.1.2.1).
+fn event(from: &Jid, message: &Stanza) -> Option<PubsubItems> {
     let event = message.child("event", ns::PUBSUB_EVENT).ok()??;
     let items = event.child("items", ns::PUBSUB_EVENT)?;
-    Some(News {
+    Some(PubsubItems {
         list: name(from, items)?,
         items: items.children().cloned().collect(),
         next: None,
@@ -200,8 +200,8 @@ fn event(from: &Jid, message: &Stanza) -> Option<News> {
     })
 }
 
-/// A page of what a node has (§6.5).
-fn items(from: &Jid, result: &Stanza) -> Option<News> {
+/// Parses a page of a node's items (§6.5).
+fn items(from: &Jid, result: &Stanza) -> Option<PubsubItems> {
     let pubsub = result.child("pubsub", PUBSUB).ok()??;
     let items = pubsub.child("items", PUBSUB)?;
     let node = items.attribute("node")?;
@@ -211,9 +211,9 @@ fn items(from: &Jid, result: &Stanza) -> Option<News> {
     let ends = ends.filter(|_| items.children().next().is_some());
     let next = ends.map(|ends| {
         let page = PagePosition::After(ends.last);
-        request(REST, from.clone(), result.to.clone(), node, page)
+        request(NEXT_PAGE_ID, from.clone(), result.to.clone(), node, page)
     });
-    Some(News {
+    Some(PubsubItems {
         list: name(from, items)?,
         items: items.children().cloned().collect(),
         next,
@@ -228,7 +228,7 @@ fn request(
     node: &str,
     place: PagePosition,
 ) -> Stanza {
-    let max = Some(PAGE);
+    let max = Some(PAGE_SIZE);
     let items = Element::new("items", PUBSUB).with_attribute("node", node.to_owned());
     let pubsub = Element::new("pubsub", PUBSUB).with_child(items);
     let pubsub = pubsub.with_child(SetRequest { max, place }.to_element());
@@ -238,80 +238,80 @@ fn request(
     request
 }
 
-/// Asks the services of all lists for them, as long as the node serves.
-pub(crate) async fn follow(world: Arc<World>) {
-    let mut drain = world.drain.clone();
+/// Requests the block lists whenever they are due, until the node drains.
+pub(crate) async fn follow(context: Arc<S2sContext>) {
+    let mut drain = context.drain.clone();
     loop {
-        let now = world.clock.now();
-        let due = (world.reach.policy.published).due(&world.settings.get().block_list_nodes, now);
+        let now = context.clock.now();
+        let due = (context.connector.policy.published).due(&context.settings.get().block_list_nodes, now);
         let requests = due
             .iter()
-            .filter_map(|(list, is_missing)| ask(&world, list, *is_missing));
-        say(&world, requests.flatten().collect());
+            .filter_map(|(list, is_missing)| ask(&context, list, *is_missing));
+        send_requests(&context, requests.flatten().collect());
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
             () = drain.draining() => return,
         }
     }
 }
 
-/// Asks for a list, and for what changes in it. That is for one node to do, unless this one misses it.
-fn ask(world: &World, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
+/// Builds the subscribe and items requests. Only the owning node sends them, unless this node has missed the list.
+fn ask(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;
     let home = BareJid::parse(service.domain()).ok()?;
-    if let Some(nodes) = &world.nodes
+    if let Some(nodes) = &context.nodes
         && nodes.home(&home).is_some()
         && !is_missing
     {
         return None;
     }
-    let own = Jid::parse(world.reach.policy.name()).ok()?;
+    let own = Jid::parse(context.connector.policy.name()).ok()?;
     let subscribe = Element::new("subscribe", PUBSUB)
         .with_attribute("node", node.to_owned())
         .with_attribute("jid", own.to_string());
     let subscribe = Element::new("pubsub", PUBSUB).with_child(subscribe);
     let subscribe = Stanza::iq(IqType::Set, SUBSCRIBE).with_payload(subscribe);
     let subscribe = subscribe.with_from(own.clone()).with_to(service.clone());
-    let items = request(BEGINNING, service, Some(own), node, PagePosition::First);
+    let items = request(FIRST_PAGE_ID, service, Some(own), node, PagePosition::First);
     Some([subscribe, items])
 }
 
-fn say(world: &World, stanzas: Vec<Stanza>) {
+fn send_requests(context: &S2sContext, stanzas: Vec<Stanza>) {
     let routed = stanzas.into_iter().map(|stanza| Routed {
         content: Stanzas::One(stanza, None),
         permit: None,
     });
-    if let Some(passing) = world.inlet.pass(routed.collect())
-        && world.scope.spawn("s2s-block-lists", passing).is_err()
+    if let Some(passing) = context.inlet.pass(routed.collect())
+        && context.scope.spawn("s2s-block-lists", passing).is_err()
     {
-        tracing::debug!("the node ends, and asks for no block list");
+        tracing::debug!("block list not requested: the node is stopping");
     }
 }
 
-/// Hears what a service says, here or on another node.
-pub(crate) fn hear(world: &World, said: &Stanza) -> Option<Vec<Stanza>> {
-    let published = &world.reach.policy.published;
-    let next = published.hear(said)?;
-    world.metrics.listed.set(count(published.len()));
+/// Applies a stanza from a block list service, received by this node or forwarded by another.
+pub(crate) fn apply_stanza(context: &S2sContext, said: &Stanza) -> Option<Vec<Stanza>> {
+    let published = &context.connector.policy.published;
+    let next = published.apply_stanza(said)?;
+    context.metrics.listed.set(count(published.len()));
     Some(next)
 }
 
-/// Takes out of what comes from another server what is about a list, and tells the other nodes.
-pub(crate) fn leave_out(world: &World, stanzas: &mut Vec<Stanza>) {
-    let policy = &world.reach.policy;
+/// Removes block list stanzas from an inbound batch, applies them and forwards them to the other nodes.
+pub(crate) fn extract_block_list_stanzas(context: &S2sContext, stanzas: &mut Vec<Stanza>) {
+    let policy = &context.connector.policy;
     let heard = stanzas.extract_if(.., |stanza| {
         if !policy.published.is_for(policy.name(), stanza) {
             return false;
         }
-        let Some(next) = hear(world, stanza) else {
+        let Some(next) = apply_stanza(context, stanza) else {
             return false;
         };
-        say(world, next);
+        send_requests(context, next);
         true
     });
     for said in heard {
-        world.notify_peers(&Notice::BlockList(said));
+        context.notify_peers(&Notice::BlockList(said));
     }
 }
 
@@ -334,7 +334,7 @@ mod tests {
             "<iq type='result' id='{id}' from='lists.example' to='a.example'><pubsub xmlns='{PUBSUB}'><items node='spammers'>\
              {items}</items><set xmlns='{}'><first>x</first><last>{last}</last><count>{}</count></set></pubsub></iq>",
             ns::RESULT_SET,
-            PAGE + 1
+            PAGE_SIZE + 1
         ))
     }
 
@@ -347,25 +347,25 @@ mod tests {
 
     #[test]
     fn a_list_comes_in_pages_and_changes_afterwards_s6_5_s7_1() {
-        let (published, now) = (Published::default(), Instant::now());
+        let (published, now) = (PubsubBlockLists::default(), Instant::now());
         assert_eq!(
             published.due(&[LIST.to_owned()], now),
             [(LIST.to_owned(), false)]
         );
         assert!(published.due(&[LIST.to_owned()], now).is_empty());
         let names = |jid: &str| published.names(&Jid::parse(jid).unwrap());
-        let first = (0..PAGE).map(|number| format!("spammer{number}@example.net"));
-        let next = published.hear(&page(BEGINNING, first, "here"));
+        let first = (0..PAGE_SIZE).map(|number| format!("spammer{number}@example.net"));
+        let next = published.apply_stanza(&page(FIRST_PAGE_ID, first, "here"));
         let mut written = Vec::new();
         next.unwrap()[0].write(&mut written);
         let written = String::from_utf8(written).unwrap();
         assert!(written.contains("<after>here</after>"), "{written}");
         assert!(!names("spammer1@example.net"), "half of a list is none");
         let rest = ["bad.example".to_owned()].into_iter();
-        let next = published.hear(&page(REST, rest, "end"));
+        let next = published.apply_stanza(&page(NEXT_PAGE_ID, rest, "end"));
         assert!(next.unwrap().is_empty());
         assert!(names("spammer1@example.net/x") && names("anybody@bad.example"));
-        published.hear(&event(
+        published.apply_stanza(&event(
             "<item id='new@example.net'/><retract id='bad.example'/>",
         ));
         assert!(names("new@example.net") && !names("anybody@bad.example"));
@@ -381,7 +381,7 @@ mod tests {
             ));
         }
         let other = said("<message from='lists.example' to='a.example'><body>x</body></message>");
-        assert!(published.hear(&other).is_none());
+        assert!(published.apply_stanza(&other).is_none());
         assert!(published.due(&[], now).is_empty() && !names("new@example.net"));
     }
 }

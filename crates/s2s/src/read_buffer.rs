@@ -1,4 +1,4 @@
-//! Reads in large pieces where much arrives, and keeps little memory where nothing does.
+//! Adaptive read buffer: large on busy connections, small on idle ones.
 
 use std::io;
 use std::time::Duration;
@@ -8,19 +8,19 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 /// How long the other server may take to close its side.
-const LAST: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-const LEAST: usize = 512;
-const MOST: usize = 64 * 1024;
+const MIN_BUFFER_BYTES: usize = 512;
+const MAX_BUFFER_BYTES: usize = 64 * 1024;
 
-/// How much one connection is given to read into.
+/// Reads from a connection, and remembers the size for the next buffer.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading(usize);
+pub(crate) struct ReadBuffer(usize);
 
-// === impl Reading ===
+// === impl ReadBuffer ===
 
-impl Reading {
-    /// What arrives next; nothing at the end. Whoever waits for something else meanwhile loses nothing.
+impl ReadBuffer {
+    /// Reads the next bytes; empty at end of file. Cancel safe.
     pub(crate) async fn next<S: AsyncRead + Unpin>(
         &mut self,
         stream: &mut S,
@@ -28,18 +28,18 @@ impl Reading {
         let mut received = BytesMut::with_capacity(self.0);
         let read = stream.read_buf(&mut received).await?;
         self.0 = if read >= self.0 {
-            MOST.min(self.0 * 4)
+            MAX_BUFFER_BYTES.min(self.0 * 4)
         } else {
-            LEAST.max(read)
+            MIN_BUFFER_BYTES.max(read)
         };
         Ok(received)
     }
 }
 
-/// Reads and forgets what the other server was still sending when the stream ended, until it closes its side or a while is over:
-/// a connection that is closed before may take the last words along.
+/// Discards input until the peer closes its side or a timeout expires. Closing earlier could reset the connection
+/// and lose our final bytes.
 pub(crate) async fn wait_for_end<S: AsyncRead + Unpin>(stream: &mut S) {
-    let mut reading = Reading::default();
+    let mut reading = ReadBuffer::default();
     let ended = async {
         while reading
             .next(stream)
@@ -47,14 +47,14 @@ pub(crate) async fn wait_for_end<S: AsyncRead + Unpin>(stream: &mut S) {
             .is_ok_and(|read| !read.is_empty())
         {}
     };
-    if timeout(LAST, ended).await.is_err() {
-        tracing::debug!("another server goes on sending when its stream is over");
+    if timeout(CLOSE_TIMEOUT, ended).await.is_err() {
+        tracing::debug!("the peer is still sending after the stream was closed");
     }
 }
 
-impl Default for Reading {
+impl Default for ReadBuffer {
     fn default() -> Self {
-        Self(LEAST)
+        Self(MIN_BUFFER_BYTES)
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
     #[tokio::test]
     async fn pieces_grow_with_what_there_is() {
         let much = vec![b'x'; 200_000];
-        let (mut reading, mut stream, mut sizes) = (Reading::default(), &*much, Vec::new());
+        let (mut reading, mut stream, mut sizes) = (ReadBuffer::default(), &*much, Vec::new());
         loop {
             let read = reading.next(&mut stream).await.unwrap().len();
             if read == 0 {
@@ -74,6 +74,6 @@ mod tests {
             sizes.push(read);
         }
         assert_eq!(sizes[..5], [512, 2048, 8192, 32_768, 65_536]);
-        assert_eq!(reading.0, LEAST);
+        assert_eq!(reading.0, MIN_BUFFER_BYTES);
     }
 }

@@ -1,5 +1,5 @@
-//! People on other servers who try out which accounts there are. Whoever writes to many that do not exist is refused for a while. When
-//! there are many such people on one server, nobody there is told any more that an account does not exist.
+//! Protects against account enumeration. A remote user who writes to many nonexistent accounts is blocked for a while.
+//! If many users of one server do so, that server gets no more errors about nonexistent accounts.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -9,35 +9,35 @@ use rookery_delivery::Notice;
 use rookery_stanza::{Jid, Stanza};
 use tokio::time::Instant;
 
-use crate::world::World;
+use crate::context::S2sContext;
 
 const MINUTE: Duration = Duration::from_secs(60);
-const SUSPENDED: Duration = Duration::from_secs(600);
+const SUSPENSION_DURATION: Duration = Duration::from_secs(600);
 
-/// How many times as much as one person all people of a server may do.
-const OF_SERVER: usize = 10;
+/// A server's limit, as a multiple of the limit per user.
+const SERVER_LIMIT_FACTOR: usize = 10;
 
-/// How many people and servers are remembered.
-const NAMES: usize = 10_000;
+/// Maximum number of users and servers tracked.
+const MAX_TRACKED_SENDERS: usize = 10_000;
 
-/// Whom this is about: people by their addresses, and servers by their domains.
+/// Attempts and suspensions, keyed by bare JID for users and by domain for servers.
 #[derive(Debug, Default)]
-pub(crate) struct Suspended {
-    tries: Mutex<HashMap<String, Tries>>,
+pub(crate) struct Suspensions {
+    tries: Mutex<HashMap<String, UnknownRecipients>>,
     until: Mutex<HashMap<String, Instant>>,
 }
 
-/// The accounts that somebody has written to of late, and that do not exist.
+/// The nonexistent accounts that a sender has written to in the current minute.
 #[derive(Debug)]
-struct Tries {
+struct UnknownRecipients {
     since: Instant,
     accounts: HashSet<String>,
 }
 
-// === impl Suspended ===
+// === impl Suspensions ===
 
-impl Suspended {
-    /// Whether somebody is refused.
+impl Suspensions {
+    /// Whether the user is suspended.
     pub(crate) fn names(&self, somebody: &Jid) -> bool {
         somebody.local().is_some() && self.has(somebody.bare_str())
     }
@@ -49,28 +49,28 @@ impl Suspended {
 
     pub(crate) fn suspend(&self, name: &str, now: Instant) {
         let mut until = self.until.lock();
-        if until.len() >= NAMES {
+        if until.len() >= MAX_TRACKED_SENDERS {
             until.retain(|_, end| *end > now);
         }
-        if until.len() < NAMES {
-            until.insert(name.to_owned(), now + SUSPENDED);
+        if until.len() < MAX_TRACKED_SENDERS {
+            until.insert(name.to_owned(), now + SUSPENSION_DURATION);
         }
     }
 
-    /// Somebody has written to an account that does not exist, which he may do so often in a minute. Whom this is too much of.
+    /// Records a message to a nonexistent account. Returns the user or server that this takes over the limit.
     fn tried(&self, account: &Jid, by: &Jid, most: usize, now: Instant) -> Vec<Jid> {
-        let server = (by.domain(), most.saturating_mul(OF_SERVER));
+        let server = (by.domain(), most.saturating_mul(SERVER_LIMIT_FACTOR));
         let mut tries = self.tries.lock();
-        if tries.len() >= NAMES {
+        if tries.len() >= MAX_TRACKED_SENDERS {
             tries.retain(|_, tries| tries.since + MINUTE > now);
         }
         let mut refused = Vec::new();
         let person = by.local().map(|_| (by.bare_str(), most));
         for (name, most) in person.into_iter().chain([server]) {
-            if tries.len() >= NAMES && !tries.contains_key(name) {
+            if tries.len() >= MAX_TRACKED_SENDERS && !tries.contains_key(name) {
                 continue;
             }
-            let begun = || Tries {
+            let begun = || UnknownRecipients {
                 since: now,
                 accounts: HashSet::new(),
             };
@@ -89,20 +89,20 @@ impl Suspended {
     }
 }
 
-/// Whether somebody is told that he has written to an account that does not exist.
-pub(crate) fn is_told(world: &World, message: &Stanza) -> bool {
-    let most = world.settings.get().unknown_recipients_per_minute;
+/// Records a message to a nonexistent account, and returns whether its sender gets an error.
+pub(crate) fn is_told(context: &S2sContext, message: &Stanza) -> bool {
+    let most = context.settings.get().unknown_recipients_per_minute;
     let (Some(by), Some(account)) = (&message.from, &message.to) else {
         return true;
     };
     if most == 0 {
         return true;
     }
-    let suspended = &world.reach.policy.suspended;
-    for name in suspended.tried(account, by, most, world.clock.now()) {
-        tracing::info!(%name, "somebody looks for accounts, and learns nothing for a while");
-        world.metrics.suspended.increment();
-        world.notify_peers(&Notice::Suspended(name));
+    let suspended = &context.connector.policy.suspended;
+    for name in suspended.tried(account, by, most, context.clock.now()) {
+        tracing::info!(%name, "remote sender suspended for writing to too many nonexistent accounts");
+        context.metrics.suspended.increment();
+        context.notify_peers(&Notice::Suspended(name));
     }
     !suspended.has(by.domain())
 }
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn who_writes_to_many_accounts_that_do_not_exist_is_refused_and_nobody_else() {
-        let (suspended, now) = (Suspended::default(), Instant::now());
+        let (suspended, now) = (Suspensions::default(), Instant::now());
         let jid = |text: &str| Jid::parse(text).unwrap();
         let tries = |by: &str, accounts: std::ops::Range<usize>, now| {
             let tried = accounts.flat_map(|number| {

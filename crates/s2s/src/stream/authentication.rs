@@ -1,4 +1,4 @@
-//! How another server proves to speak for a domain: by its certificate (XEP-0178) or by a key (XEP-0220).
+//! Authenticates the peer, by certificate (XEP-0178) or by dialback (XEP-0220).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,11 +10,11 @@ use crate::dialback::{self, Addresses, Verdict};
 use crate::header;
 use crate::pair::Pair;
 
-/// How many keys one stream may have verified at a time, and how many pairs it may have.
-const VERIFICATIONS: usize = 8;
-const PAIRS: usize = 1000;
+/// Per stream: maximum concurrent verifications, and maximum authenticated pairs.
+const MAX_VERIFICATIONS: usize = 8;
+const MAX_PAIRS: usize = 1000;
 
-/// One server says to speak for a domain.
+/// A peer's dialback request to send as the domain `remote`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) remote: String,
@@ -63,7 +63,7 @@ impl Stream {
         effects.push(Effect::Send(failure.into()));
     }
 
-    /// From now on, stanzas of this pair are taken.
+    /// Marks the pair as authenticated.
     fn take_from(&mut self, remote: String, local: String, effects: &mut Vec<Effect>) {
         let pair = Pair { local, remote };
         if self.pairs.insert(pair.clone()) {
@@ -72,7 +72,7 @@ impl Stream {
         self.framing.set_limits(&self.config.limits(true));
     }
 
-    /// The other server sends its key (XEP-0220 §2.2.1).
+    /// Handles the peer's `<db:result/>` (XEP-0220 §2.2.1).
     pub(super) fn claimed(
         &mut self,
         result: &Element,
@@ -81,9 +81,9 @@ impl Stream {
         let (remote, local) = addresses(result)?;
         let refusal = if !self.policy.is_local(&local) {
             Some(Condition::ItemNotFound)
-        } else if self.proof.is_none() || !self.policy.talks_with(&remote) {
+        } else if self.proof.is_none() || !self.policy.federates_with(&remote) {
             Some(Condition::PolicyViolation)
-        } else if self.verifying >= VERIFICATIONS || self.pairs.len() >= PAIRS {
+        } else if self.verifying >= MAX_VERIFICATIONS || self.pairs.len() >= MAX_PAIRS {
             Some(Condition::ResourceConstraint)
         } else {
             None
@@ -97,7 +97,7 @@ impl Stream {
         self.verifying += 1;
         match refusal {
             Some(condition) => self.verified(&claim, Verdict::Error(condition), effects),
-            // Whoever has a certificate needs no key.
+            // A valid certificate makes the verification unnecessary.
             None if self.proof.as_ref().is_some_and(|it| it(&claim.remote)) => {
                 self.verified(&claim, Verdict::Valid, effects);
             }
@@ -110,7 +110,7 @@ impl Stream {
         Ok(())
     }
 
-    /// What has become of a claim.
+    /// Applies the verdict on a claim and sends it to the peer.
     pub(crate) fn verified(&mut self, claim: &Claim, verdict: Verdict, effects: &mut Vec<Effect>) {
         self.verifying = self.verifying.saturating_sub(1);
         if self.is_closing {
@@ -148,7 +148,7 @@ impl Stream {
             "the domain is not served here".to_owned()
         } else if self.proof.is_none() {
             "TLS is required".to_owned()
-        } else if !self.policy.talks_with(&claim.remote) {
+        } else if !self.policy.federates_with(&claim.remote) {
             super::not_allowed(&claim.remote)
         } else if verdict == Verdict::Error(Condition::NotAuthorized) {
             "a valid certificate is required".to_owned()
@@ -157,7 +157,7 @@ impl Stream {
         }
     }
 
-    /// Somebody asks whether a key is ours (XEP-0220 §2.2.2).
+    /// Answers `<db:verify/>` as the authoritative server (XEP-0220 §2.2.2).
     pub(super) fn verify(
         &mut self,
         verify: &Element,
@@ -198,7 +198,7 @@ fn spelled_addresses(request: &Element) -> Pair {
     }
 }
 
-/// Who sends an element of dialback, and to whom.
+/// The normalised `from` and `to` of a dialback element.
 pub(crate) fn addresses(element: &Element) -> Result<(String, String), StreamError> {
     let domain = |name| element.attribute(name).map(header::prepared);
     match (domain("from"), domain("to")) {

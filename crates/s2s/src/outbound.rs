@@ -1,4 +1,4 @@
-//! What this server sends by an open stream: what waits for the other one, and what that one has not acknowledged (XEP-0198).
+//! The sending half of a stream: writes the queued stanzas and processes the peer's acks (XEP-0198).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,51 +11,51 @@ use tokio::time::Instant;
 
 use crate::envelope::error_in_place_of;
 use crate::large_stanzas::is_about_size;
-use crate::line::Line;
-use crate::link::{ACK_REQUEST, Link, Piece, Resumable};
+use crate::socket::BufferedSocket;
+use crate::link::{ACK_REQUEST, Link, WriteBatch, Resumable};
 use crate::metrics::Direction;
-use crate::pair::{Pair, Way};
+use crate::pair::{Pair, Route};
 use crate::servers::{Servers, count};
 use crate::stream::{Effect, Stream};
-use crate::taking::Taking;
-use crate::world::World;
+use crate::inbound::InboundHalf;
+use crate::context::S2sContext;
 
-/// How long the other server may take nothing of what is written, or give no answer.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// How long the peer may stop reading, or take to respond.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Has a stream carry what waits for its server.
+/// Asks a stream to send the queued stanzas of a route.
 #[derive(Debug)]
-pub(crate) struct Order {
+pub(crate) struct SendOrder {
     pub(crate) servers: Servers,
-    pub(crate) way: Way,
-    /// The domain of ours for which there is something.
+    pub(crate) route: Route,
+    /// The local domain that has stanzas queued.
     pub(crate) local: String,
-    /// Told what has become of it.
+    /// Receives the outcome when the stream stops carrying the route.
     pub(crate) ended: oneshot::Sender<End>,
 }
 
-/// What has become of a stream.
+/// The outcome of a stream for its route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Nothing was left to say, and this server has ended it.
+    /// The queue was empty and this server closed the stream.
     Over,
-    /// The other server has got something.
+    /// The peer received some stanzas.
     Progress,
-    /// It has got nothing.
+    /// The peer received no stanzas.
     Nothing,
 }
 
-/// One way, carried by a stream.
-pub(crate) struct Sending {
-    world: Arc<World>,
-    order: Order,
+/// The sending half of a stream, which carries one route.
+pub(crate) struct OutboundHalf {
+    context: Arc<S2sContext>,
+    order: SendOrder,
     wake: Arc<Notify>,
-    /// What the other server is to say first: whether it goes on with a stream, or acknowledges.
+    /// Waiting for the response to `<resume/>` or `<enable/>`.
     is_resuming: bool,
     is_enabling: bool,
-    /// The other server says what it has read.
+    /// Stream management is enabled.
     is_managed: bool,
-    /// Since when it is to say something, and whether it believes us.
+    /// Since when a stream management response, and a dialback result, have been outstanding.
     asked: Option<Instant>,
     claimed: Option<Instant>,
     /// When something was last written.
@@ -63,17 +63,17 @@ pub(crate) struct Sending {
     end: End,
 }
 
-// === impl Sending ===
+// === impl OutboundHalf ===
 
-impl Sending {
-    pub(crate) fn new(world: &Arc<World>, order: Order, line: &Line, stream: &Stream) -> Self {
-        let wake = order.servers.shared().with(&order.way, |link| {
-            (link.peer, link.is_there) = (line.peer, true);
+impl OutboundHalf {
+    pub(crate) fn new(context: &Arc<S2sContext>, order: SendOrder, socket: &BufferedSocket, stream: &Stream) -> Self {
+        let wake = order.servers.shared().with(&order.route, |link| {
+            (link.peer, link.is_there) = (socket.peer, true);
             link.ascii_domain = stream.ascii_peer().map(str::to_owned);
             Arc::clone(&link.wake)
         });
         Self {
-            world: Arc::clone(world),
+            context: Arc::clone(context),
             wake: wake.unwrap_or_default(),
             order,
             is_resuming: false,
@@ -81,15 +81,15 @@ impl Sending {
             is_managed: false,
             asked: None,
             claimed: None,
-            wrote: world.clock.now(),
+            wrote: context.clock.now(),
             end: End::Nothing,
         }
     }
 
-    /// On a stream of this server: takes up the one whose connection broke, or begins another one.
-    pub(crate) fn begin(&mut self, stream: &Stream, taking: &mut Taking, line: &mut Line) {
+    /// On an outbound stream: resumes the previous stream, or enables stream management.
+    pub(crate) fn begin(&mut self, stream: &Stream, inbound: &mut InboundHalf, socket: &mut BufferedSocket) {
         let previous = self.link(|link| {
-            (link.is_missed, link.is_two_way) = (false, stream.is_two_way());
+            (link.is_missed, link.is_bidirectional) = (false, stream.is_bidirectional());
             link.resumable.take()
         });
         if !stream.acknowledges() {
@@ -100,14 +100,14 @@ impl Sending {
             received,
         })) = previous
         {
-            let count = taking.go_on(&received);
+            let count = inbound.take_over(&received);
             let namespace = ns::STREAM_MANAGEMENT;
             let mut resume =
                 format!("<resume xmlns='{namespace}' h='{count}' previd='").into_bytes();
             escape_attribute(&id, &mut resume);
             resume.extend_from_slice(b"'/>");
-            line.say(&resume);
-            let received = Arc::clone(&taking.received);
+            socket.queue_write(&resume);
+            let received = Arc::clone(&inbound.received);
             self.link(|link| {
                 link.resumable = Some(Resumable::ByUs {
                     id,
@@ -116,23 +116,23 @@ impl Sending {
                 });
             });
             self.is_resuming = true;
-            self.asked = Some(self.world.clock.now());
+            self.asked = Some(self.context.clock.now());
         } else {
-            self.enable(line);
+            self.enable(socket);
         }
     }
 
-    fn enable(&mut self, line: &mut Line) {
+    fn enable(&mut self, socket: &mut BufferedSocket) {
         let namespace = ns::STREAM_MANAGEMENT;
-        line.say(format!("<enable xmlns='{namespace}' resume='true'/>").as_bytes());
+        socket.queue_write(format!("<enable xmlns='{namespace}' resume='true'/>").as_bytes());
         (self.is_resuming, self.is_enabling) = (false, true);
-        self.asked = Some(self.world.clock.now());
+        self.asked = Some(self.context.clock.now());
     }
 
-    /// The other server acknowledges from now on, as this one has asked.
-    pub(crate) fn enabled(&mut self, id: Option<String>, taking: &mut Taking) {
+    /// Handles `<enabled/>`.
+    pub(crate) fn enabled(&mut self, id: Option<String>, inbound: &mut InboundHalf) {
         if std::mem::take(&mut self.is_enabling) {
-            let received = taking.count_anew();
+            let received = inbound.count_anew();
             (self.is_managed, self.asked) = (true, None);
             let local = self.order.local.clone();
             let resumable = id.map(|id| Resumable::ByUs {
@@ -144,7 +144,7 @@ impl Sending {
         }
     }
 
-    /// The other server has asked for acknowledgements on its own stream. What was written before does not count.
+    /// The peer has enabled stream management on its own stream. Stanzas written earlier are not counted.
     pub(crate) fn managed(&mut self, id: Option<&str>) {
         let through = self.link(Link::all_written).unwrap_or_default();
         self.through(&through);
@@ -153,29 +153,29 @@ impl Sending {
         self.link(|link| link.begin(resumable, 0));
     }
 
-    /// The other server goes on with an earlier stream, of which it has read so many stanzas.
+    /// The stream was resumed, and the peer has handled `count` stanzas.
     pub(crate) fn resumed(&mut self, count: u32) {
         (self.is_resuming, self.is_managed, self.asked) = (false, true, None);
         self.acknowledged(count);
         self.link(Link::send_again);
     }
 
-    /// It does not, or does not acknowledge at all.
-    pub(crate) fn failed(&mut self, count: Option<u32>, line: &mut Line) {
+    /// Handles `<failed/>` in response to `<resume/>` or `<enable/>`.
+    pub(crate) fn failed(&mut self, count: Option<u32>, socket: &mut BufferedSocket) {
         if let Some(count) = count.filter(|_| self.is_resuming) {
             self.acknowledged(count);
         }
         if self.is_resuming {
-            self.enable(line);
+            self.enable(socket);
         } else if std::mem::take(&mut self.is_enabling) {
             self.asked = None;
             self.link(|link| link.begin(None, 0));
         }
     }
 
-    /// On a stream of the other server, on which it has read so many stanzas. It may have taken it up again by this name.
-    pub(crate) fn join(&mut self, taking: &Taking, read: u32) {
-        let id = taking.resumable();
+    /// Starts to send on an inbound stream, possibly a resumed one, on which the peer has handled `read` stanzas.
+    pub(crate) fn join(&mut self, inbound: &InboundHalf, read: u32) {
+        let id = inbound.resumable();
         let same = |link: &mut Link| match &link.resumable {
             Some(Resumable::ByThem(before)) => id == Some(before),
             _ => false,
@@ -184,22 +184,22 @@ impl Sending {
             return self.resumed(read);
         }
         let resumable = id.map(|id| Resumable::ByThem(id.to_owned()));
-        self.is_managed = taking.is_managed;
+        self.is_managed = inbound.is_managed;
         self.link(|link| link.begin(resumable, read));
     }
 
-    /// Wakes whoever takes care of the stream when there is something to send.
+    /// The signal that there are stanzas to send.
     pub(crate) fn wake(&self) -> Arc<Notify> {
         Arc::clone(&self.wake)
     }
 
-    /// Writes the next piece of what waits, when the last one is written. What waits when the stream is to end goes by the next one.
-    pub(crate) fn write(&mut self, stream: &mut Stream, line: &mut Line, leaves: bool) {
-        if self.is_resuming || self.is_enabling || line.unwritten() > 0 {
+    /// Writes the next batch once the previous one is written. A closing stream leaves the queue to the next stream.
+    pub(crate) fn write(&mut self, stream: &mut Stream, socket: &mut BufferedSocket, leaves: bool) {
+        if self.is_resuming || self.is_enabling || socket.unwritten() > 0 {
             return;
         }
-        if !self.is_managed && line.is_quiet() {
-            let now = self.world.clock.now();
+        if !self.is_managed && socket.is_quiet() {
+            let now = self.context.clock.now();
             let through = if leaves {
                 self.link(Link::all_written)
             } else {
@@ -210,40 +210,40 @@ impl Sending {
         if leaves {
             return;
         }
-        let remote = self.order.way.remote.clone();
+        let remote = self.order.route.remote.clone();
         let piece = self.link(|link| {
             link.is_managed = self.is_managed;
             let has_to_go = link.is_separate && !stream.is_ours();
-            let is_believed = |local: &str| stream.speaks_for(local, &remote);
-            let write = |link: &mut Link| link.write(is_believed, |bytes| stream.takes(bytes));
+            let is_authenticated = |local: &str| stream.may_send_as(local, &remote);
+            let write = |link: &mut Link| link.write(is_authenticated, |bytes| stream.takes(bytes));
             (!has_to_go).then(|| write(link))
         });
         let piece = piece.flatten();
-        let Piece {
+        let WriteBatch {
             mut bytes,
-            unbelieved,
+            unauthenticated,
             refused,
         } = piece.unwrap_or_default();
         if !bytes.is_empty() {
-            self.wrote = self.world.clock.now();
+            self.wrote = self.context.clock.now();
             if self.is_managed {
                 bytes.extend_from_slice(ACK_REQUEST);
                 self.asked.get_or_insert(self.wrote);
             }
         }
         if !refused.is_empty() {
-            self.give_back(refused, Unreachable::TooLarge);
+            self.bounce(refused, Unreachable::TooLarge);
         }
         self.claimed = self.claimed.filter(|_| stream.is_asked());
-        for local in unbelieved {
+        for local in unauthenticated {
             self.claim(&Pair::new(&local, &remote), stream, &mut bytes);
         }
-        line.say(&bytes);
+        socket.queue_write(&bytes);
     }
 
     /// Bounces stanzas that the peer does not accept.
-    fn give_back(&self, refused: Vec<ForService>, why: Unreachable) {
-        let (servers, world) = (self.order.servers.clone(), Arc::clone(&self.world));
+    fn bounce(&self, refused: Vec<ForService>, why: Unreachable) {
+        let (servers, context) = (self.order.servers.clone(), Arc::clone(&self.context));
         let stanzas = refused.iter().map(|outward| &outward.stanza);
         let results = stanzas.filter(|stanza| stanza.kind == Kind::Iq(IqType::Result));
         let errors = results.map(|result| Routed {
@@ -252,29 +252,29 @@ impl Sending {
         });
         let errors: Vec<_> = errors.collect();
         let giving = async move {
-            servers.give_back(&world, refused, why).await;
-            if let Some(passing) = world.inlet.pass(errors) {
+            servers.bounce(&context, refused, why).await;
+            if let Some(passing) = context.inlet.pass(errors) {
                 passing.await;
             }
         };
-        if self.world.scope.spawn("s2s-refused", giving).is_err() {
+        if self.context.scope.spawn("s2s-refused", giving).is_err() {
             tracing::debug!("refused stanzas not bounced: the node is stopping");
         }
     }
 
     /// The peer has closed the stream with an error. Bounces the stanza that caused it, if that is known.
     pub(crate) fn rejected(&mut self, error: &StreamError) {
-        let now = self.world.clock.now();
+        let now = self.context.clock.now();
         let too_large = |link: &mut Link| is_about_size(error).then(|| link.take_too_large(now))?;
         let objected = |link: &mut Link| link.has_unread().then(|| link.objected())?;
         if let Some((refused, through)) = self.link(too_large).flatten() {
             self.through(&through);
-            self.give_back(vec![refused], Unreachable::TooLarge);
+            self.bounce(vec![refused], Unreachable::TooLarge);
         } else if self.is_managed
             && may_be_about_a_stanza(error.condition)
             && let Some(refused) = self.link(objected).flatten()
         {
-            self.give_back(vec![refused], Unreachable::Refused);
+            self.bounce(vec![refused], Unreachable::Refused);
         } else {
             return;
         }
@@ -287,15 +287,15 @@ impl Sending {
         self.link(|link| link.held_until()).flatten()
     }
 
-    /// Has the other server believe us for one more domain, or has that go by another stream.
+    /// Authenticates one more local domain on this stream, or moves it to another stream.
     fn claim(&mut self, pair: &Pair, stream: &mut Stream, out: &mut Vec<u8>) {
         let mut effects = Vec::new();
         if !stream.is_ours() {
             self.link(|link| link.is_separate = true);
         } else if stream.claim(pair, &mut effects) {
-            self.claimed.get_or_insert(self.world.clock.now());
+            self.claimed.get_or_insert(self.context.clock.now());
         } else {
-            self.set_apart(pair);
+            self.move_to_own_route(pair);
         }
         for effect in effects {
             if let Effect::Send(key) = effect {
@@ -304,18 +304,18 @@ impl Sending {
         }
     }
 
-    /// The other server does not believe that this one speaks for a domain of ours; on a stream of its own it may.
-    pub(crate) fn set_apart(&self, pair: &Pair) {
-        let Order { servers, way, .. } = &self.order;
-        servers.set_apart(&self.world, way, &pair.local);
+    /// Moves a local domain that the peer rejects here to its own stream, where it may be accepted.
+    pub(crate) fn move_to_own_route(&self, pair: &Pair) {
+        let SendOrder { servers, route, .. } = &self.order;
+        servers.move_to_own_route(&self.context, route, &pair.local);
     }
 
-    /// Whether the other server has read all that was written.
+    /// Whether the peer has acknowledged everything written.
     pub(crate) fn is_read(&self) -> bool {
         self.link(|link| !link.has_unread()).unwrap_or(true)
     }
 
-    /// Whether the stream is not to carry this way any more, and nothing of it is left to say.
+    /// Whether the stream should release this route now, with no stanza outstanding.
     pub(crate) fn is_dismissed(&self, stream: &Stream) -> bool {
         let is_over = self.link(|link| {
             let has_to_go = link.is_separate && !stream.is_ours();
@@ -324,23 +324,23 @@ impl Sending {
         is_over.unwrap_or(true)
     }
 
-    /// By when the other server has to say something.
+    /// When the oldest outstanding response times out.
     pub(crate) fn due(&self) -> Option<Instant> {
         let due = [self.asked, self.claimed].into_iter().flatten().min()?;
-        Some(due + PATIENCE)
+        Some(due + RESPONSE_TIMEOUT)
     }
 
-    /// Whether the other server does not say if it believes us.
+    /// Whether a dialback result is overdue.
     pub(crate) fn is_doubted(&self, now: Instant) -> bool {
         self.claimed
-            .is_some_and(|claimed| claimed + PATIENCE <= now)
+            .is_some_and(|claimed| claimed + RESPONSE_TIMEOUT <= now)
     }
 
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        self.asked.is_some_and(|asked| asked + PATIENCE <= now)
+        self.asked.is_some_and(|asked| asked + RESPONSE_TIMEOUT <= now)
     }
 
-    /// How many stanzas the other server has read.
+    /// Number of stanzas that the peer has acknowledged.
     pub(crate) fn read(&self) -> u32 {
         self.link(|link| link.acknowledged()).unwrap_or_default()
     }
@@ -350,15 +350,15 @@ impl Sending {
         self.link(|link| link.written()).unwrap_or_default()
     }
 
-    /// Does not wait any more for the other server to say whether it believes us.
+    /// Stops waiting for dialback results, and moves those domains to their own streams.
     pub(crate) fn give_up(&mut self, stream: &mut Stream) {
         self.claimed = None;
         for pair in stream.give_up() {
-            self.set_apart(&pair);
+            self.move_to_own_route(&pair);
         }
     }
 
-    /// The other server has read so many stanzas; false if there were never so many.
+    /// Applies an ack; false if `count` exceeds the number written.
     pub(crate) fn acknowledged(&mut self, count: u32) -> bool {
         let acknowledged = self.link(|link| (link.acknowledge(count), link.has_unread()));
         let (through, has_unread) = acknowledged.unwrap_or_default();
@@ -368,30 +368,30 @@ impl Sending {
         if !has_unread {
             self.asked = None;
         } else if !through.is_empty() {
-            // What is left was asked for later.
-            self.asked = Some(self.world.clock.now());
+            // The remaining stanzas belong to a later ack request, so restart the timeout.
+            self.asked = Some(self.context.clock.now());
         }
         self.through(&through);
         true
     }
 
-    /// The other server has these.
+    /// Counts these stanzas as delivered.
     fn through(&mut self, stanzas: &[ForService]) {
         if !stanzas.is_empty() {
             self.end = End::Progress;
         }
-        let metrics = &self.world.metrics;
+        let metrics = &self.context.metrics;
         metrics.queued.add(-count(stanzas.len()));
         for ForService { stanza, .. } in stanzas {
             let sent = metrics.stanzas.of(Direction::Out, stanza.kind.into());
             sent.increment();
-            self.world.inlet.written(stanza.kind);
+            self.context.inlet.written(stanza.kind);
         }
     }
 
-    /// The stream carries this way no more. `how` is `Over` if this server has ended it.
+    /// Releases the route. `how` is `Over` if this server closed the stream.
     pub(crate) fn finish(mut self, how: End) {
-        self.link(|link| (link.peer, link.is_two_way) = (None, false));
+        self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
         let through = self.link(Link::release_flushed).unwrap_or_default();
         self.through(&through);
         if how == End::Over {
@@ -399,11 +399,11 @@ impl Sending {
             self.link(|link| link.resumable = None);
         }
         if self.order.ended.send(self.end).is_err() {
-            tracing::debug!("the node ends, and nobody asks what became of a stream");
+            tracing::debug!("s2s stream outcome dropped: the node is stopping");
         }
     }
 
-    /// The stream has ended, in order or not. The other server may have something to say: then this one has to come back.
+    /// Records the end of the stream. `is_missed`: the peer may have more stanzas, so this server must reconnect.
     pub(crate) fn broken(&self, is_over: bool, is_missed: bool) {
         self.link(|link| {
             link.is_missed = is_missed;
@@ -416,7 +416,7 @@ impl Sending {
     }
 
     fn link<T>(&self, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
-        self.order.servers.shared().with(&self.order.way, act)
+        self.order.servers.shared().with(&self.order.route, act)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What all streams with other servers share.
+//! The context shared by all s2s streams.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,23 +11,23 @@ use crate::admission::Admission;
 use crate::config::Federation;
 use crate::metrics::Metrics;
 use crate::policy::Policy;
-use crate::received::Streams;
-use crate::repeats::Repeats;
+use crate::received::ResumableStreams;
+use crate::duplicates::DuplicateFilter;
 use crate::resolver::Resolver;
-use crate::two_way::TwoWay;
+use crate::bidi::BidiStreams;
 
-/// What it takes to reach another server.
-pub(crate) struct Reach {
+/// Everything needed to connect to a remote server.
+pub(crate) struct Connector {
     pub(crate) stream: Settings<rookery_stream::Config>,
     pub(crate) policy: Arc<Policy>,
     pub(crate) resolver: Resolver,
     pub(crate) tls: ServerTls,
 }
 
-/// What all streams share.
-pub(crate) struct World {
-    pub(crate) reach: Reach,
-    /// Where stanzas go.
+/// The dependencies and state shared by all s2s streams.
+pub(crate) struct S2sContext {
+    pub(crate) connector: Connector,
+    /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
     /// The other nodes, if there are any.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
@@ -37,30 +37,30 @@ pub(crate) struct World {
     pub(crate) metrics: Metrics,
     pub(crate) settings: Settings<Federation>,
     pub(crate) admission: Arc<Admission>,
-    /// Those of others that can be taken up again.
-    pub(crate) streams: Streams,
-    pub(crate) repeats: Repeats,
-    /// Those that may carry our stanzas.
-    pub(crate) two_way: TwoWay,
+    /// The inbound streams that can be resumed.
+    pub(crate) streams: ResumableStreams,
+    pub(crate) repeats: DuplicateFilter,
+    /// The inbound streams that can carry our stanzas.
+    pub(crate) bidi_streams: BidiStreams,
 }
 
-// === impl World ===
+// === impl S2sContext ===
 
-impl World {
+impl S2sContext {
     /// Sends a notice to the other nodes.
     pub(crate) fn notify_peers(&self, notice: &Notice) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {
             let message = PeerMessage::Notice(notice.clone());
             if nodes.post(node, message.into()).is_err() {
-                tracing::debug!("a node does not hear what another one knows of a server");
+                tracing::debug!("federation notice not sent to a cluster node");
             }
         }
     }
 }
 
-impl fmt::Debug for World {
+impl fmt::Debug for S2sContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("World").finish_non_exhaustive()
+        f.debug_struct("S2sContext").finish_non_exhaustive()
     }
 }

@@ -1,0 +1,241 @@
+//! The task that serves one route: picks or opens a stream, retries, and bounces undeliverable stanzas.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_delivery::{ForService, Unreachable};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::connect;
+use crate::connection::Connection;
+use crate::link::{Link, Resumable};
+use crate::metrics::{Attempt, Direction};
+use crate::pair::{Pair, Route};
+use crate::received::settled;
+use crate::outbound::{End, SendOrder};
+use crate::servers::{Servers, SharedState, count};
+use crate::bidi::BidiStreams;
+use crate::context::S2sContext;
+
+/// Retries for a server that was reachable recently, and the delay before each but the first.
+const RETRIES: u32 = 8;
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Back-off after a server could not be reached. Its stanzas bounce at once meanwhile.
+const BACK_OFF: Duration = Duration::from_secs(10);
+/// How long to wait for a peer to resume its stream, since it may have handled stanzas without acknowledging them.
+const RESUME_WAIT: Duration = Duration::from_secs(3);
+/// How long a server counts as recently reachable.
+const RECENTLY_REACHABLE_TTL: Duration = Duration::from_secs(60);
+
+// === impl Servers ===
+
+impl Servers {
+    /// Sends the queued stanzas of a route until it has been idle for a while.
+    pub(crate) async fn run(self, context: Arc<S2sContext>, route: Route) {
+        let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
+            return;
+        };
+        // `None` until the server has been reached once.
+        let mut retries = None;
+        loop {
+            let why = match self.carry(&context, &route).await {
+                Ok(End::Over) if self.shared().queues.lock().remove_if_done(&route) => return,
+                Ok(end) => {
+                    if !self.shared().has_more(&route, &wake).await {
+                        return;
+                    }
+                    if matches!(end, End::Progress | End::Over) {
+                        retries = Some(RETRIES);
+                        continue;
+                    }
+                    retries.get_or_insert(RETRIES);
+                    Unreachable::NoAnswer
+                }
+                Err(why) => why,
+            };
+            if let Some(left @ 1..) = &mut retries {
+                if *left < RETRIES {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                }
+                *left -= 1;
+                continue;
+            }
+            let left = self.shared().with(&route, |link| {
+                link.refused = Some(why);
+                link.abandon()
+            });
+            self.bounce(&context, left.unwrap_or_default(), why).await;
+            if !self.shared().back_off(&route, &wake, &context.bidi_streams).await {
+                return;
+            }
+            retries = None;
+        }
+    }
+
+    /// Sends the queued stanzas on the peer's bidirectional stream (XEP-0288), or on a new one.
+    async fn carry(&self, context: &Arc<S2sContext>, route: &Route) -> Result<End, Unreachable> {
+        let earlier = self.shared().with(route, Link::earlier).flatten();
+        let local = match &earlier {
+            // Only the domain that opened the stream may resume it.
+            Some(Resumable::ByUs { local, .. }) => Some(local.clone()),
+            _ => self
+                .shared()
+                .with(route, |link| link.first_sender())
+                .flatten(),
+        };
+        let Some(local) = local else {
+            self.shared().with(route, |link| link.is_missed = false);
+            return Ok(End::Over);
+        };
+        let pair = Pair::new(&local, &route.remote);
+        let (told, ended) = oneshot::channel();
+        let order = SendOrder {
+            servers: self.clone(),
+            route: route.clone(),
+            local,
+            ended: told,
+        };
+        let is_separate = self.shared().with(route, |link| link.is_separate) == Some(true);
+        let carried = match earlier {
+            // The peer's `<resumed/>` will report how many stanzas it has handled.
+            Some(Resumable::ByUs { received, .. }) => {
+                settled(&received).await;
+                Err(order)
+            }
+            Some(Resumable::ByThem(id)) => {
+                let returned = context.bidi_streams.free(&route.remote, Some(&id));
+                let has_returned = timeout(RESUME_WAIT, returned).await.is_ok();
+                if is_separate && !has_returned {
+                    Err(order)
+                } else {
+                    let id = Some(&*id).filter(|_| has_returned);
+                    context.bidi_streams.carry(&pair, id, order)
+                }
+            }
+            None if is_separate => Err(order),
+            None => context.bidi_streams.carry(&pair, None, order),
+        };
+        if let Err(order) = carried
+            && !self.connect(context, &pair, order).await?
+        {
+            return Ok(End::Over);
+        }
+        // The sender is dropped if the node is stopping.
+        Ok(ended.await.unwrap_or(End::Nothing))
+    }
+
+    /// Opens a stream for `pair`. False if the peer rejects only this local domain, which then gets its own route.
+    async fn connect(
+        &self,
+        context: &Arc<S2sContext>,
+        pair: &Pair,
+        order: SendOrder,
+    ) -> Result<bool, Unreachable> {
+        let attempts = &context.metrics.attempts;
+        let wants_bidi = !context.drain.is_draining();
+        // Boxed, because the future is large and not needed once the stream is open.
+        let opening = Box::pin(connect::open(&context.connector, pair, wants_bidi));
+        let (socket, stream) = match opening.await {
+            Ok(opened) => opened,
+            Err(failure) => {
+                attempts.of(Direction::Out, failure.attempt()).increment();
+                tracing::info!(domain = pair.remote, %failure, "cannot open an s2s stream");
+                return if order.route.only.is_none() && failure.is_about_sender() {
+                    self.shared().with(&order.route, |link| {
+                        link.resumable = None;
+                        link.send_again();
+                    });
+                    self.move_to_own_route(context, &order.route, &pair.local);
+                    Ok(false)
+                } else {
+                    Err(failure.unreachable())
+                };
+            }
+        };
+        attempts.of(Direction::Out, Attempt::Open).increment();
+        let connection = Connection::opened(context, socket, stream, order);
+        let metrics = context.metrics.clone();
+        let running = async move {
+            let connections = metrics.connections.of(Direction::Out);
+            connections.add(1);
+            connection.run().await;
+            connections.add(-1);
+        };
+        if context.scope.spawn("s2s-out-stream", running).is_err() {
+            tracing::debug!("outbound s2s stream dropped: the node is stopping");
+        }
+        Ok(true)
+    }
+
+    /// Gives a local domain its own stream, because the peer rejects it on the shared one.
+    pub(crate) fn move_to_own_route(&self, context: &Arc<S2sContext>, route: &Route, local: &str) {
+        if route.only.is_some() {
+            return;
+        }
+        let mut queues = self.shared().queues.lock();
+        if let Some((own, is_new)) = queues.move_to_own_route(route, local, context.clock.now())
+            && is_new
+        {
+            let running = self.clone().run(Arc::clone(context), own);
+            if context.scope.spawn("s2s-out", running).is_err() {
+                tracing::debug!("queued s2s stanzas will bounce: the node is stopping");
+            }
+        }
+    }
+
+    pub(crate) async fn bounce(&self, context: &S2sContext, left: Vec<ForService>, why: Unreachable) {
+        if left.is_empty() {
+            return;
+        }
+        context.metrics.queued.add(-count(left.len()));
+        for _ in &left {
+            context.metrics.returned.increment();
+        }
+        context.inlet.returned(left, why).await;
+    }
+}
+
+// === impl SharedState ===
+
+impl SharedState {
+    /// Waits a while for new stanzas after the peer's stream ended, so that a restarting server keeps its retries.
+    /// False if none came; the route is then removed.
+    async fn has_more(&self, route: &Route, wake: &Arc<Notify>) -> bool {
+        let over = Instant::now() + RECENTLY_REACHABLE_TTL;
+        while self.with(route, |link| link.is_quiet()) == Some(true) {
+            if timeout_at(over, wake.notified()).await.is_err() {
+                break;
+            }
+        }
+        !self.queues.lock().remove_if_done(route)
+    }
+
+    /// Waits out the back-off, unless an operator ends it. False if the route has no stanzas by then.
+    async fn back_off(&self, route: &Route, wake: &Arc<Notify>, bidi_streams: &BidiStreams) -> bool {
+        let over = Instant::now() + BACK_OFF;
+        // The link may have been evicted and replaced by another.
+        let is_own = |link: &mut Link| Arc::ptr_eq(&link.wake, wake);
+        while self.with(route, |link| is_own(link) && link.refused.is_some()) == Some(true) {
+            let woken = async {
+                tokio::select! {
+                    () = wake.notified() => false,
+                    // The peer has connected to us.
+                    () = bidi_streams.free(&route.remote, None) => true,
+                }
+            };
+            if timeout_at(over, woken).await.unwrap_or(true) {
+                break;
+            }
+        }
+        let mut queues = self.queues.lock();
+        let is_own = queues.with(route, |link| {
+            let is_own = is_own(link);
+            if is_own {
+                link.refused = None;
+            }
+            is_own
+        });
+        is_own == Some(true) && !queues.remove_if_done(route)
+    }
+}
