@@ -1,11 +1,11 @@
-//! Roles and affiliations (XEP-0045 §5), and the names that they have on the wire.
+//! Roles and affiliations (XEP-0045 §5), and their wire names.
 
 /// A long-lived association with a room (§5.2), lowest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Affiliation {
     /// Banned.
     Outcast,
-    /// None.
+    /// No affiliation.
     #[default]
     None,
     /// On the member list.
@@ -16,7 +16,7 @@ pub enum Affiliation {
     Owner,
 }
 
-/// What somebody may do while he is in the room (§5.1), lowest first.
+/// An occupant's privileges while in the room (§5.1), lowest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Not in the room.
@@ -52,12 +52,12 @@ impl Affiliation {
         }
     }
 
-    /// The affiliation of this name.
+    /// Parses a wire name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
 
-    /// The role that somebody with this affiliation has when he enters (§5.1.2).
+    /// The default role on joining for this affiliation (§5.1.2).
     pub fn initial_role(self, is_moderated: bool) -> Role {
         match self {
             Self::Outcast => Role::None,
@@ -71,7 +71,7 @@ impl Affiliation {
 // === impl Role ===
 
 impl Role {
-    /// All that occupants can have.
+    /// All roles except `None`.
     pub(crate) const OF_OCCUPANTS: [Self; 3] = [Self::Moderator, Self::Participant, Self::Visitor];
 
     /// The name on the wire.
@@ -84,7 +84,7 @@ impl Role {
         }
     }
 
-    /// The role of this name.
+    /// Parses a wire name.
     pub fn from_name(name: &str) -> Option<Self> {
         let all = [Self::None].into_iter().chain(Self::OF_OCCUPANTS);
         all.into_iter().find(|it| it.as_str() == name)

@@ -1,24 +1,25 @@
-//! `[muc]`: rooms.
+//! The `[muc]` settings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[muc]`: rooms (XEP-0045), each host's under a domain of its own.
+/// `[muc]`: group chat rooms (XEP-0045), served on their own domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The domains that have rooms, such as `rooms.example.org`. Without this setting each host has one: `conference.` and its
-    /// name, unless a component has that. An empty list turns rooms off.
+    /// The domains that serve rooms, such as `rooms.example.org`. By default each host gets `conference.` followed
+    /// by its name, unless a component uses that domain. An empty list turns rooms off.
     #[schemars(extend("x-reload" = false))]
     pub domains: Option<Vec<String>>,
-    /// Who may create rooms by entering them. Operators can always do so by `rookery room create`.
+    /// Who may create a room by joining it. Operators can always create rooms with `rookery room create`.
     pub create: Create,
-    /// The most occupants of a room. Up to 100 administrators of the room may be there beyond that.
+    /// Maximum number of occupants per room. Up to 100 of the room's admins may join beyond this limit.
     pub most_occupants: usize,
-    /// The most people that the lists of a room name: members, administrators, owners, and who is banned.
+    /// Maximum number of affiliations per room: members, admins, owners and banned users.
     pub most_affiliations: usize,
-    /// How many messages an occupant may send to a room in a second on average, and ten times as many at once. 0 is no limit.
+    /// Average messages per second that an occupant may send to a room, with bursts of ten times as many.
+    /// 0 is no limit.
     pub messages_per_second: u32,
 }
 
@@ -26,14 +27,14 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Create {
-    /// Whoever has an account here.
+    /// Any user with a local account.
     #[default]
     Accounts,
     /// Operators only.
     Nobody,
 }
 
-/// A value that is not allowed.
+/// An invalid `[muc]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("muc.{0} must be at least 1")]
 pub struct ConfigError(&'static str);
@@ -41,10 +42,10 @@ pub struct ConfigError(&'static str);
 // === impl Config ===
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first value that leaves no room for anything.
+    /// The first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("most_occupants", self.most_occupants),

@@ -1,10 +1,10 @@
 //! XEP-0045: Multi-User Chat.
 //!
 //! * [`room`]: a room as a pure state machine, one file for each concern;
-//! * `home`: what of it is written, and what leaves only when that is durable;
+//! * `home`: a room's writes, and the output that is held back until they are durable;
 //! * [`Rooms`]: the service, whose rooms are actors.
 //!
-//! This crate knows neither accounts nor the routing table; it meets them at the ports of `rookery_delivery`.
+//! This crate knows neither accounts nor the routing table; it uses them through the traits of `rookery_delivery`.
 
 mod affiliation;
 mod config;
@@ -17,8 +17,9 @@ mod service;
 
 pub use affiliation::{Affiliation, Role};
 pub use config::{Config, ConfigError, Create};
-pub use service::{NotDone, Parts, Rooms};
+pub use service::{RoomAdminError, RoomsDependencies, Rooms};
 
-/// The most bytes of messages in a room's history or in a page of its archive, unless one message is larger. They are queued for the
-/// session at once, and a client asks all its rooms together, so this is a small part of `session.max_outgoing_bytes`.
+/// The most bytes of messages in a room's history or in a page of its archive, unless one message is larger. They are
+/// queued for the session at once, and a client asks all its rooms together, so this is a small part of
+/// `session.max_outgoing_bytes`.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;

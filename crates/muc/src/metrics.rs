@@ -1,4 +1,4 @@
-//! What is counted about rooms.
+//! MUC metrics.
 
 use rookery_telemetry::{Counter, Gauge, Histogram, Numbers, Registry};
 
@@ -12,9 +12,9 @@ pub(crate) struct Metrics {
     pub(crate) failed: Counter,
 }
 
-/// What one room adds to the gauges, until it is dropped.
+/// One room's contribution to the gauges; removed on drop.
 #[derive(Debug)]
-pub(crate) struct Share {
+pub(crate) struct GaugeShare {
     metrics: Metrics,
     rooms: i64,
     occupants: i64,
@@ -26,26 +26,26 @@ impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
         let recipients = registry.family::<Numbers, ()>(
             "muc_fanout_recipients",
-            "How many clients does a message to a room go to?",
+            "Clients that each room message is sent to.",
         );
         Self {
-            rooms: registry.gauge("muc_rooms", "How many rooms are in memory?"),
-            occupants: registry.gauge("muc_occupants", "How many occupants do they have together?"),
+            rooms: registry.gauge("muc_rooms", "Rooms loaded in memory."),
+            occupants: registry.gauge("muc_occupants", "Occupants of all loaded rooms."),
             recipients: recipients.get(()).clone(),
             loading: registry.histogram(
                 "muc_load_duration_seconds",
-                "How long does a room take to be read from the store, so that it can go on?",
+                "Time to load a room from the store.",
             ),
             failed: registry.counter(
                 "muc_failed_writes_total",
-                "How often could not be stored what happened in a room, so that its senders were told to try again?",
+                "Room writes that failed in the store. The senders were told to retry.",
             ),
         }
     }
 
-    /// That of a room which is not in memory yet.
-    pub(crate) fn share(&self) -> Share {
-        Share {
+    /// Creates the share of a room that is not loaded yet.
+    pub(crate) fn share(&self) -> GaugeShare {
+        GaugeShare {
             metrics: self.clone(),
             rooms: 0,
             occupants: 0,
@@ -53,10 +53,10 @@ impl Metrics {
     }
 }
 
-// === impl Share ===
+// === impl GaugeShare ===
 
-impl Share {
-    /// The room has so many occupants now; `None`: it is not in memory.
+impl GaugeShare {
+    /// Sets the room's number of occupants; `None` if it is not loaded.
     pub(crate) fn set(&mut self, occupants: Option<usize>) {
         let rooms = i64::from(occupants.is_some());
         let occupants = i64::try_from(occupants.unwrap_or_default()).unwrap_or(i64::MAX);
@@ -66,7 +66,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for GaugeShare {
     fn drop(&mut self) {
         self.set(None);
     }

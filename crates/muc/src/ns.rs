@@ -1,20 +1,20 @@
-//! Namespaces that only rooms know.
+//! XML namespaces used by rooms.
 
-/// Entering a room, and its disco feature.
+/// Joining a room, and the disco feature.
 pub(crate) const MUC: &str = "http://jabber.org/protocol/muc";
-/// What a room says of its occupants.
+/// Occupant information and status codes.
 pub(crate) const USER: &str = "http://jabber.org/protocol/muc#user";
 /// Roles and affiliations.
 pub(crate) const ADMIN: &str = "http://jabber.org/protocol/muc#admin";
 /// Configuration.
 pub(crate) const OWNER: &str = "http://jabber.org/protocol/muc#owner";
-/// The form of the configuration.
+/// The room configuration form.
 pub(crate) const ROOM_CONFIG: &str = "http://jabber.org/protocol/muc#roomconfig";
-/// The form about a room in its disco information.
+/// The room information form in disco#info.
 pub(crate) const ROOM_INFO: &str = "http://jabber.org/protocol/muc#roominfo";
-/// The form by which one registers.
+/// The registration form.
 pub(crate) const REGISTER_FORM: &str = "http://jabber.org/protocol/muc#register";
-/// The form by which one asks for voice.
+/// The voice request form.
 pub(crate) const REQUEST: &str = "http://jabber.org/protocol/muc#request";
 /// Disco feature: messages keep their `id`.
 pub(crate) const STABLE_ID: &str = "http://jabber.org/protocol/muc#stable_id";
@@ -30,9 +30,9 @@ pub(crate) const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 pub(crate) const OCCUPANT_ID: &str = "urn:xmpp:occupant-id:0";
 /// XEP-0317: hats.
 pub(crate) const HATS: &str = "urn:xmpp:hats:0";
-/// The forms of the commands about hats.
+/// The forms of the hat commands.
 pub(crate) const HATS_COMMANDS: &str = "urn:xmpp:hats:commands";
-/// XEP-0424: a message that is taken back leaves a tombstone in the archive.
+/// XEP-0424: a retracted message leaves a tombstone in the archive.
 pub(crate) const TOMBSTONES: &str = "urn:xmpp:message-retract:1#tombstone";
 /// XEP-0425: moderated retraction.
 pub(crate) const MODERATION: &str = "urn:xmpp:message-moderate:1";

@@ -9,8 +9,8 @@ const MAX_PERIODS: usize = 8;
 
 /// The progress of one home's fan-out.
 #[derive(Debug)]
-pub(crate) struct Progress {
-    /// Counts what was sent in the current period.
+pub(crate) struct FanOutProgress {
+    /// Tracks the stanzas sent in the current period.
     current: InFlight,
     /// The room time of the last input whose effects were sent.
     sent_until: u64,
@@ -19,9 +19,9 @@ pub(crate) struct Progress {
     settled_until: u64,
 }
 
-// === impl Progress ===
+// === impl FanOutProgress ===
 
-impl Progress {
+impl FanOutProgress {
     pub(crate) fn new(settled_until: u64) -> Self {
         Self {
             current: InFlight::default(),
@@ -56,7 +56,7 @@ impl Progress {
         self.settled_until
     }
 
-    /// Whether everything is settled that was sent.
+    /// Whether everything sent is settled.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.settled_until() == self.sent_until && self.periods.is_empty() && self.current.is_over()
     }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_slow_recipient_holds_back_all_later_periods() {
-        let mut progress = Progress::new(10);
+        let mut progress = FanOutProgress::new(10);
         let slow = progress.send(Some(11)).clone();
         for time in 12..40 {
             progress.send(Some(time));
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn effects_without_a_time_are_waited_for_too() {
-        let mut progress = Progress::new(10);
+        let mut progress = FanOutProgress::new(10);
         let sent = progress.send(None).clone();
         assert!(!progress.is_settled());
         drop(sent);

@@ -1,4 +1,5 @@
-//! A room with its time and its checkpoints, without I/O. It turns inputs into steps; its home writes them, then performs them.
+//! Adds room time and checkpoints to a room, without I/O. Turns inputs into steps, which are written and then
+//! performed.
 
 use rookery_delivery::InFlight;
 use rookery_homes::Step as _;
@@ -6,14 +7,14 @@ use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, Jid, RowId, Stanza};
 use rookery_storage::DataWrite;
 
-use crate::progress::Progress;
+use crate::progress::FanOutProgress;
 use crate::room::record::OccupiedRecord;
-use crate::room::{Append, Effect, Erasure, Past, Retraction, Room, Step};
+use crate::room::{Append, Effect, Erasure, HistoryMessage, Retraction, Room, Step};
 
 /// How far a room's time may be ahead of the clock, in milliseconds.
-const MOST_AHEAD: u64 = 10_000;
+const MAX_CLOCK_LEAD_MS: u64 = 10_000;
 
-/// A busy room writes a checkpoint after so many messages, which keeps the replay after a crash short.
+/// A busy room writes a checkpoint after this many messages, which keeps the replay after a crash short.
 const CHECKPOINT_MESSAGES: usize = 100;
 
 /// An open room.
@@ -22,15 +23,15 @@ pub(crate) struct RoomHome {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// When the last stanza came. No two come at one time, so that it is clear who was there when something was said.
+    /// Room time of the last stanza. No two get the same time, so it is clear who was present for each message.
     last: u64,
-    /// The newest message that everybody was told of, with those before it.
+    /// The newest message that, like all before it, has been sent to all occupants.
     newest: Option<RowId>,
-    /// The newest one of the last write.
+    /// The newest message of the last write.
     said: Option<RowId>,
-    /// What this home writes into checkpoints: the run of its node.
+    /// The run id of this node, which is written into checkpoints.
     holder: u64,
-    progress: Progress,
+    progress: FanOutProgress,
     /// Messages appended since the last checkpoint.
     unchecked: usize,
 }
@@ -38,56 +39,56 @@ pub(crate) struct RoomHome {
 /// The writes and effects of one input.
 #[derive(Debug, Default)]
 pub(crate) struct RoomStep {
-    write: Write,
+    write: RoomWrite,
     /// The room time up to which everything is sent once its effects are.
     time: Option<u64>,
-    /// Its message is in a write that has started.
+    /// The step's message is part of a write in progress.
     awaits_row: bool,
     row: Option<RowId>,
-    /// No input is handled before it is written.
+    /// No further input is handled until this step is written.
     ends_batch: bool,
     pub(crate) ends_room: bool,
     then: Vec<Effect>,
 }
 
-/// A room as it was read.
+/// A room loaded from the store.
 #[derive(Debug)]
-pub(crate) struct Stored {
+pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
     /// The room time after which its occupants may have missed something.
     pub(crate) unsettled_after: u64,
     /// The messages since then.
-    pub(crate) repeated: Vec<Past>,
+    pub(crate) repeated: Vec<HistoryMessage>,
     /// The newest message of its log.
     pub(crate) newest: Option<RowId>,
 }
 
-/// What is to be written: first the messages, then the records. If a part fails, the room is read again.
+/// One write to the store: first the messages, then the records. If any part fails, the room is reloaded.
 #[derive(Debug, Default)]
-pub(crate) struct Write {
+pub(crate) struct RoomWrite {
     /// The room is new.
     pub(crate) creates: bool,
     pub(crate) records: Vec<DataWrite>,
-    pub(crate) messages: Vec<Said>,
-    /// The room is over.
+    pub(crate) messages: Vec<PendingMessage>,
+    /// The room is to be deleted.
     pub(crate) destroys: bool,
 }
 
 /// A message for the log.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct PendingMessage {
     pub(crate) append: Append,
     pub(crate) ingress: Option<IngressId>,
-    /// When it came, in unix milliseconds.
+    /// When the room received it, in unix milliseconds.
     pub(crate) received: u64,
 }
 
-/// What leaves the room.
+/// An output of the room, ready to be carried out.
 #[derive(Debug)]
-pub(crate) enum Out {
+pub(crate) enum RoomOutput {
     One(Stanza),
     Many(Stanza, Vec<Jid>),
-    /// A request to the archive, and whether the asker sees who occupants are.
+    /// An archive request, and whether the requester may see real JIDs.
     Archive(Stanza, bool),
     Retract(Retraction),
     Erase(Box<Erasure>),
@@ -104,7 +105,7 @@ impl RoomStep {
         }
     }
 
-    /// The stanzas of such a step.
+    /// Extracts the stanzas of a step built by [`Self::reply`].
     pub(crate) fn into_replies(self) -> impl Iterator<Item = Stanza> {
         self.then.into_iter().filter_map(|effect| match effect {
             Effect::Send(stanza) => Some(stanza),
@@ -138,7 +139,7 @@ impl RoomHome {
     /// `holder` names this run of the node, and is not 0.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
-            progress: Progress::new(room.checkpoint.settled_until),
+            progress: FanOutProgress::new(room.checkpoint.settled_until),
             holder,
             unchecked: 0,
             room,
@@ -149,9 +150,9 @@ impl RoomHome {
         }
     }
 
-    /// A room goes on without the clients that are gone, and resends what its former home may not have delivered.
-    pub(crate) fn reopened(stored: Stored, gone: &[Jid], holder: u64) -> (Self, Vec<RoomStep>) {
-        let Stored {
+    /// Reopens a room: removes the `gone` clients, and resends what its former home may not have delivered.
+    pub(crate) fn reopened(stored: LoadedRoom, gone: &[Jid], holder: u64) -> (Self, Vec<RoomStep>) {
+        let LoadedRoom {
             room,
             unsettled_after,
             repeated,
@@ -166,7 +167,8 @@ impl RoomHome {
             newest,
             ..Self::new(room, false, holder)
         };
-        // The store names this home before it takes a stanza. A next home that has looked earlier does not wait, and would resend it.
+        // Record this home as holder before it handles a stanza. A successor that checked earlier would not wait for
+        // it, and would resend that stanza.
         let mut claim = RoomStep::default();
         if home.room.occupants() > 0 && !home.is_held() {
             home.write_checkpoint(holder, &mut claim);
@@ -175,7 +177,7 @@ impl RoomHome {
         let forgotten = home.room.forget_removed();
         let mut steps = vec![claim, home.take(forgotten)];
         steps.extend(home.lose(gone));
-        let entered = home.room.repeat_entering(unsettled_after);
+        let entered = home.room.replay_joins(unsettled_after);
         steps.push(home.take(entered));
         let again = home.room.repeat(repeated);
         let mut replay = home.take(again);
@@ -189,12 +191,12 @@ impl RoomHome {
         self.is_held() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the store says that this home may be sending.
+    /// Whether the stored checkpoint names this home as the holder.
     pub(crate) fn is_held(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
 
-    /// Whether every recipient has been handed everything.
+    /// Whether everything sent has been handed to its recipients.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.progress.is_settled()
     }
@@ -251,10 +253,10 @@ impl RoomHome {
         step
     }
 
-    /// When something comes: later than all that came before, unless the clock was set back.
+    /// Advances the room time. It increases strictly, unless the clock was set back.
     fn tick(&mut self, now: u64) -> u64 {
         let next = self.last + 1;
-        self.last = if next > now + MOST_AHEAD {
+        self.last = if next > now + MAX_CLOCK_LEAD_MS {
             now
         } else {
             next.max(now)
@@ -262,15 +264,15 @@ impl RoomHome {
         self.last
     }
 
-    /// Adds checkpoints to a decision of the room.
+    /// Wraps a step of the room, and adds checkpoints to it.
     pub(crate) fn take(&mut self, decided: Step) -> RoomStep {
-        let message = decided.append.map(|append| Said {
+        let message = decided.append.map(|append| PendingMessage {
             append,
             ingress: None,
             received: self.last,
         });
         let mut step = RoomStep {
-            write: Write {
+            write: RoomWrite {
                 creates: false,
                 records: decided.records,
                 messages: message.into_iter().collect(),
@@ -281,7 +283,7 @@ impl RoomHome {
             then: decided.then,
             ..RoomStep::default()
         };
-        // Before this home sends anything, the store says so: the next one waits for it then.
+        // Record this home as holder before it sends anything, so that the next home waits for it.
         if (step.has_writes() || step.sends()) && self.room.occupants() > 0 && !self.is_held() {
             self.write_checkpoint(self.holder, &mut step);
         }
@@ -293,11 +295,11 @@ impl RoomHome {
         step
     }
 
-    /// Moves the writes of these steps into one.
-    pub(crate) fn write(&mut self, steps: Vec<&mut RoomStep>) -> Write {
-        let mut all = Write {
+    /// Merges the writes of these steps into one.
+    pub(crate) fn write(&mut self, steps: Vec<&mut RoomStep>) -> RoomWrite {
+        let mut all = RoomWrite {
             creates: std::mem::take(&mut self.is_new),
-            ..Write::default()
+            ..RoomWrite::default()
         };
         for step in steps {
             let mut write = std::mem::take(&mut step.write);
@@ -309,7 +311,7 @@ impl RoomHome {
         all
     }
 
-    /// The write of these steps is durable. Its messages have these ids.
+    /// Records that the write of these steps is durable. `rows` are the ids of its messages.
     pub(crate) fn written(&mut self, steps: Vec<&mut RoomStep>, rows: &[RowId]) {
         // The messages of the previous write have been sent by now.
         self.newest = self.newest.max(self.said);
@@ -319,8 +321,9 @@ impl RoomHome {
         }
     }
 
-    /// Returns the effects of a durable step. Their permits must be counted in the second result until they are settled.
-    pub(crate) fn perform(&mut self, step: RoomStep, now: u64) -> (Vec<Out>, &InFlight) {
+    /// Returns the effects of a durable step. Their permits must be counted in the second result until they are
+    /// settled.
+    pub(crate) fn perform(&mut self, step: RoomStep, now: u64) -> (Vec<RoomOutput>, &InFlight) {
         let mut out = Vec::new();
         for effect in step.then {
             self.carry_out(effect, step.row, now, &mut out);
@@ -328,9 +331,9 @@ impl RoomHome {
         (out, self.progress.send(step.time))
     }
 
-    /// Writes and performs steps at once, as a store would that gives their messages these ids.
+    /// Writes and performs steps at once, as if the store had assigned these ids to their messages.
     #[cfg(test)]
-    pub(crate) fn run(&mut self, mut steps: Vec<RoomStep>, rows: &[RowId], now: u64) -> Vec<Out> {
+    pub(crate) fn run(&mut self, mut steps: Vec<RoomStep>, rows: &[RowId], now: u64) -> Vec<RoomOutput> {
         if steps.iter().any(RoomStep::has_writes) {
             self.write(steps.iter_mut().collect());
             self.written(steps.iter_mut().collect(), rows);
@@ -339,17 +342,18 @@ impl RoomHome {
         effects.flatten().collect()
     }
 
-    fn carry_out(&mut self, effect: Effect, row: Option<RowId>, now: u64, out: &mut Vec<Out>) {
+    fn carry_out(&mut self, effect: Effect, row: Option<RowId>, now: u64, out: &mut Vec<RoomOutput>) {
         match effect {
-            Effect::Send(stanza) => out.push(Out::One(stanza)),
-            Effect::Fan(stanza, to) => out.push(Out::Many(stanza, to)),
+            Effect::Send(stanza) => out.push(RoomOutput::One(stanza)),
+            Effect::Fan(stanza, to) => out.push(RoomOutput::Many(stanza, to)),
             Effect::Reflect {
                 mut stanza,
                 mut to,
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest) {
-                    // It was resent after a crash, and has been replayed. But the crash may have lost its sender's join.
+                    // It was resent after a crash, and has been replayed. But the crash may have lost its sender's
+                    // join.
                     (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
                     if to.is_empty() {
                         return;
@@ -361,21 +365,21 @@ impl RoomHome {
                 if is_history {
                     self.room.remember(stanza.clone(), now);
                 }
-                out.push(Out::Many(stanza, to));
+                out.push(RoomOutput::Many(stanza, to));
             }
             Effect::Forward(mut stanza, to) => {
                 if let Some(row) = row {
                     StanzaId::add(&mut stanza, row, self.room.jid());
                 }
-                out.push(Out::Many(self.room.mention(&stanza, now), to));
+                out.push(RoomOutput::Many(self.room.mention(&stanza, now), to));
             }
             Effect::History(to, wanted) => {
                 let earlier = self.room.earlier(wanted).into_iter();
-                out.extend(earlier.map(|stanza| Out::One(stanza.with_to(to.clone()))));
+                out.extend(earlier.map(|stanza| RoomOutput::One(stanza.with_to(to.clone()))));
             }
-            Effect::Archive { request, sees_jids } => out.push(Out::Archive(request, sees_jids)),
-            Effect::Retract(retraction) => out.push(Out::Retract(retraction)),
-            Effect::Erase(erasure) => out.push(Out::Erase(erasure)),
+            Effect::Archive { request, sees_jids } => out.push(RoomOutput::Archive(request, sees_jids)),
+            Effect::Retract(retraction) => out.push(RoomOutput::Retract(retraction)),
+            Effect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
         }
     }
 }

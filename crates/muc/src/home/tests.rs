@@ -8,7 +8,7 @@ use rookery_xml::{Limits, StreamNamespaces};
 
 use super::*;
 use crate::config::Config;
-use crate::room::Rules;
+use crate::room::SharedRoomConfig;
 
 const ROOM: &str = "hall@rooms.example";
 
@@ -42,7 +42,7 @@ fn says(home: &mut Home, name: &str, now: u64) {
 }
 
 fn new_home() -> Home {
-    let rules = Rules {
+    let rules = SharedRoomConfig {
         config: Settings::new(Config {
             most_occupants: 100,
             most_affiliations: 100,
@@ -60,11 +60,11 @@ fn heard(home: &mut Home, rows: &[RowId]) -> Vec<(Kind, String)> {
     let mut heard = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
-            Out::One(stanza) => {
+            RoomOutput::One(stanza) => {
                 let to = stanza.to.as_ref().map(ToString::to_string);
                 heard.push((stanza.kind, to.unwrap_or_default()));
             }
-            Out::Many(stanza, to) => {
+            RoomOutput::Many(stanza, to) => {
                 heard.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
             }
             _ => {}
@@ -74,8 +74,8 @@ fn heard(home: &mut Home, rows: &[RowId]) -> Vec<(Kind, String)> {
 }
 
 /// The room as the next home has it.
-fn reopened(home: Home, repeated: Vec<Past>, newest: u64, after: u64) -> Home {
-    let stored = Stored {
+fn reopened(home: Home, repeated: Vec<HistoryMessage>, newest: u64, after: u64) -> Home {
+    let stored = LoadedRoom {
         room: home.home.room,
         unsettled_after: after,
         repeated,
@@ -94,7 +94,7 @@ fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again
     enters(&mut home, "juliet", 1_000);
     heard(&mut home, &[RowId::from_halves(5, 1)]);
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
-    let past = Past {
+    let past = HistoryMessage {
         stanza: stanza(ROOM, &message),
         received: said,
     };

@@ -13,8 +13,8 @@ use crate::ns;
 // === impl Room ===
 
 impl Room {
-    /// Tells the occupants who see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO clients keep their list of recipients by these
-    /// messages (XEP-0384 §5.8.1).
+    /// Tells the occupants who see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO clients keep their list of
+    /// recipients by these messages (XEP-0384 §5.8.1).
     pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut Step) {
         let mut item = Element::new("item", ns::USER)
             .with_attribute("affiliation", self.affiliations.of(account).as_str())
@@ -34,7 +34,8 @@ impl Room {
         step.fan(notice, clients.map(|(_, it)| it.jid.clone()).collect());
     }
 
-    /// Tells an absent user of the new affiliation (§18.1.1, rule 2), or invites a new member of a members-only room (§9.5).
+    /// Tells an absent user of the new affiliation (§18.1.1, rule 2), or invites a new member of a members-only room
+    /// (§9.5).
     pub(super) fn notify_absent(&self, account: &BareJid, before: Affiliation, after: &mut Step) {
         let now = self.affiliations.of(account);
         if account.local().is_none() {

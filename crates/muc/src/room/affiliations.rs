@@ -1,4 +1,4 @@
-//! Who belongs to a room, and how (XEP-0045 §5.2).
+//! A room's affiliation lists (XEP-0045 §5.2).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -6,74 +6,74 @@ use rookery_stanza::BareJid;
 
 use crate::affiliation::{Affiliation, Role};
 
-/// The lists of a room.
+/// The affiliations and reserved nicknames of a room.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Affiliations {
-    list: BTreeMap<BareJid, Affiliated>,
-    /// Who has reserved which nickname.
+    list: BTreeMap<BareJid, AffiliationEntry>,
+    /// The owner of each reserved nickname.
     nicks: HashMap<String, BareJid>,
-    /// Those who hear of every message while they are away.
-    hearing_all: BTreeSet<BareJid>,
+    /// Accounts that are notified of every message while absent.
+    notified_of_all: BTreeSet<BareJid>,
 }
 
-/// Somebody who belongs to a room, or is banned from it.
+/// What the room stores about one account or domain.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Affiliated {
+pub(crate) struct AffiliationEntry {
     pub(crate) affiliation: Affiliation,
-    /// The nickname that nobody else can have (§7.10).
+    /// The reserved nickname (§7.10).
     pub(crate) nick: Option<String>,
-    /// Why he was banned.
+    /// The reason for a ban.
     pub(crate) reason: Option<String>,
-    /// The role that a moderator has given him in a moderated room.
+    /// The role that a moderator has granted in a moderated room.
     pub(crate) role: Option<Role>,
-    /// He hears of every message while he is away.
-    pub(crate) hears_all: bool,
+    /// The user is notified of every message while absent.
+    pub(crate) notifies_all: bool,
 }
 
 // === impl Affiliations ===
 
 impl Affiliations {
-    /// The affiliation of an account. Whoever is on no list may be banned with his domain (§9.2).
+    /// The affiliation of an account. One without an affiliation is an outcast if its domain is banned (§9.2).
     pub(crate) fn of(&self, account: &BareJid) -> Affiliation {
         self.entry(account)
             .map_or(Affiliation::None, |it| it.affiliation)
     }
 
-    fn entry(&self, account: &BareJid) -> Option<&Affiliated> {
+    fn entry(&self, account: &BareJid) -> Option<&AffiliationEntry> {
         let own = self.list.get(account);
-        let is_something = |it: &&Affiliated| it.affiliation != Affiliation::None;
+        let is_something = |it: &&AffiliationEntry| it.affiliation != Affiliation::None;
         own.filter(is_something).or_else(|| {
             let of_domain = self.list.get(account.domain());
             of_domain.filter(|it| it.affiliation == Affiliation::Outcast)
         })
     }
 
-    /// What is written down about exactly this address.
-    pub(crate) fn get(&self, account: &BareJid) -> Affiliated {
+    /// The entry for exactly this JID, ignoring domain bans.
+    pub(crate) fn get(&self, account: &BareJid) -> AffiliationEntry {
         self.list.get(account).cloned().unwrap_or_default()
     }
 
-    /// Writes it down, unless there is nothing to say.
-    pub(crate) fn put(&mut self, account: &BareJid, entry: Affiliated) {
+    /// Stores an entry, or removes it if it has only default values.
+    pub(crate) fn put(&mut self, account: &BareJid, entry: AffiliationEntry) {
         if let Some(nick) = self.list.get(account).and_then(|it| it.nick.as_ref()) {
             self.nicks.remove(nick);
         }
         if let Some(nick) = &entry.nick {
             self.nicks.insert(nick.clone(), account.clone());
         }
-        if entry.hears_all {
-            self.hearing_all.insert(account.clone());
+        if entry.notifies_all {
+            self.notified_of_all.insert(account.clone());
         } else {
-            self.hearing_all.remove(account);
+            self.notified_of_all.remove(account);
         }
-        if entry == Affiliated::default() {
+        if entry == AffiliationEntry::default() {
             self.list.remove(account);
         } else {
             self.list.insert(account.clone(), entry);
         }
     }
 
-    /// Everybody who is on a list.
+    /// All accounts that have an affiliation.
     pub(crate) fn all(&self) -> impl Iterator<Item = (BareJid, Affiliation)> {
         let all = self
             .list
@@ -82,11 +82,11 @@ impl Affiliations {
         all.filter(|(_, affiliation)| *affiliation != Affiliation::None)
     }
 
-    /// Those who have an affiliation.
+    /// The accounts with this affiliation.
     pub(crate) fn with(
         &self,
         affiliation: Affiliation,
-    ) -> impl Iterator<Item = (&BareJid, &Affiliated)> {
+    ) -> impl Iterator<Item = (&BareJid, &AffiliationEntry)> {
         let all = self.list.iter();
         all.filter(move |(_, it)| it.affiliation == affiliation)
     }
@@ -95,13 +95,13 @@ impl Affiliations {
         self.list.len()
     }
 
-    /// Who has reserved a nickname.
+    /// The account that has reserved this nickname.
     pub(crate) fn owner_of(&self, nick: &str) -> Option<&BareJid> {
         self.nicks.get(nick)
     }
 
-    /// Those who hear of every message while they are away.
-    pub(crate) fn hearing_all(&self) -> impl Iterator<Item = &BareJid> {
-        self.hearing_all.iter()
+    /// Accounts that are notified of every message while absent.
+    pub(crate) fn notified_of_all(&self) -> impl Iterator<Item = &BareJid> {
+        self.notified_of_all.iter()
     }
 }

@@ -3,7 +3,7 @@
 use super::tests::{Stage, action, open_room, told};
 use super::*;
 
-/// Somebody executes a command, with a form if there are fields.
+/// Executes a command as a user, with a form if there are fields.
 fn execute(stage: &mut Stage, user: u8, node: &str, fields: &[(&str, &str)]) -> Vec<Stanza> {
     let fields = fields
         .iter()
@@ -58,7 +58,7 @@ fn everybody_sees_the_hats_that_administrators_give_xep_0317() {
     assert!(text(&stage.says(2, &action((2, 0, 0))), 2).contains(hat));
     let listed = execute(&mut stage, 1, "urn:xmpp:hats:commands:list", &[]);
     assert!(text(&listed, 1).contains("urn:x:teacher"));
-    // Who has them is told by addresses, which not everybody sees.
+    // The list of wearers holds real JIDs, which not every occupant may see.
     let assigned = "urn:xmpp:hats:commands:list-assigned";
     assert_eq!(
         told(&execute(&mut stage, 1, assigned, &[]), 1),
@@ -175,7 +175,7 @@ fn who_gets_the_name_of_a_removed_account_is_a_stranger_xep_0077_s3_2() {
     let notice = "<presence type='unsubscribed' to='cave@rooms.example'>\
         <item xmlns='jabber:iq:roster' jid='veiled1@users.example' subscription='remove'/></presence>";
     let account = BareJid::parse("veiled1@users.example").unwrap();
-    // Nobody but the host says so.
+    // Only the host may announce that an account was deleted.
     stage.says(2, notice);
     assert_eq!(stage.room().affiliation_of(&account), Affiliation::Admin);
     stage.hears_from("users.example", notice);

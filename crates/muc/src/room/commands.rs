@@ -1,4 +1,4 @@
-//! XEP-0050: what people have a room do by ad-hoc commands.
+//! XEP-0050: the ad-hoc commands of a room.
 
 use rookery_stanza::payload::command::{Command, CommandError, CommandStatus};
 use rookery_stanza::payload::data_form::Form;
@@ -6,7 +6,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 
 /// The commands of every room.
@@ -21,11 +21,11 @@ pub(super) enum RoomCommand {
     EraseMessages,
 }
 
-/// What comes next.
-pub(super) enum Stage {
-    /// Somebody fills in a form.
+/// The next stage of a command.
+pub(super) enum CommandStage {
+    /// The requester must fill in this form.
     Ask(Form),
-    /// It is done; what he is told.
+    /// The command has completed, with an optional result.
     Done(Option<Element>),
 }
 
@@ -42,7 +42,7 @@ impl RoomCommand {
         Self::EraseMessages,
     ];
 
-    /// Its node, and its name for people.
+    /// The command's node and display name.
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::ListHats => ("urn:xmpp:hats:commands:list", "List hats"),
@@ -69,7 +69,7 @@ impl RoomCommand {
 // === impl Room ===
 
 impl Room {
-    /// Whether somebody may execute a command.
+    /// Whether the user may execute the command.
     fn may_execute(&self, command: RoomCommand, from: &Jid) -> bool {
         let (affiliation, role) = (self.affiliation(from), self.role(from));
         let belongs = affiliation >= Affiliation::Member || role > Role::None;
@@ -90,7 +90,7 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let command = Command::parse(command).map_err(StanzaError::from)?;
         let Some(known) = RoomCommand::named(&command.node) else {
             return refuse(Condition::ItemNotFound);
@@ -105,7 +105,7 @@ impl Room {
         } else {
             let stage = match known {
                 RoomCommand::EraseMessages => match &command.form {
-                    None => Stage::Ask(super::erasure::form(from)),
+                    None => CommandStage::Ask(super::erasure::form(from)),
                     Some(form) => {
                         let done = command.answer(CommandStatus::Completed, &session, None);
                         return self.erase(form, (request, done), from, now, step);
@@ -114,10 +114,10 @@ impl Room {
                 _ => self.manage_hats(known, command.form.as_ref(), (step, &mut after))?,
             };
             match stage {
-                Stage::Ask(form) => {
+                CommandStage::Ask(form) => {
                     command.answer(CommandStatus::Executing, &session, [form.to_element()])
                 }
-                Stage::Done(result) => command.answer(CommandStatus::Completed, &session, result),
+                CommandStage::Done(result) => command.answer(CommandStatus::Completed, &session, result),
             }
         };
         step.send(request.result_reply(Some(answer)));
@@ -125,7 +125,7 @@ impl Room {
         Ok(())
     }
 
-    /// §2.2: the commands that somebody may execute.
+    /// Lists the commands that the user may execute (§2.2).
     pub(super) fn commands(&self, from: &Jid) -> Element {
         let answer =
             Element::new("query", names::DISCO_ITEMS).with_attribute("node", names::COMMANDS);
@@ -141,7 +141,7 @@ impl Room {
         })
     }
 
-    /// §2.2: what a node is that has to do with commands.
+    /// Answers disco#info for a command node or the command list (§2.2).
     pub(super) fn about_command(
         &self,
         node: &str,
@@ -171,7 +171,7 @@ impl Room {
     }
 }
 
-/// A form that lacks something, or has a value that it cannot have.
+/// The error for a form with a missing or invalid value.
 pub(super) fn bad_payload<T>() -> Result<T, Box<StanzaError>> {
     Err(Box::new(CommandError::BadPayload.into()))
 }

@@ -1,21 +1,21 @@
-//! XEP-0045 §10.1, §10.2 and §10.9: what owners do with the room itself.
+//! XEP-0045 §10.1, §10.2 and §10.9: owners create, configure and destroy a room.
 
 use rookery_stanza::payload::data_form::{Form, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError};
 use rookery_storage::Term;
 use rookery_xml::Element;
 
-use super::lists::Decision;
-use super::presence::{self, Note, code_of, status};
+use super::lists::ChangeOrigin;
+use super::presence::{self, PresenceDetails, code_of, status};
 use super::record::RoomRecord;
-use super::settings::{People, Settings};
+use super::settings::{AdminLists, Settings};
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
 impl Room {
-    /// The form with the configuration.
+    /// Builds the configuration form for an owner.
     pub(super) fn configuration(&self, from: &Jid) -> Result<Element, Box<StanzaError>> {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
@@ -24,7 +24,7 @@ impl Room {
             let people = self.affiliations.with(affiliation);
             Some(people.map(|(account, _)| account.clone()).collect())
         };
-        let people = People {
+        let people = AdminLists {
             admins: list(Affiliation::Admin),
             owners: list(Affiliation::Owner),
         };
@@ -32,14 +32,14 @@ impl Room {
         Ok(Element::new("query", ns::OWNER).with_child(form.to_element()))
     }
 
-    /// An owner configures the room, or destroys it.
+    /// Handles a `muc#owner` set: configures or destroys the room.
     pub(super) fn own(
         &mut self,
         query: &Element,
         request: &Stanza,
         from: &Jid,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
         }
@@ -50,7 +50,7 @@ impl Room {
         }
         match Form::child_of(query).map_err(StanzaError::from)? {
             Some(form) if form.form_type == FormType::Cancel => {
-                // §10.1.3: nobody has been in the room; §10.2: nothing changes.
+                // Cancelling destroys a room that is still locked (§10.1.3), and otherwise changes nothing (§10.2).
                 if self.is_locked {
                     self.destroy(None, step);
                 }
@@ -64,7 +64,7 @@ impl Room {
         }
     }
 
-    fn configure(&mut self, form: &Form, request: &Stanza, step: &mut Step) -> Refused {
+    fn configure(&mut self, form: &Form, request: &Stanza, step: &mut Step) -> StanzaResult {
         let mut settings = self.settings.clone();
         let people = settings.take(form)?;
         let changes = self.changes(&people)?;
@@ -79,22 +79,22 @@ impl Room {
             self.affiliate(
                 &account,
                 entry,
-                &Decision::of_room(true),
+                &ChangeOrigin::of_room(true),
                 (step, &mut after),
             );
         }
         self.follow_settings(&before, (step, &mut after));
         step.then.append(&mut after.then);
         if !was_locked {
-            self.tell_of_settings(&before, step);
+            self.announce_settings(&before, step);
         }
         Ok(())
     }
 
-    /// Who gets another affiliation by the lists of a form (§10.5, §10.8: they are the full ones).
+    /// The affiliation changes implied by the form's admin and owner lists, which are complete (§10.5, §10.8).
     fn changes(
         &self,
-        people: &People,
+        people: &AdminLists,
     ) -> Result<Vec<(rookery_stanza::BareJid, Affiliation)>, Box<StanzaError>> {
         let mut changes = Vec::new();
         let lists = [
@@ -111,7 +111,7 @@ impl Room {
                 .filter(|it| self.affiliations.of(it) != affiliation);
             for account in new {
                 if self.affiliations.of(account) == Affiliation::Owner && people.owners.is_none() {
-                    continue; // An owner is more than an administrator.
+                    continue; // An owner already has an admin's privileges.
                 }
                 changes.push((account.clone(), affiliation));
             }
@@ -119,7 +119,7 @@ impl Room {
             let former = former.filter(|(account, _)| !list.contains(account));
             changes.extend(former.map(|(account, _)| (account.clone(), Affiliation::Member)));
         }
-        // Whoever is on both lists is an owner.
+        // An account on both lists is an owner.
         let owners = people.owners.clone().unwrap_or_default();
         changes.retain(|(account, affiliation)| {
             *affiliation == Affiliation::Owner || !owners.contains(account)
@@ -127,7 +127,7 @@ impl Room {
         Ok(changes)
     }
 
-    /// What other settings mean for those who are there.
+    /// Applies changed settings to the current occupants.
     fn follow_settings(&mut self, before: &Settings, (step, after): (&mut Step, &mut Step)) {
         let is_moderated = self.settings.talk.is_moderated;
         let is_closed = self.settings.access.is_members_only && !before.access.is_members_only;
@@ -144,9 +144,9 @@ impl Room {
             .collect();
         for (nick, role, affiliation) in occupants {
             if is_closed && affiliation < Affiliation::Member {
-                let note = Note {
+                let note = PresenceDetails {
                     codes: vec![status::MEMBERS_ONLY],
-                    ..Note::default()
+                    ..PresenceDetails::default()
                 };
                 self.expel(&nick, &note, (step, after));
             } else if before.talk.is_moderated && !is_moderated && role == Role::Visitor {
@@ -159,8 +159,8 @@ impl Room {
         }
     }
 
-    /// §10.2.1: everybody hears of what concerns him.
-    fn tell_of_settings(&self, before: &Settings, step: &mut Step) {
+    /// Notifies the occupants of a configuration change (§10.2.1).
+    fn announce_settings(&self, before: &Settings, step: &mut Step) {
         let (was, is) = (&before.visibility, &self.settings.visibility);
         let mut codes = Vec::new();
         if was.is_logged != is.is_logged {
@@ -183,21 +183,21 @@ impl Room {
         if rest != *before {
             codes.push(status::CONFIGURATION_CHANGED);
         }
-        self.tell_codes(&codes, step);
+        self.broadcast_codes(&codes, step);
     }
 
-    /// Sends status codes to everybody.
-    pub(super) fn tell_codes(&self, codes: &[u16], step: &mut Step) {
+    /// Sends status codes to all occupants.
+    pub(super) fn broadcast_codes(&self, codes: &[u16], step: &mut Step) {
         if codes.is_empty() {
             return;
         }
         let x = Element::new("x", ns::USER);
         let x = codes.iter().fold(x, |x, code| x.with_child(code_of(*code)));
         let message = Stanza::message(MessageType::Groupchat).with_from(self.jid.to_jid());
-        step.fan(message.with_payload(x), self.occupants.everybody());
+        step.fan(message.with_payload(x), self.occupants.client_jids());
     }
 
-    /// §10.9: everybody leaves, and the room ends.
+    /// Removes all occupants and destroys the room (§10.9).
     pub fn destroy(&mut self, destroy: Option<&Element>, step: &mut Step) {
         let mut told = Element::new("destroy", ns::USER);
         if let Some(destroy) = destroy {
@@ -224,7 +224,7 @@ impl Room {
         step.destroys = true;
     }
 
-    /// Writes down how the room is configured. Those rooms have a term that everybody finds.
+    /// Stores the configuration. Public rooms get a search term, by which disco#items finds them.
     pub(super) fn write_settings(&self, step: &mut Step) {
         let is_found = self.settings.access.is_public && !self.is_locked;
         let term = is_found.then(|| Term {

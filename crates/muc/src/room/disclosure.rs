@@ -8,8 +8,8 @@ use crate::affiliation::Affiliation;
 // === impl Room ===
 
 impl Room {
-    /// Whether the user may see all that an occupant sees. Membership does not replace the password (XEP-0045 §7.2.5), but
-    /// administrators count without it.
+    /// Whether the user may see all that an occupant sees. Membership does not replace the password (XEP-0045 §7.2.5),
+    /// but administrators count without it.
     pub(super) fn is_insider(&self, user: &Jid) -> bool {
         let required = match self.settings.access.password {
             Some(_) => Affiliation::Admin,
@@ -32,7 +32,8 @@ impl Room {
         self.is_insider(user) || (self.is_open_to(user) && self.settings.visibility.is_logged)
     }
 
-    /// Whether service discovery shows the user the subject, the nicknames and the contact addresses (XEP-0045 §6.4, §6.5).
+    /// Whether service discovery shows the user the subject, the nicknames and the contact addresses (XEP-0045 §6.4,
+    /// §6.5).
     pub(super) fn discloses_details_to(&self, user: &Jid) -> bool {
         self.is_insider(user) || (self.is_open_to(user) && self.settings.access.is_public)
     }

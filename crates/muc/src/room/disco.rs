@@ -1,4 +1,4 @@
-//! XEP-0045 §6.4, §6.5 and §7.12: what a room says of itself.
+//! XEP-0045 §6.4, §6.5 and §7.12: service discovery for a room.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{Condition, Jid, StanzaError, ns as names};
@@ -8,12 +8,12 @@ use super::{Room, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
-/// Where somebody finds the nickname that he has reserved.
+/// The disco node that returns the user's reserved nickname.
 const OWN_NICK: &str = "x-roomuser-item";
-/// Where a room says what it does not pass on.
+/// The disco node for the namespaces that a room allows.
 const TRAFFIC: &str = "http://jabber.org/protocol/muc#traffic";
 
-/// What every room does.
+/// The disco features of every room.
 const FEATURES: [&str; 23] = [
     names::DISCO_INFO,
     names::DISCO_ITEMS,
@@ -45,7 +45,7 @@ impl Room {
         match query.attribute("node") {
             None | Some("") => {}
             Some(OWN_NICK) => return Ok(self.own_nick(from)),
-            // §18.1.1: nothing is left out.
+            // §18.1.1: this error means that no namespace is filtered.
             Some(TRAFFIC) => return refuse(Condition::ServiceUnavailable),
             Some(node) => return self.about_command(node, from),
         }

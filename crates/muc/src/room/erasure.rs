@@ -1,4 +1,4 @@
-//! Erasing what somebody has said in a room: everybody his own, administrators also that of others.
+//! The command that erases a user's messages from the archive. Users may erase their own, admins also those of others.
 
 use rookery_stanza::payload::command::Command;
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
@@ -8,19 +8,19 @@ use rookery_xml::Element;
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
 use super::step::{Effect, Erasure, Moderation, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Affiliation;
 
-/// The command.
+/// The command's node.
 pub(crate) const NODE: &str = "urn:rookery:muc:erase-messages";
-/// Whose messages.
-const WHOSE: &str = "jid";
-/// Clients are told of so many messages, the newest; the archive has none.
-const TOLD: usize = 100;
+/// The form field for the author of the messages.
+const AUTHOR_FIELD: &str = "jid";
+/// Clients get retractions for this many of the newest messages. The archive loses all of them.
+const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
-/// Whoever asks sees his own address in it.
+/// Builds the form, prefilled with the requester's JID.
 pub(super) fn form(from: &Jid) -> Form {
-    let whose = Field::new(WHOSE)
+    let whose = Field::new(AUTHOR_FIELD)
         .with_type(FieldType::JidSingle)
         .with_label("Whose messages are erased, for good")
         .with_value(from.bare().to_string());
@@ -29,7 +29,7 @@ pub(super) fn form(from: &Jid) -> Form {
 }
 
 impl Room {
-    /// Has the messages erased; the request is answered with `done` then.
+    /// Starts the erasure. The request is answered with `done` when it completes.
     pub(super) fn erase(
         &mut self,
         form: &Form,
@@ -37,9 +37,9 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let own = self.affiliation(from);
-        let account = form.value(WHOSE).and_then(|jid| self.account_of(jid));
+        let account = form.value(AUTHOR_FIELD).and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
             // Another error would tell outsiders which nicknames are in use.
@@ -65,12 +65,12 @@ impl Room {
         Ok(())
     }
 
-    /// These messages are not in the archive any more.
+    /// Notifies the occupants and answers the request, after these messages were erased.
     pub(crate) fn erased(&mut self, rows: &[RowId], erasure: Erasure) -> Vec<Step> {
         for row in rows {
             self.retracted(*row);
         }
-        let told = rows.iter().skip(rows.len().saturating_sub(TOLD));
+        let told = rows.iter().skip(rows.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
         let told = told.map(|row| {
             self.moderated(
                 *row,
@@ -94,9 +94,9 @@ impl Room {
     }
 }
 
-/// What the service itself asks a room for, as an operator wants it.
+/// Builds the command that the service sends to a room on behalf of an operator.
 pub(crate) fn command(account: &str) -> Element {
-    let whose = Field::new(WHOSE).with_value(account.to_owned());
+    let whose = Field::new(AUTHOR_FIELD).with_value(account.to_owned());
     let form = Form::of_kind(FormType::Submit, NODE).with_field(whose);
     Element::new(Command::NAME, rookery_stanza::ns::COMMANDS)
         .with_attribute("node", NODE)

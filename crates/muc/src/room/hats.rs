@@ -8,17 +8,17 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use super::commands::{RoomCommand, Stage, bad_payload};
-use super::presence::{Note, status};
+use super::commands::{RoomCommand, CommandStage, bad_payload};
+use super::presence::{PresenceDetails, status};
 use super::record::HatRecord;
 use super::step::Step;
 use super::{Room, refuse};
 use crate::ns;
 
-/// The most hats of a room.
-const MOST_HATS: usize = 100;
-/// The most bytes of a title, and of a URI.
-const MOST_BYTES: usize = 1000;
+/// Maximum number of hats per room.
+const MAX_HATS: usize = 100;
+/// Maximum size of a title, and of a URI.
+const MAX_FIELD_BYTES: usize = 1000;
 
 const TITLE: &str = "hats#title";
 const URI: &str = "hats#uri";
@@ -29,11 +29,11 @@ const JID: &str = "hats#jid";
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hats(BTreeMap<Box<str>, Hat>);
 
-/// A hat, and who has it.
+/// A hat and its wearers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hat {
     pub(crate) title: String,
-    /// The angle of its colour.
+    /// The hue of its colour, in degrees.
     pub(crate) hue: Option<String>,
     pub(crate) wearers: BTreeSet<BareJid>,
 }
@@ -45,7 +45,7 @@ impl Hats {
         self.0.insert(uri.into(), hat);
     }
 
-    /// What others see on an occupant.
+    /// The `<hats/>` element for an account's presence, if it has any hats.
     pub(crate) fn of(&self, account: &BareJid) -> Option<Element> {
         let own = self
             .0
@@ -65,7 +65,7 @@ impl Hats {
         (!own.is_empty()).then(|| own.into_iter().fold(hats, Element::with_child))
     }
 
-    /// It is another one when the list is (§2).
+    /// A hash that changes when the list of hats does (§2).
     pub(crate) fn hash(&self) -> Option<String> {
         let mut hash = Sha1::new();
         for (uri, Hat { title, hue, .. }) in &self.0 {
@@ -121,33 +121,33 @@ impl Hats {
 // === impl Room ===
 
 impl Room {
-    /// Executes a command about hats. What others hear goes into `after`.
+    /// Executes a hat command. Notifications to the occupants go into `after`.
     pub(super) fn manage_hats(
         &mut self,
         command: RoomCommand,
         form: Option<&Form>,
         (step, after): (&mut Step, &mut Step),
-    ) -> Result<Stage, Box<StanzaError>> {
+    ) -> Result<CommandStage, Box<StanzaError>> {
         let form = match (command, form) {
-            (RoomCommand::ListHats, _) => return Ok(Stage::Done(Some(self.hats.table()))),
+            (RoomCommand::ListHats, _) => return Ok(CommandStage::Done(Some(self.hats.table()))),
             (RoomCommand::ListAssignedHats, _) => {
-                return Ok(Stage::Done(Some(self.hats.assigned())));
+                return Ok(CommandStage::Done(Some(self.hats.assigned())));
             }
-            (_, None) => return Ok(Stage::Ask(self.hats_form(command))),
+            (_, None) => return Ok(CommandStage::Ask(self.hats_form(command))),
             (_, Some(form)) => form,
         };
         let uri = form.value(URI).map(str::trim).unwrap_or_default();
         let known = self.hats.0.get(uri).cloned();
         if command == RoomCommand::CreateHat {
             let hat = new_hat(uri, form, known.unwrap_or_default())?;
-            if self.hats.0.len() >= MOST_HATS && !self.hats.0.contains_key(uri) {
+            if self.hats.0.len() >= MAX_HATS && !self.hats.0.contains_key(uri) {
                 return refuse(Condition::ResourceConstraint);
             }
             let wearers = hat.wearers.clone();
             self.write_hat(uri, hat, step);
-            self.tell_codes(&[status::CONFIGURATION_CHANGED], after);
+            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
             self.show_hats(&wearers, after);
-            return Ok(Stage::Done(None));
+            return Ok(CommandStage::Done(None));
         }
         let Some(mut hat) = known else {
             return refuse(Condition::ItemNotFound);
@@ -155,9 +155,9 @@ impl Room {
         if command == RoomCommand::DestroyHat {
             self.hats.0.remove(uri);
             step.remove(HatRecord::KIND, uri);
-            self.tell_codes(&[status::CONFIGURATION_CHANGED], after);
+            self.broadcast_codes(&[status::CONFIGURATION_CHANGED], after);
             self.show_hats(&hat.wearers, after);
-            return Ok(Stage::Done(None));
+            return Ok(CommandStage::Done(None));
         }
         let Some(account) = form.value(JID).and_then(|jid| self.account_of(jid)) else {
             return bad_payload();
@@ -174,7 +174,7 @@ impl Room {
             self.write_hat(uri, hat, step);
             self.show_hats(&BTreeSet::from([account]), after);
         }
-        Ok(Stage::Done(None))
+        Ok(CommandStage::Done(None))
     }
 
     fn hats_form(&self, command: RoomCommand) -> Form {
@@ -203,7 +203,7 @@ impl Room {
         }
     }
 
-    /// The account that an address means: an occupant has one in the room.
+    /// Resolves a real JID or an occupant JID to an account.
     pub(super) fn account_of(&self, jid: &str) -> Option<BareJid> {
         let jid = Jid::parse(jid.trim()).ok()?;
         match jid.resource().filter(|_| jid.bare() == self.jid) {
@@ -227,12 +227,12 @@ impl Room {
         self.hats.put(uri, hat);
     }
 
-    /// Everybody sees the hats of these people as they are now.
+    /// Broadcasts the presence of these accounts with their current hats.
     fn show_hats(&self, accounts: &BTreeSet<BareJid>, after: &mut Step) {
         let there = self.occupants.iter();
         for occupant in there.filter(|it| accounts.contains(&it.account)) {
             if let Some(client) = occupant.shown() {
-                self.announce(occupant, client, &Note::default(), after);
+                self.announce(occupant, client, &PresenceDetails::default(), after);
             }
         }
     }
@@ -247,7 +247,7 @@ fn new_hat(uri: &str, form: &Form, known: Hat) -> Result<Hat, Box<StanzaError>> 
             .is_ok_and(|hue: f32| (0.0..=360.0).contains(&hue))
     };
     let is_uri = uri.contains(':') && !uri.contains(|c: char| c.is_whitespace() || c.is_control());
-    let fits = !title.is_empty() && title.len() <= MOST_BYTES && uri.len() <= MOST_BYTES;
+    let fits = !title.is_empty() && title.len() <= MAX_FIELD_BYTES && uri.len() <= MAX_FIELD_BYTES;
     if !is_uri || !fits || !hue.is_none_or(is_angle) {
         return bad_payload();
     }

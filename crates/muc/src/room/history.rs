@@ -1,4 +1,4 @@
-//! XEP-0045 §7.2.13 and §7.2.14: earlier messages for somebody who enters.
+//! XEP-0045 §7.2.13 and §7.2.14: the discussion history sent on joining.
 
 use std::collections::VecDeque;
 
@@ -13,22 +13,22 @@ use crate::{MAX_ANSWER_BYTES, ns};
 /// The last messages of a room, as they were sent.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    messages: VecDeque<Past>,
+    messages: VecDeque<HistoryMessage>,
 }
 
 /// A message, and when the room received it, in unix milliseconds.
 #[derive(Clone, Debug)]
-pub(crate) struct Past {
+pub(crate) struct HistoryMessage {
     pub(crate) stanza: Stanza,
     pub(crate) received: u64,
 }
 
-/// How much history somebody wants (§7.2.14).
+/// The history limits that a joining user requests (§7.2.14).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
-    /// Characters of the whole stanzas.
+pub struct HistoryLimits {
+    /// Maximum total characters, counting whole stanzas.
     pub characters: Option<usize>,
-    /// Messages.
+    /// Maximum number of messages.
     pub stanzas: Option<usize>,
     /// Only those received at this time or later, in unix milliseconds.
     pub since: Option<u64>,
@@ -37,21 +37,21 @@ pub struct Wanted {
 // === impl History ===
 
 impl History {
-    /// Adds a message at the end, and keeps as many as `most`.
+    /// Appends a message, and keeps at most `most`.
     pub(crate) fn push(&mut self, stanza: Stanza, received: u64, most: usize) {
-        self.messages.push_back(Past { stanza, received });
+        self.messages.push_back(HistoryMessage { stanza, received });
         while self.messages.len() > most {
             self.messages.pop_front();
         }
     }
 
-    /// A message that was taken back is not shown any more.
+    /// Removes the matching messages, after a retraction.
     pub(crate) fn forget(&mut self, is_it: impl Fn(&Stanza) -> bool) {
         self.messages.retain(|past| !is_it(&past.stanza));
     }
 
-    /// The newest messages that meet all that is wanted, oldest first, each with the time when the room received it.
-    pub(crate) fn select(&self, room: &BareJid, wanted: Wanted, most: usize) -> Vec<Stanza> {
+    /// The newest messages within the limits, oldest first, each with a `<delay/>` for the time of receipt.
+    pub(crate) fn select(&self, room: &BareJid, wanted: HistoryLimits, most: usize) -> Vec<Stanza> {
         let stanzas = wanted.stanzas.unwrap_or(most).min(most);
         let mut left = wanted.characters.unwrap_or(usize::MAX);
         let (mut chosen, mut bytes) = (Vec::new(), 0);
@@ -84,17 +84,17 @@ impl History {
 // === impl Room ===
 
 impl Room {
-    /// When the last client entered that is there, in unix milliseconds.
+    /// The latest join time of the present clients, in unix milliseconds.
     pub(crate) fn last_entered(&self) -> u64 {
         let entered = self.occupants.clients().map(|(_, client)| client.since);
         entered.max().unwrap_or_default()
     }
 
-    /// What was said last may not have come to everybody when the former home fell: everybody gets it who was there. Sessions
-    /// leave out what they have had.
-    pub(crate) fn repeat(&self, last: Vec<Past>) -> Step {
+    /// Resends messages that a crashed home may not have delivered, to the clients that were present at the time.
+    /// Sessions drop the duplicates.
+    pub(crate) fn repeat(&self, last: Vec<HistoryMessage>) -> Step {
         let mut step = Step::default();
-        for Past { stanza, received } in last {
+        for HistoryMessage { stanza, received } in last {
             let clients = self.occupants.clients();
             let there = clients.filter(|(_, client)| client.since < received);
             step.fan(
@@ -115,10 +115,10 @@ impl Room {
     }
 }
 
-// === impl Wanted ===
+// === impl HistoryLimits ===
 
-impl Wanted {
-    /// What the `<x/>` of somebody who enters says. What cannot be read says nothing.
+impl HistoryLimits {
+    /// Reads the limits from the `<x/>` of a join. Malformed attributes are ignored.
     pub(crate) fn of(x: &Element, now: u64) -> Self {
         let Some(history) = x.child("history", ns::MUC) else {
             return Self::default();

@@ -1,21 +1,21 @@
-//! XEP-0045 §7.8.2: invitations by way of the room, and what comes of them.
+//! XEP-0045 §7.8.2: mediated invitations and declines.
 
 use rookery_stanza::{Condition, Jid, MessageType, Stanza};
 use rookery_xml::Element;
 
-use super::affiliations::Affiliated;
+use super::affiliations::AffiliationEntry;
 use super::presence::user;
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// The most people that one message invites.
-const MOST: usize = 50;
+/// Maximum number of invitations in one message.
+const MAX_INVITATIONS: usize = 50;
 
 impl Room {
-    /// A message to the room itself that is not for everybody.
-    pub(super) fn said_to_room(&mut self, stanza: &Stanza, from: &Jid, step: &mut Step) -> Refused {
+    /// Handles a non-groupchat message to the room: an invitation, a decline or a form.
+    pub(super) fn handle_room_message(&mut self, stanza: &Stanza, from: &Jid, step: &mut Step) -> StanzaResult {
         if let Ok(Some(x)) = stanza.child("x", ns::USER) {
             let invitations: Vec<&Element> = x
                 .children()
@@ -28,7 +28,7 @@ impl Room {
                 return self.decline(stanza, from, decline, step);
             }
         }
-        if self.form_came(stanza, from, step)? {
+        if self.handle_form(stanza, from, step)? {
             return Ok(());
         }
         // §17.1, rule 1
@@ -41,11 +41,11 @@ impl Room {
         from: &Jid,
         invitations: &[&Element],
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let inviter = self.occupant(from)?.clone();
         let affiliation = self.affiliations.of(&inviter.account);
         let access = &self.settings.access;
-        // §9.5: who is invited into a room for members becomes one.
+        // §9.5: an invitation to a members-only room grants membership.
         let may_add = affiliation >= Affiliation::Admin
             || (access.members_invite && affiliation >= Affiliation::Member);
         if (access.is_members_only && !may_add) || inviter.role < Role::Participant {
@@ -55,7 +55,7 @@ impl Room {
             .iter()
             .map(|it| it.attribute("to").map(Jid::parse));
         let to: Option<Result<Vec<Jid>, _>> = to.collect();
-        let Some(Ok(to)) = to.filter(|_| invitations.len() <= MOST) else {
+        let Some(Ok(to)) = to.filter(|_| invitations.len() <= MAX_INVITATIONS) else {
             return refuse(Condition::JidMalformed);
         };
         let is_members_only = access.is_members_only;
@@ -65,7 +65,7 @@ impl Room {
                 return refuse(Condition::Forbidden);
             }
             if is_members_only && self.affiliations.of(&account) == Affiliation::None {
-                let member = Affiliated {
+                let member = AffiliationEntry {
                     affiliation: Affiliation::Member,
                     ..self.affiliations.get(&account)
                 };
@@ -94,8 +94,8 @@ impl Room {
             .with_payload(x)
     }
 
-    /// Whoever was invited does not come; whoever invited him hears of it.
-    fn decline(&self, stanza: &Stanza, from: &Jid, decline: &Element, step: &mut Step) -> Refused {
+    /// Forwards a decline to the inviter.
+    fn decline(&self, stanza: &Stanza, from: &Jid, decline: &Element, step: &mut Step) -> StanzaResult {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);
         };
@@ -106,7 +106,7 @@ impl Room {
         let message = Stanza::message(MessageType::Normal).with_from(self.jid.to_jid());
         let mut message = message.with_payload(user(decline));
         message.id.clone_from(&stanza.id);
-        // Only who is there can have invited anybody.
+        // Only an occupant can have sent an invitation.
         let account = inviter.bare();
         let inviter = if account == self.jid {
             self.occupants.named(inviter.resource().unwrap_or_default())

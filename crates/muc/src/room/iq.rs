@@ -1,27 +1,27 @@
-//! Requests to a room and by way of it (XEP-0045 §17.4), and whether somebody is still there (XEP-0410).
+//! IQs to a room and between its occupants (XEP-0045 §17.4), including self-ping (XEP-0410).
 
 use rookery_stanza::payload::archive::{Metadata, Query};
 use rookery_stanza::payload::command::Command;
 use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns as names};
 
 use super::step::{Effect, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
 impl Room {
-    pub(super) fn iq_came(
+    pub(super) fn handle_iq(
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         if to.is_full() {
             return self.iq_to_occupant(stanza, (from, to), step);
         }
         let Kind::Iq(kind @ (IqType::Get | IqType::Set)) = stanza.kind else {
-            return Ok(()); // An answer to nothing.
+            return Ok(()); // The room sends no requests, so this is unsolicited.
         };
         let bad = || StanzaError::from(Condition::BadRequest);
         let [name] = stanza.names() else {
@@ -62,7 +62,7 @@ impl Room {
     }
 
     /// Passes on a query of the archive (XEP-0313 §5.1.2).
-    fn ask_archive(&self, stanza: &Stanza, from: &Jid, step: &mut Step) -> Refused {
+    fn ask_archive(&self, stanza: &Stanza, from: &Jid, step: &mut Step) -> StanzaResult {
         if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
         }
@@ -73,13 +73,13 @@ impl Room {
         Ok(())
     }
 
-    /// §17.4, rule 3: a request to an occupant goes to one of his clients, and neither learns who the other is.
+    /// Forwards an IQ to one client of an occupant, without revealing either side's real JID (§17.4, rule 3).
     fn iq_to_occupant(
         &self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let is_request = stanza.kind.is_request();
         let nick = to.resource().unwrap_or_default();
         let Some(asker) = self.occupants.of(from) else {
@@ -113,7 +113,7 @@ impl Room {
         let Some(client) = asked.shown() else {
             return refuse(Condition::ItemNotFound);
         };
-        // What an account says of itself, whichever client it has.
+        // vCard and PEP requests go to the account rather than to a client.
         let of_account = stanza
             .names()
             .iter()
@@ -123,7 +123,7 @@ impl Room {
         } else {
             client.jid.clone()
         };
-        // By the first half of the id the answer finds the client that has asked; whoever is asked learns no address from it.
+        // The id prefix routes the response to the requesting client, without revealing its JID.
         let id = stanza.id.as_deref().unwrap_or_default();
         let passed = stanza
             .clone()
@@ -132,7 +132,7 @@ impl Room {
         Ok(())
     }
 
-    /// An account has answered itself, and not one of its clients.
+    /// Forwards a response that came from an occupant's bare JID.
     fn answer_of_account(&self, stanza: &Stanza, (from, to): (&Jid, &Jid), step: &mut Step) {
         if let Some(occupant) = self.occupants.of_account(&from.bare()).next()
             && from.is_bare()
@@ -141,7 +141,7 @@ impl Room {
         }
     }
 
-    /// Passes an answer to that client of an occupant which has asked.
+    /// Forwards a response to the client that sent the request.
     fn pass_answer(&self, stanza: &Stanza, from: &Jid, to: &Jid, step: &mut Step) {
         let Some((marked, id)) = stanza.id.as_deref().and_then(|id| id.split_once('-')) else {
             return;

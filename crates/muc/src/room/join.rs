@@ -1,36 +1,36 @@
-//! XEP-0045 §7.2: entering a room.
+//! XEP-0045 §7.2: joining a room.
 
 use rookery_stanza::{Condition, ErrorType, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
-use super::affiliations::Affiliated;
-use super::history::Wanted;
+use super::affiliations::AffiliationEntry;
+use super::history::HistoryLimits;
 use super::occupants::{Client, Occupant};
-use super::presence::{self, Note, status};
+use super::presence::{self, PresenceDetails, status};
 use super::record::{OccupantRecord, OccupiedRecord};
 use super::step::{Effect, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
 /// How many joins the next home announces again at most.
 const MAX_REPEATED_JOINS: usize = 100;
 
-/// How many more than may enter administrators can be (§7.2.9).
-const MORE_ADMINS: usize = 100;
+/// How many admins may join beyond the occupant limit (§7.2.9).
+const EXTRA_ADMIN_SLOTS: usize = 100;
 
 impl Room {
-    /// Somebody says that he is available: he enters, changes his nickname, or says more about himself.
+    /// Handles available presence: a join, a nickname change or a presence update.
     pub(super) fn available(
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         (session, now): (u64, u64),
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let x = stanza.child("x", ns::MUC).ok().flatten();
         let nick = to.resource().unwrap_or_default();
-        // §17.1: nobody has a name that cannot be seen.
+        // §17.1: a nickname must have a visible character.
         if !nick.chars().any(is_visible) {
             return refuse(Condition::JidMalformed);
         }
@@ -41,7 +41,7 @@ impl Room {
             } else {
                 self.change_nick(stanza, (from, to, session), x.is_some(), step)?;
             }
-            // §7.2.2: its client has lost what it knew.
+            // §7.2.2: the client has lost its state and needs the full join sequence.
             if let Some(x) = x {
                 self.welcome(from, &x, &[], now, step);
             }
@@ -60,7 +60,7 @@ impl Room {
         Ok(())
     }
 
-    /// Somebody is in the room from now on; whether he has created it.
+    /// Adds the client to the room. Returns whether this join created the room.
     fn enter(
         &mut self,
         stanza: &Stanza,
@@ -72,9 +72,9 @@ impl Room {
         let is_new = std::mem::take(&mut self.is_new);
         let account = from.bare();
         if is_new {
-            let owner = Affiliated {
+            let owner = AffiliationEntry {
                 affiliation: Affiliation::Owner,
-                ..Affiliated::default()
+                ..AffiliationEntry::default()
             };
             self.write_affiliation(&account, owner, step);
             self.write_settings(step);
@@ -89,7 +89,7 @@ impl Room {
                 clients: Vec::new(),
             },
         };
-        // Whoever says once more that he enters has been there all the while.
+        // A repeated join from the same session keeps the original join time.
         let there = occupant.clients.iter().find(|it| it.jid == *from);
         let there = there.filter(|it| it.session == session);
         let client = Client {
@@ -111,13 +111,13 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.shown()
         {
-            self.announce_to_others(occupant, client, &Note::default(), step);
+            self.announce_to_others(occupant, client, &PresenceDetails::default(), step);
         }
         is_new
     }
 
-    /// Whether somebody may enter by this name.
-    fn admit(&self, from: &Jid, nick: &str, x: &Element) -> Refused {
+    /// Checks whether the user may join with this nickname.
+    fn admit(&self, from: &Jid, nick: &str, x: &Element) -> StanzaResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
         if affiliation == Affiliation::Outcast {
@@ -140,7 +140,7 @@ impl Room {
         let most = self.rules.config.get().most_occupants;
         let most = access.most_occupants.map_or(most, |it| it.min(most));
         let more = if affiliation >= Affiliation::Admin {
-            MORE_ADMINS
+            EXTRA_ADMIN_SLOTS
         } else {
             0
         };
@@ -151,7 +151,7 @@ impl Room {
         Ok(())
     }
 
-    /// The role that somebody has who enters: what a moderator gave him before counts in a moderated room (§5.1).
+    /// The role on joining. In a moderated room, a role granted earlier by a moderator applies again (§5.1).
     fn role_on_entering(&self, account: &rookery_stanza::BareJid) -> Role {
         let is_moderated = self.settings.talk.is_moderated;
         let usual = self.affiliations.of(account).initial_role(is_moderated);
@@ -161,23 +161,23 @@ impl Room {
             .unwrap_or(usual)
     }
 
-    /// §7.1: whoever enters gets the presence of the others, his own, earlier messages, and the subject, in this order.
+    /// Sends the join sequence in order: the others' presence, self-presence, history and subject (§7.1).
     fn welcome(&self, to: &Jid, x: &Element, codes: &[u16], now: u64, step: &mut Step) {
         self.introduce(to, codes, step);
         step.then
-            .push(Effect::History(to.clone(), Wanted::of(x, now)));
+            .push(Effect::History(to.clone(), HistoryLimits::of(x, now)));
         step.send(self.subject_message().with_to(to.clone()));
     }
 
-    /// Announces the joins after this room time again: the former home may have told nobody of them.
-    pub(crate) fn repeat_entering(&self, after: u64) -> Step {
+    /// Announces again the joins after this room time, which the former home may not have announced.
+    pub(crate) fn replay_joins(&self, after: u64) -> Step {
         let mut step = Step::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();
         recent.retain(|(_, client)| client.since > after);
         recent.sort_by_key(|(_, client)| client.since);
         let first = recent.len().saturating_sub(MAX_REPEATED_JOINS);
         for (occupant, client) in recent.into_iter().skip(first) {
-            self.announce_to_others(occupant, client, &Note::default(), &mut step);
+            self.announce_to_others(occupant, client, &PresenceDetails::default(), &mut step);
             self.introduce(&client.jid, &[], &mut step);
             step.send(self.subject_message().with_to(client.jid.clone()));
         }
@@ -194,7 +194,7 @@ impl Room {
                 && other.address != own.address
                 && self.is_announced(other.role)
             {
-                let note = Note::default();
+                let note = PresenceDetails::default();
                 let seen = (sees_jids, false);
                 let presence = self.presence(other, (client, other.role), &note, seen);
                 step.send(presence.with_to(to.clone()));
@@ -208,9 +208,9 @@ impl Room {
         let shown = shown
             .into_iter()
             .filter_map(|(is, code)| is.then_some(code));
-        let note = Note {
+        let note = PresenceDetails {
             own_codes: shown.chain(codes.iter().copied()).collect(),
-            ..Note::default()
+            ..PresenceDetails::default()
         };
         if let Some(client) = own.clients.iter().find(|it| it.jid == *to) {
             let presence = self.presence(own, (client, own.role), &note, (true, true));
@@ -218,7 +218,7 @@ impl Room {
         }
     }
 
-    /// §7.7: an occupant says something else of his presence.
+    /// Handles an occupant's presence update (§7.7).
     fn change_presence(
         &mut self,
         occupant: &Occupant,
@@ -242,12 +242,12 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.shown()
         {
-            self.announce(occupant, client, &Note::default(), step);
+            self.announce(occupant, client, &PresenceDetails::default(), step);
         }
     }
 }
 
-/// Writes down that a client is in the room.
+/// Stores the record of a client in the room.
 pub(super) fn write_occupant(occupant: &Occupant, client: &Client, step: &mut Step) {
     let record = OccupantRecord::of(occupant, client);
     step.put(OccupantRecord::KIND, client.jid.as_str(), &record);

@@ -1,31 +1,31 @@
-//! XEP-0045 §7.14, §18.1.2 and §11: leaving a room, and those who vanish.
+//! XEP-0045 §7.14, §18.1.2 and §11: leaving a room, and removing unreachable occupants.
 
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::Room;
 use super::occupants::Client;
-use super::presence::{self, Note, status};
+use super::presence::{self, PresenceDetails, status};
 use super::record::{OccupantRecord, OccupiedRecord};
 use super::step::Step;
 use crate::affiliation::Affiliation;
 
 impl Room {
-    /// A client leaves, or its server says that it is gone.
+    /// Handles unavailable presence from a client, or from its server on its behalf.
     pub(super) fn leaves(&mut self, from: &Jid, goodbye: Stanza, step: &mut Step) {
         self.gone(
             from,
             presence::cleaned(goodbye, &self.jid),
-            &Note::default(),
+            &PresenceDetails::default(),
             step,
         );
     }
 
-    /// An error came from a client: if that means that it cannot be reached, it is not in the room any more.
-    pub(super) fn vanished(&mut self, from: &Jid, stanza: &Stanza, step: &mut Step) {
+    /// Handles an error from a client, and removes the client if the error means that it is unreachable.
+    pub(super) fn handle_client_error(&mut self, from: &Jid, stanza: &Stanza, step: &mut Step) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
-            // A block list answers a private message with the same error (XEP-0191 §3.3). A client that is really gone also
-            // bounces a message from the room itself.
+            // A block list answers a private message with the same error (XEP-0191 §3.3). A client that is really gone
+            // also bounces a message from the room itself.
             Some(Condition::ServiceUnavailable)
                 if self.may_answer_private_message(from, stanza) =>
             {
@@ -44,16 +44,16 @@ impl Room {
             && clients.any(|it| it.jid == *from && it.has_private_messages)
     }
 
-    /// A client is gone without having said so.
+    /// Removes a client that has disappeared without sending unavailable presence.
     pub fn lost(&mut self, client: &Jid, step: &mut Step) {
-        let note = Note {
+        let note = PresenceDetails {
             codes: vec![status::TECHNICAL],
-            ..Note::default()
+            ..PresenceDetails::default()
         };
         self.gone(client, presence::unavailable(), &note, step);
     }
 
-    fn gone(&mut self, from: &Jid, goodbye: Stanza, note: &Note, step: &mut Step) {
+    fn gone(&mut self, from: &Jid, goodbye: Stanza, note: &PresenceDetails, step: &mut Step) {
         let Some((left, client)) = self.occupants.remove(from) else {
             return; // §17.2, rule 5
         };
@@ -69,20 +69,20 @@ impl Room {
             self.announce_leaving(&occupant, &goodbye, note, (step, &mut rest));
             step.then.append(&mut rest.then);
         } else {
-            // His other clients stay, under the same name.
+            // The occupant's other clients stay under the same nickname.
             let role = crate::affiliation::Role::None;
             let own = self.presence(&left, (&last, role), note, (true, true));
             step.send(own.with_to(from.clone()));
             if let Some(shown) = left.shown()
                 && !presence::is_same(&shown.presence, &client.presence)
             {
-                self.announce(&left, shown, &Note::default(), step);
+                self.announce(&left, shown, &PresenceDetails::default(), step);
             }
         }
         self.end_if_empty(from, step);
     }
 
-    /// §7.14: a room that is not persistent ends with the last who leaves; §10.1.3: so does one that nobody has configured.
+    /// Destroys an empty room if it is temporary (§7.14), or if its owner left without configuring it (§10.1.3).
     pub(super) fn end_if_empty(&self, from: &Jid, step: &mut Step) {
         if !self.occupants.is_empty() {
             return;
@@ -95,9 +95,10 @@ impl Room {
     }
 }
 
-/// Whether an error says that a client cannot be reached (§18.1.2), or that its server could not take what the room has said: whoever
-/// misses something has to know it, and enters again. A groupchat message for a client that is not there is answered with
-/// `service-unavailable` (RFC 6121 §8.5.3.2.1).
+/// Whether an error means that a client is unreachable (§18.1.2), or that its server could not accept a stanza.
+///
+/// A client that has missed a stanza is removed so that it notices and rejoins. A groupchat message to an offline
+/// client bounces with `service-unavailable` (RFC 6121 §8.5.3.2.1).
 pub(super) fn is_unreachable(condition: Condition) -> bool {
     matches!(
         condition,

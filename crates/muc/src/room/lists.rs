@@ -1,41 +1,41 @@
-//! XEP-0045 §9.1 to §9.5, §10.3 to §10.8: affiliations, given and taken by address.
+//! XEP-0045 §9.1 to §9.5, §10.3 to §10.8: reading and changing affiliations by JID.
 
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_storage::removal;
 use rookery_xml::Element;
 
-use super::affiliations::Affiliated;
+use super::affiliations::AffiliationEntry;
 use super::join::write_occupant;
 use super::occupants::Occupant;
-use super::presence::{Note, status};
+use super::presence::{PresenceDetails, status};
 use super::record::AffiliationRecord;
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// The most items of one request.
-const MOST_ITEMS: usize = 500;
+/// Maximum number of items in one request.
+const MAX_ITEMS: usize = 500;
 
-/// Who wants something for somebody, and why.
+/// The actor and reason of a role or affiliation change.
 #[derive(Clone, Debug)]
-pub(super) struct Decision {
-    /// The nickname of who wants it.
+pub(super) struct ChangeOrigin {
+    /// The actor's nickname.
     actor: Option<String>,
     pub(super) reason: Option<String>,
-    /// It is somebody else: whoever is not there is told.
+    /// The actor is not the affected user, who is therefore notified even when absent.
     is_by_others: bool,
 }
 
-/// What an `<item/>` of a request asks for.
+/// The change that one `<item/>` requests.
 #[derive(Clone, Debug)]
-enum Change {
+enum ItemChange {
     Role(String, Role),
     Affiliation(BareJid, Affiliation, Option<String>),
 }
 
 impl Room {
-    /// A request in the namespace `muc#admin`: which people are on a list.
+    /// Handles a `muc#admin` get: lists the users with a role or affiliation.
     pub(super) fn list(&self, query: &Element, from: &Jid) -> Result<Element, Box<StanzaError>> {
         let Some(item) = query.child("item", ns::ADMIN) else {
             return refuse(Condition::BadRequest);
@@ -70,7 +70,7 @@ impl Room {
         Ok(items.fold(query, Element::with_child))
     }
 
-    /// Who may see a list (§9.5, §10.5, §10.8).
+    /// Whether the user may see the list for this affiliation (§9.5, §10.5, §10.8).
     fn may_see(&self, affiliation: Affiliation, from: &Jid) -> bool {
         let own = self.affiliation(from);
         let visibility = &self.settings.visibility;
@@ -84,28 +84,28 @@ impl Room {
         }
     }
 
-    /// A request in the namespace `muc#admin`: changes, all or none.
+    /// Handles a `muc#admin` set: applies all of its changes or none.
     pub(super) fn change_lists(
         &mut self,
         query: &Element,
         request: &Stanza,
         from: &Jid,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let actor = self.occupants.of(from).map(|it| it.nick().to_owned());
         let items = query.children().filter(|it| it.is("item", ns::ADMIN));
         let changes = items.map(|item| {
-            let decision = Decision::of(item, actor.clone());
-            Ok::<_, Box<StanzaError>>((Change::parse(item, self)?, decision))
+            let decision = ChangeOrigin::of(item, actor.clone());
+            Ok::<_, Box<StanzaError>>((ItemChange::parse(item, self)?, decision))
         });
         let changes = changes.collect::<Result<Vec<_>, _>>()?;
-        if changes.is_empty() || changes.len() > MOST_ITEMS {
+        if changes.is_empty() || changes.len() > MAX_ITEMS {
             return refuse(Condition::BadRequest);
         }
         for (change, _) in &changes {
             match change {
-                Change::Role(nick, role) => self.may_give_role(from, nick, *role)?,
-                Change::Affiliation(account, affiliation, nick) => {
+                ItemChange::Role(nick, role) => self.may_give_role(from, nick, *role)?,
+                ItemChange::Affiliation(account, affiliation, nick) => {
                     self.may_affiliate(&from.bare(), account, *affiliation)?;
                     if let Some(nick) = nick.as_deref().filter(|it| !it.is_empty()) {
                         self.claim(account, nick)?;
@@ -116,10 +116,10 @@ impl Room {
         let mut after = Step::default();
         for (change, decision) in &changes {
             match change {
-                Change::Role(nick, role) => {
+                ItemChange::Role(nick, role) => {
                     self.decide_role((nick, *role), decision, (step, &mut after));
                 }
-                Change::Affiliation(account, affiliation, nick) => {
+                ItemChange::Affiliation(account, affiliation, nick) => {
                     let mut entry = self.affiliations.get(account);
                     if let Some(nick) = nick {
                         entry.nick = Some(nick.clone()).filter(|it| !it.is_empty());
@@ -135,13 +135,13 @@ impl Room {
         Ok(())
     }
 
-    /// Whether somebody may give an account an affiliation.
+    /// Checks whether `from` may give `account` this affiliation.
     pub(super) fn may_affiliate(
         &self,
         from: &BareJid,
         account: &BareJid,
         affiliation: Affiliation,
-    ) -> Refused {
+    ) -> StanzaResult {
         let (own, other) = (
             self.affiliation(from.as_jid()),
             self.affiliations.of(account),
@@ -172,12 +172,12 @@ impl Room {
         Ok(())
     }
 
-    /// Gives an account an affiliation, with what follows for it in the room.
+    /// Sets an account's affiliation, and applies the consequences to its occupants.
     pub(super) fn affiliate(
         &mut self,
         account: &BareJid,
-        mut entry: Affiliated,
-        decision: &Decision,
+        mut entry: AffiliationEntry,
+        decision: &ChangeOrigin,
         (step, after): (&mut Step, &mut Step),
     ) {
         let before = self.affiliations.of(account);
@@ -208,12 +208,12 @@ impl Room {
         }
     }
 
-    /// The affiliation of an occupant has changed.
+    /// Updates or removes an occupant whose affiliation has changed.
     fn follow(
         &mut self,
         nick: &str,
         before: Affiliation,
-        decision: &Decision,
+        decision: &ChangeOrigin,
         (step, after): (&mut Step, &mut Step),
     ) {
         let Some(occupant) = self.occupants.named(nick) else {
@@ -226,7 +226,7 @@ impl Room {
             _ => None,
         };
         if let Some(code) = code {
-            let note = Note {
+            let note = PresenceDetails {
                 codes: vec![code],
                 ..decision.note()
             };
@@ -249,9 +249,9 @@ impl Room {
             for client in &occupant.clients {
                 write_occupant(occupant, client, &mut rest);
             }
-            let note = Note {
+            let note = PresenceDetails {
                 reason: decision.reason.clone(),
-                ..Note::default()
+                ..PresenceDetails::default()
             };
             if let Some(client) = occupant.shown() {
                 self.announce(occupant, client, &note, &mut rest);
@@ -264,11 +264,11 @@ impl Room {
     pub(super) fn write_affiliation(
         &mut self,
         account: &BareJid,
-        entry: Affiliated,
+        entry: AffiliationEntry,
         step: &mut Step,
     ) {
         let kind = AffiliationRecord::KIND;
-        if entry == Affiliated::default() {
+        if entry == AffiliationEntry::default() {
             step.remove(kind, account.as_str());
         } else {
             let found_by = vec![removal::about(account)];
@@ -283,9 +283,9 @@ impl Room {
     }
 }
 
-// === impl Change ===
+// === impl ItemChange ===
 
-impl Change {
+impl ItemChange {
     fn parse(item: &Element, room: &Room) -> Result<Self, Box<StanzaError>> {
         let nick = item.attribute("nick").map(str::to_owned);
         Ok(
@@ -294,7 +294,7 @@ impl Change {
                     let (Some(role), Some(nick)) = (Role::from_name(role), nick) else {
                         return refuse(Condition::BadRequest);
                     };
-                    Change::Role(nick, role)
+                    ItemChange::Role(nick, role)
                 }
                 (None, Some(affiliation)) => {
                     let Some(affiliation) = Affiliation::from_name(affiliation) else {
@@ -312,7 +312,7 @@ impl Change {
                         },
                     };
                     let nick = nick.filter(|_| item.attribute("jid").is_some());
-                    Change::Affiliation(account, affiliation, nick)
+                    ItemChange::Affiliation(account, affiliation, nick)
                 }
                 // §17.4, rule 4
                 _ => return refuse(Condition::BadRequest),
@@ -321,10 +321,10 @@ impl Change {
     }
 }
 
-// === impl Decision ===
+// === impl ChangeOrigin ===
 
-impl Decision {
-    /// One that nobody is named for.
+impl ChangeOrigin {
+    /// A change without a named actor.
     pub(super) fn of_room(is_by_others: bool) -> Self {
         Self {
             actor: None,
@@ -333,7 +333,7 @@ impl Decision {
         }
     }
 
-    /// What an `<item/>` of somebody else says of it.
+    /// Reads the reason from an `<item/>` sent by another user.
     fn of(item: &Element, actor: Option<String>) -> Self {
         let reason = item.child("reason", ns::ADMIN);
         Self {
@@ -343,12 +343,12 @@ impl Decision {
         }
     }
 
-    /// What others are told of it.
-    pub(super) fn note(&self) -> Note {
-        Note {
+    /// The actor and reason, for the resulting presence.
+    pub(super) fn note(&self) -> PresenceDetails {
+        PresenceDetails {
             actor: self.actor.clone(),
             reason: self.reason.clone(),
-            ..Note::default()
+            ..PresenceDetails::default()
         }
     }
 }

@@ -1,4 +1,4 @@
-//! XEP-0452: members who are away hear of messages that mention them, and those who wish it of all. So a room reaches phones.
+//! XEP-0452: notifies absent members of mentions, or on request of all messages. This lets a room trigger mobile push.
 
 use std::collections::BTreeSet;
 
@@ -14,18 +14,18 @@ use super::step::{Effect, Step};
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 /// XEP-0372.
 const REFERENCE: &str = "urn:xmpp:reference:0";
-/// The most members that one message mentions.
-const MOST: usize = 50;
+/// Maximum number of mentions per message.
+const MAX_MENTIONS: usize = 50;
 
 impl Room {
-    /// Has a message go to those members who are away, and are to hear of it.
-    pub(super) fn tell_absent(&self, message: &Stanza, sender: &Occupant, step: &mut Step) {
+    /// Forwards a message to the absent members who should be notified of it.
+    pub(super) fn notify_absent_members(&self, message: &Stanza, sender: &Occupant, step: &mut Step) {
         if !self.settings.talk.forwards_mentions || !message.has("body", names::CLIENT) {
             return;
         }
         let mut members: BTreeSet<BareJid> =
-            self.mentioned(message).into_iter().take(MOST).collect();
-        members.extend(self.affiliations.hearing_all().cloned());
+            self.mentioned(message).into_iter().take(MAX_MENTIONS).collect();
+        members.extend(self.affiliations.notified_of_all().cloned());
         let is_away = |account: &&BareJid| {
             **account != sender.account
                 && self.is_insider(account.as_jid())
@@ -41,7 +41,7 @@ impl Room {
         }
     }
 
-    /// The members whom a message names: by a reference, or by their reserved nicknames.
+    /// The accounts that a message mentions, by a reference or by a reserved nickname.
     fn mentioned(&self, message: &Stanza) -> Vec<BareJid> {
         let mut found = Vec::new();
         for child in message.children().unwrap_or_default() {
@@ -68,7 +68,7 @@ impl Room {
         found
     }
 
-    /// The message that tells of another one, which the room received at this time.
+    /// Wraps a message in a mention notification. `received` is when the room received it.
     pub(crate) fn mention(&self, message: &Stanza, received: u64) -> Stanza {
         let stamp = i64::try_from(received).unwrap_or(i64::MAX);
         let delay = Delay::new(self.jid.to_jid(), stamp).to_element();

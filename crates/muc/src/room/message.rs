@@ -1,4 +1,4 @@
-//! XEP-0045 §7.4: what is said to everybody.
+//! XEP-0045 §7.4: groupchat messages.
 
 use std::collections::HashMap;
 
@@ -12,37 +12,37 @@ use rookery_stanza::{
 use super::occupants::Occupant;
 use super::presence::{is_of_room, occupant_id, user};
 use super::step::{Append, Effect, Retraction, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Role;
 
-/// For how many seconds an occupant may say as much at once as he may on average.
-const BURST: u64 = 10;
+/// The burst size, in seconds' worth of the average message rate.
+const BURST_SECONDS: u64 = 10;
 
-/// When each occupant may go on, in unix milliseconds, if he has said more than he may on average.
+/// Message rate limiter: for each occupant id, when its used allowance is paid back, in unix milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Pace(HashMap<Box<str>, u64>);
+pub(super) struct MessageRateLimiter(HashMap<Box<str>, u64>);
 
 impl Room {
-    pub(super) fn message_came(
+    pub(super) fn handle_message(
         &mut self,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         match stanza.kind {
             Kind::Message(MessageType::Error) => {
-                self.vanished(from, stanza, step);
+                self.handle_client_error(from, stanza, step);
                 Ok(())
             }
             _ if self.is_locked && self.role(from) == Role::None => refuse(Condition::ItemNotFound),
             _ if to.is_full() => self.private_message(stanza, (from, to), step),
             Kind::Message(MessageType::Groupchat) => self.groupchat(stanza, from, now, step),
-            _ => self.said_to_room(stanza, from, step),
+            _ => self.handle_room_message(stanza, from, step),
         }
     }
 
-    fn groupchat(&mut self, stanza: &Stanza, from: &Jid, now: u64, step: &mut Step) -> Refused {
+    fn groupchat(&mut self, stanza: &Stanza, from: &Jid, now: u64, step: &mut Step) -> StanzaResult {
         let sender = self.occupant(from)?.clone();
         let is_subject = stanza.has("subject", names::CLIENT)
             && !stanza.has("body", names::CLIENT)
@@ -53,30 +53,30 @@ impl Room {
         if sender.role < Role::Participant {
             return refuse(Condition::Forbidden);
         }
-        self.keep_pace(&sender, now)?;
+        self.check_message_rate(&sender, now)?;
         let message = self.reflected(stanza, &sender);
-        take_back(&message, &sender, now, step);
-        let is_kept = is_kept(stanza);
-        if is_kept {
-            self.tell_absent(&message, &sender, step);
+        retract_own_message(&message, &sender, now, step);
+        let is_archived = is_archived(stanza);
+        if is_archived {
+            self.notify_absent_members(&message, &sender, step);
         }
-        self.say(message, &sender, is_kept, step);
+        self.broadcast_message(message, &sender, is_archived, step);
         Ok(())
     }
 
-    /// Sends a message to everybody, after it is in the log if it belongs there.
-    pub(super) fn say(&self, message: Stanza, sender: &Occupant, is_kept: bool, step: &mut Step) {
-        if is_kept {
+    /// Broadcasts a message, after archiving it if `is_archived`.
+    pub(super) fn broadcast_message(&self, message: Stanza, sender: &Occupant, is_archived: bool, step: &mut Step) {
+        if is_archived {
             step.append = Some(self.archived(&message, sender));
         }
         step.then.push(Effect::Reflect {
             stanza: message,
-            to: self.occupants.everybody(),
-            is_history: is_kept,
+            to: self.occupants.client_jids(),
+            is_history: is_archived,
         });
     }
 
-    /// What the archive has of a message: also who said it (XEP-0313 §5.1.2).
+    /// The archived form of a message, which includes the sender's real JID (XEP-0313 §5.1.2).
     pub(super) fn archived(&self, message: &Stanza, sender: &Occupant) -> Append {
         let item = rookery_xml::Element::new("item", crate::ns::USER)
             .with_attribute(
@@ -91,7 +91,8 @@ impl Room {
         }
     }
 
-    /// A message as everybody gets it: from the occupant, with the same `id`, and without anything that only the room may say.
+    /// The broadcast form of a message: from the occupant JID, with the same `id`, without elements reserved to the
+    /// room.
     pub(super) fn reflected(&self, stanza: &Stanza, sender: &Occupant) -> Stanza {
         let mut message = stanza.clone().with_from(sender.address.clone());
         message.to = None;
@@ -111,15 +112,15 @@ impl Room {
         message
     }
 
-    /// Whoever says more than he may has to wait.
-    fn keep_pace(&mut self, sender: &Occupant, now: u64) -> Refused {
+    /// Enforces `muc.messages_per_second`.
+    fn check_message_rate(&mut self, sender: &Occupant, now: u64) -> StanzaResult {
         let most = self.rules.config.get().messages_per_second;
         let Some(cost) = 1000_u64.checked_div(most.into()) else {
             return Ok(());
         };
         self.pace.0.retain(|_, next| *next > now);
         let next = self.pace.0.entry(sender.id.clone()).or_insert(now);
-        if *next > now + BURST * 1000 {
+        if *next > now + BURST_SECONDS * 1000 {
             let text = format!("more than {most} messages a second");
             let error = StanzaError::new(Condition::PolicyViolation).with_type(ErrorType::Wait);
             return Err(Box::new(error.with_text(text)));
@@ -129,8 +130,8 @@ impl Room {
     }
 }
 
-/// XEP-0424 §5.1: who takes back what he said himself has it removed from the archive.
-fn take_back(message: &Stanza, sender: &Occupant, now: u64, step: &mut Step) {
+/// Removes a message from the archive when its author retracts it (XEP-0424 §5.1).
+fn retract_own_message(message: &Stanza, sender: &Occupant, now: u64, step: &mut Step) {
     let Ok(Some(retract)) = message.child(Retract::NAME, names::RETRACTION) else {
         return;
     };
@@ -146,8 +147,8 @@ fn take_back(message: &Stanza, sender: &Occupant, now: u64, step: &mut Step) {
     }));
 }
 
-/// Whether a message belongs into the archive: it says more than that somebody is typing.
-pub(super) fn is_kept(message: &Stanza) -> bool {
+/// Whether a message is archived: it has no hint against that, and more content than a chat state.
+pub(super) fn is_archived(message: &Stanza) -> bool {
     let is_hint = |name| message.has(name, names::HINTS);
     if is_hint("no-store") || is_hint("no-permanent-store") {
         return false;

@@ -1,13 +1,13 @@
-//! A room as a pure state machine: a stanza comes, and [`Step`] says what becomes of it. One file for each concern.
+//! A room as a pure state machine: each stanza yields a [`Step`] with writes and effects. One file for each concern.
 //!
-//! * `join`, `nickname`, `leaving`: who is there; `presence` says so to the others;
-//! * `message`, `subject`, `private_message`, `history`: what is said;
-//! * `mentions`: who is away, and hears of it all the same;
-//! * `invitation`, `voice`, `registration`: what people ask of a room and of its moderators;
-//! * `roles`, `lists`, `configuration`: what moderators, administrators and owners do;
-//! * `commands`: what is done by forms: `hats`, and `erasure` of what somebody said;
+//! * `join`, `nickname`, `leaving`: occupancy; `presence`: its broadcasts;
+//! * `message`, `subject`, `private_message`, `history`: messages;
+//! * `mentions`: notifications for absent members;
+//! * `invitation`, `voice`, `registration`: users' requests to a room and its moderators;
+//! * `roles`, `lists`, `configuration`: actions of moderators, admins and owners;
+//! * `commands`: ad-hoc commands, for `hats` and for the `erasure` of a user's messages;
 //! * `disclosure`: what users outside the room may see;
-//! * `disco`, `iq`, `vcard`, `moderation`: the rest.
+//! * `disco`, `iq`, `vcard`, `moderation`: other IQs.
 
 mod affiliation_notices;
 mod affiliations;
@@ -60,19 +60,19 @@ use crate::affiliation::{Affiliation, Role};
 use crate::config::Config;
 use crate::ns;
 use affiliations::Affiliations;
-pub(crate) use history::Past;
-use history::{History, Wanted};
+pub(crate) use history::HistoryMessage;
+use history::{History, HistoryLimits};
 use occupants::{Occupant, Occupants};
 pub use settings::Settings;
 pub use step::{Append, Effect, Erasure, Moderation, Retraction, Step};
 use subject::Subject;
 
-/// What all rooms of a service have in common.
+/// The configuration that all rooms of a service share.
 #[derive(Clone, Debug)]
-pub struct Rules {
+pub struct SharedRoomConfig {
     /// The limits.
     pub config: rookery_lifecycle::Settings<Config>,
-    /// Occupants' ids are made with it (XEP-0421): nobody else knows it, and it stays the same.
+    /// The secret, stable key from which occupant ids are derived (XEP-0421).
     pub secret: Vec<u8>,
 }
 
@@ -80,34 +80,34 @@ pub struct Rules {
 #[derive(Debug)]
 pub struct Room {
     jid: BareJid,
-    rules: Arc<Rules>,
+    rules: Arc<SharedRoomConfig>,
     settings: Settings,
     affiliations: Affiliations,
     subject: Option<Subject>,
     occupants: Occupants,
     history: History,
-    /// Nobody but its owner enters before he has configured it (§10.1).
+    /// Only the owner may join until the room is configured (§10.1).
     is_locked: bool,
-    /// The vCard, and the hash of the picture in it (XEP-0486).
-    vcard: Option<vcard::Card>,
+    /// The vCard and the hash of its avatar (XEP-0486).
+    vcard: Option<vcard::VCard>,
     hats: hats::Hats,
-    /// Nobody has ever been here.
+    /// Nobody has joined yet.
     is_new: bool,
     /// When a join created it, in unix milliseconds; 0 if unknown. Tells it from an earlier room of the same name.
     pub(crate) created: u64,
-    /// Accounts that were removed, and are still to be forgotten.
+    /// Deleted accounts whose affiliations and hats are still to be removed.
     removed: Vec<BareJid>,
-    /// How much each occupant may say soon.
-    pace: message::Pace,
-    /// What the store has, or is about to have, on how far the room's home has come.
+    /// The message rate limiter.
+    pace: message::MessageRateLimiter,
+    /// The home's checkpoint, as stored or about to be stored.
     pub(crate) checkpoint: record::OccupiedRecord,
 }
 
 // === impl Room ===
 
 impl Room {
-    /// A room that somebody creates by entering it.
-    pub fn new(jid: BareJid, rules: Arc<Rules>) -> Self {
+    /// Creates a locked room, whose first occupant becomes its owner.
+    pub fn new(jid: BareJid, rules: Arc<SharedRoomConfig>) -> Self {
         Self {
             jid,
             rules,
@@ -122,27 +122,27 @@ impl Room {
             is_new: true,
             created: 0,
             removed: Vec::new(),
-            pace: message::Pace::default(),
+            pace: message::MessageRateLimiter::default(),
             checkpoint: record::OccupiedRecord::default(),
         }
     }
 
-    /// Its address.
+    /// The room's JID.
     pub fn jid(&self) -> &BareJid {
         &self.jid
     }
 
-    /// How many are in it.
+    /// The number of occupants.
     pub fn occupants(&self) -> usize {
         self.occupants.len()
     }
 
-    /// The clients that are in it.
+    /// The full JIDs of all clients in the room.
     pub fn clients(&self) -> Vec<Jid> {
-        self.occupants.everybody()
+        self.occupants.client_jids()
     }
 
-    /// Whether a client is there by another session than the one that has its address now.
+    /// Whether the session with which a client joined has ended or been replaced.
     pub(crate) fn is_former(&self, client: &Jid, now: Bound) -> bool {
         let mut clients = self
             .occupants
@@ -157,16 +157,16 @@ impl Room {
         }
     }
 
-    /// Whether it exists only as long as somebody is in it.
+    /// Whether the room is destroyed when its last occupant leaves.
     pub fn is_temporary(&self) -> bool {
         !self.settings.access.is_persistent
     }
 
-    /// The room begins, as an operator wants it.
+    /// Sets up a persistent, unlocked room on behalf of an operator.
     pub fn found(&mut self, owner: &BareJid, name: Option<String>, step: &mut Step) {
-        let owned = affiliations::Affiliated {
+        let owned = affiliations::AffiliationEntry {
             affiliation: Affiliation::Owner,
-            ..affiliations::Affiliated::default()
+            ..affiliations::AffiliationEntry::default()
         };
         self.write_affiliation(owner, owned, step);
         self.is_new = false;
@@ -181,7 +181,7 @@ impl Room {
         self.affiliations.of(account)
     }
 
-    /// What an operator sees of it.
+    /// A summary of the room for operators.
     pub fn overview(&self) -> Overview {
         let access = &self.settings.access;
         let settings = [
@@ -207,24 +207,24 @@ impl Room {
         }
     }
 
-    /// Remembers a message for those who enter later.
+    /// Adds a message to the discussion history.
     pub(crate) fn remember(&mut self, message: Stanza, received: u64) {
         let most = self.settings.talk.history;
         self.history.push(message, received, most);
     }
 
-    /// How many messages it remembers.
-    pub(crate) fn remembers(&self) -> usize {
+    /// The configured length of the history.
+    pub(crate) fn history_length(&self) -> usize {
         self.settings.talk.history
     }
 
-    /// Earlier messages for somebody who enters.
-    pub(crate) fn earlier(&self, wanted: Wanted) -> Vec<Stanza> {
+    /// The history for a joining user.
+    pub(crate) fn earlier(&self, wanted: HistoryLimits) -> Vec<Stanza> {
         let most = self.settings.talk.history;
         self.history.select(&self.jid, wanted, most)
     }
 
-    /// Takes a stanza for the room or for an occupant, which came by this session at this time in unix milliseconds.
+    /// Handles a stanza for the room or an occupant. `session` is the sender's; `now` is in unix milliseconds.
     pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> Step {
         let mut step = Step::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
@@ -232,10 +232,10 @@ impl Room {
         };
         let refused = match stanza.kind {
             Kind::Presence(kind) => {
-                self.presence_came(kind, &stanza, (&from, &to), (session, now), &mut step)
+                self.handle_presence(kind, &stanza, (&from, &to), (session, now), &mut step)
             }
-            Kind::Message(_) => self.message_came(&stanza, (&from, &to), now, &mut step),
-            Kind::Iq(_) => self.iq_came(&stanza, (&from, &to), now, &mut step),
+            Kind::Message(_) => self.handle_message(&stanza, (&from, &to), now, &mut step),
+            Kind::Iq(_) => self.handle_iq(&stanza, (&from, &to), now, &mut step),
         };
         if let Err(error) = refused {
             self.refuse(&stanza, *error, &mut step);
@@ -243,14 +243,14 @@ impl Room {
         step
     }
 
-    fn presence_came(
+    fn handle_presence(
         &mut self,
         kind: PresenceType,
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         by: (u64, u64),
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         match kind {
             PresenceType::Available if to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
             PresenceType::Available => self.available(stanza, (from, to), by, step),
@@ -259,19 +259,19 @@ impl Room {
                 Ok(())
             }
             PresenceType::Error => {
-                self.vanished(from, stanza, step);
+                self.handle_client_error(from, stanza, step);
                 Ok(())
             }
             PresenceType::Unsubscribed => {
                 self.account_removed(from, stanza, step);
                 Ok(())
             }
-            // §17.2: a room does not take these for anything else.
+            // §17.2: a room ignores other presence types.
             _ => Ok(()),
         }
     }
 
-    /// Tells the sender of a stanza why nothing came of it.
+    /// Answers a stanza with an error.
     fn refuse(&self, stanza: &Stanza, error: StanzaError, step: &mut Step) {
         let error = match stanza.kind {
             Kind::Iq(_) => error,
@@ -286,7 +286,7 @@ impl Room {
         step.send(reply);
     }
 
-    /// The affiliation of somebody. The service itself owns every room: nobody else has its address.
+    /// The affiliation of a JID. The service's own JID, which nobody else can use, owns every room.
     fn affiliation(&self, jid: &Jid) -> Affiliation {
         if jid.as_str() == self.jid.domain() {
             return Affiliation::Owner;
@@ -294,26 +294,26 @@ impl Room {
         self.affiliations.of(&jid.bare())
     }
 
-    /// The occupant that a client is.
+    /// The occupant to which a client belongs.
     ///
     /// # Errors
-    /// `not-acceptable` for whoever is not there (§7.4, §7.5).
+    /// `not-acceptable` if the client is not in the room (§7.4, §7.5).
     fn occupant(&self, client: &Jid) -> Result<&Occupant, Box<StanzaError>> {
         let none = || Box::new(Condition::NotAcceptable.into());
         self.occupants.of(client).ok_or_else(none)
     }
 
-    /// The role of somebody; none if he is not there.
+    /// The role of a client; `None` if it is not in the room.
     fn role(&self, client: &Jid) -> Role {
         self.occupants.of(client).map_or(Role::None, |it| it.role)
     }
 
-    /// XEP-0421: what an account is recognised by in this room, and in no other.
+    /// The account's occupant id, which is specific to this room (XEP-0421).
     pub(crate) fn occupant_id(&self, account: &BareJid) -> Box<str> {
         self.pseudonym(account.as_str())
     }
 
-    /// Stands for an address in this room. Only who knows the secret can tell which address it is.
+    /// A keyed hash of an address, specific to this room. It cannot be linked to the address without the secret.
     fn pseudonym(&self, address: &str) -> Box<str> {
         let Ok(mut hash) = Hmac::<Sha256>::new_from_slice(&self.rules.secret) else {
             return "".into();
@@ -326,23 +326,23 @@ impl Room {
     }
 }
 
-/// What an operator sees of a room.
+/// A summary of a room for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overview {
-    /// Its name for people.
+    /// The display name.
     pub name: String,
-    /// What it is about.
+    /// The description.
     pub description: String,
-    /// What it is.
+    /// The names of the enabled settings, such as `public`.
     pub settings: Vec<&'static str>,
-    /// The nicknames, clients and roles of those who are there.
+    /// The nickname, JID and role of each client in the room.
     pub occupants: Vec<(String, Jid, Role)>,
-    /// Who belongs to it, or is banned.
+    /// All affiliations, including bans.
     pub affiliations: Vec<(BareJid, Affiliation)>,
 }
 
-/// What may be refused.
-type Refused = Result<(), Box<StanzaError>>;
+/// Success, or the error with which to answer the stanza.
+type StanzaResult = Result<(), Box<StanzaError>>;
 
 fn refuse<T>(condition: Condition) -> Result<T, Box<StanzaError>> {
     Err(Box::new(condition.into()))

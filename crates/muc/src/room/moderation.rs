@@ -1,4 +1,4 @@
-//! XEP-0425: moderators take back what others have said.
+//! XEP-0425: moderators retract the messages of others.
 
 use rookery_stanza::payload::retraction::Retracted;
 use rookery_stanza::{BareJid, Condition, Jid, MessageType, RowId, Stanza, ns as names};
@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::presence::occupant_id;
 use super::step::{Effect, Moderation, Retraction, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 
@@ -18,7 +18,7 @@ impl Room {
         from: &Jid,
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let moderator = self.occupant(from)?;
         if moderator.role != Role::Moderator {
             return refuse(Condition::Forbidden);
@@ -61,7 +61,7 @@ impl Room {
         Ok(())
     }
 
-    /// What a moderator has decided is done: everybody hears of it, and he is answered.
+    /// Announces a completed moderation to the occupants, and answers the moderator.
     pub(crate) fn moderated(&mut self, row: RowId, moderation: Moderation) -> Step {
         let mut step = Step::default();
         self.retracted(row);
@@ -71,7 +71,7 @@ impl Room {
         });
         step.then.push(Effect::Reflect {
             stanza: moderation.notice,
-            to: self.occupants.everybody(),
+            to: self.occupants.client_jids(),
             is_history: true,
         });
         let reply = moderation.request.map(|it| it.result_reply(None));
@@ -79,7 +79,7 @@ impl Room {
         step
     }
 
-    /// A message is not in the archive any more: newcomers do not get it either.
+    /// Removes a retracted message from the discussion history.
     pub(crate) fn retracted(&mut self, row: RowId) {
         let id = row.to_string();
         self.history.forget(|message| {
@@ -89,14 +89,14 @@ impl Room {
     }
 }
 
-/// `<moderated/>`: who wants it.
+/// Builds `<moderated/>`, which names the moderator.
 pub(super) fn moderated_by(by: &Jid, id: &str) -> Element {
     Element::new("moderated", ns::MODERATION)
         .with_attribute("by", by.to_string())
         .with_child(occupant_id(id))
 }
 
-/// What everybody in the room is told.
+/// Builds the retraction notice for the occupants.
 pub(super) fn notice(
     room: &BareJid,
     row: RowId,

@@ -1,16 +1,16 @@
-//! XEP-0045 §7.6: changing one's nickname, and who has which (§7.2.8, §7.10).
+//! XEP-0045 §7.6: nickname changes, and nickname conflicts (§7.2.8, §7.10).
 
 use rookery_stanza::{BareJid, Condition, Jid, Stanza};
 
 use super::join::write_occupant;
 use super::occupants::{Client, Occupant};
-use super::presence::{self, Note, status};
+use super::presence::{self, PresenceDetails, status};
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 
 impl Room {
-    /// Whether somebody may have a nickname: nobody else has it, and nobody else has reserved it.
-    pub(super) fn claim(&self, account: &BareJid, nick: &str) -> Refused {
+    /// Checks that no other account uses or has reserved the nickname.
+    pub(super) fn claim(&self, account: &BareJid, nick: &str) -> StanzaResult {
         let present = self.occupants.named(nick).map(|it| &it.account);
         let reserved = self.affiliations.owner_of(nick);
         if present.into_iter().chain(reserved).any(|it| it != account) {
@@ -19,15 +19,15 @@ impl Room {
         Ok(())
     }
 
-    /// An occupant takes another nickname, with all clients. A client that `is_joining` gets its own presence after the
-    /// other occupants', as on any join (§7.2.2).
+    /// An occupant takes another nickname, with all clients. A client that `is_joining` gets its own presence after
+    /// the other occupants', as on any join (§7.2.2).
     pub(super) fn change_nick(
         &mut self,
         stanza: &Stanza,
         (from, to, session): (&Jid, &Jid, u64),
         is_joining: bool,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let nick = to.resource().unwrap_or_default();
         self.claim(&from.bare(), nick)?;
         let Some(former) = self.occupants.of(from).map(|it| it.nick().to_owned()) else {
@@ -36,12 +36,12 @@ impl Room {
         let Some(before) = self.occupants.remove_all(&former) else {
             return Ok(());
         };
-        let note = Note {
+        let note = PresenceDetails {
             codes: vec![status::NICK_CHANGED],
             nick: Some(nick.to_owned()),
-            ..Note::default()
+            ..PresenceDetails::default()
         };
-        self.say_former_nick(&before, &note, step);
+        self.announce_former_nick(&before, &note, step);
         let after = Occupant {
             address: to.clone(),
             clients: Vec::new(),
@@ -58,7 +58,7 @@ impl Room {
         if let Some(occupant) = self.occupants.of(from)
             && let Some(client) = occupant.clients.iter().find(|it| it.jid == *from)
         {
-            let note = Note::default();
+            let note = PresenceDetails::default();
             self.announce_to_others(occupant, client, &note, step);
             let mut own = occupant.jids();
             own.retain(|jid| !is_joining || jid != from);
@@ -68,8 +68,8 @@ impl Room {
         Ok(())
     }
 
-    /// The old name is unavailable, and the role goes on (§7.6).
-    fn say_former_nick(&self, before: &Occupant, note: &Note, step: &mut Step) {
+    /// Broadcasts unavailable presence for the old nickname, with the role unchanged (§7.6).
+    fn announce_former_nick(&self, before: &Occupant, note: &PresenceDetails, step: &mut Step) {
         let Some(client) = before.shown() else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Who is in a room: occupants by their nicknames, each with the clients by which it is there.
+//! The occupants of a room by nickname, each with its clients.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,17 +14,17 @@ pub(crate) struct Occupants {
     nicks: HashMap<Jid, Box<str>>,
 }
 
-/// Somebody in a room. Several clients of one account can be there under one nickname (§7.2.8).
+/// A user in a room. Several clients of one account can share a nickname (§7.2.8).
 #[derive(Clone, Debug)]
 pub(crate) struct Occupant {
-    /// His address in the room.
+    /// The occupant JID: `room@service/nick`.
     pub(crate) address: Jid,
-    /// Who he is.
+    /// The real bare JID.
     pub(crate) account: BareJid,
     pub(crate) role: Role,
-    /// By what others recognise him (XEP-0421).
+    /// The occupant id (XEP-0421).
     pub(crate) id: Box<str>,
-    /// His clients; the last one has spoken last of its presence.
+    /// The clients, ordered by their last presence update.
     pub(crate) clients: Vec<Client>,
 }
 
@@ -32,13 +32,14 @@ pub(crate) struct Occupant {
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) jid: Jid,
-    /// What it last said of its presence, without anything that only the room may say.
+    /// The last presence, without elements reserved to the room.
     pub(crate) presence: Stanza,
-    /// When it entered, in unix milliseconds.
+    /// When it joined, in unix milliseconds.
     pub(crate) since: u64,
-    /// By which session; 0 if that is not known.
+    /// The id of its session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether it was sent a private message, so that an error from its server may concern that message only. Not stored.
+    /// Whether it was sent a private message, so that an error from its server may concern that message only. Not
+    /// stored.
     pub(crate) has_private_messages: bool,
 }
 
@@ -70,7 +71,7 @@ impl Occupants {
     }
 
     /// The addresses of all clients.
-    pub(crate) fn everybody(&self) -> Vec<Jid> {
+    pub(crate) fn client_jids(&self) -> Vec<Jid> {
         let clients = self.clients();
         clients.map(|(_, client)| client.jid.clone()).collect()
     }
@@ -79,12 +80,12 @@ impl Occupants {
         self.by_nick.get(nick)
     }
 
-    /// The occupant that a client is.
+    /// The occupant to which a client belongs.
     pub(crate) fn of(&self, client: &Jid) -> Option<&Occupant> {
         self.by_nick.get(self.nicks.get(client)?)
     }
 
-    /// Those of an account.
+    /// The occupants of an account.
     pub(crate) fn of_account<'a>(
         &'a self,
         account: &'a BareJid,
@@ -106,7 +107,7 @@ impl Occupants {
         }
     }
 
-    /// A client says something of its presence, or is there from now on.
+    /// Adds a client, or updates its presence.
     pub(crate) fn put(&mut self, occupant: Occupant, client: Client) {
         let nick: Box<str> = occupant.nick().into();
         self.nicks.insert(client.jid.clone(), nick.clone());
@@ -115,7 +116,7 @@ impl Occupants {
         occupant.clients.push(client);
     }
 
-    /// A client is gone: its occupant as it was, with the clients that are left.
+    /// Removes a client. Returns it, and its occupant with the remaining clients.
     pub(crate) fn remove(&mut self, client: &Jid) -> Option<(Occupant, Client)> {
         let nick = self.nicks.remove(client)?;
         let occupant = self.by_nick.get_mut(&nick)?;
@@ -128,7 +129,7 @@ impl Occupants {
         Some((left, client))
     }
 
-    /// An occupant is gone with all clients.
+    /// Removes an occupant with all its clients.
     pub(crate) fn remove_all(&mut self, nick: &str) -> Option<Occupant> {
         let occupant = self.by_nick.remove(nick)?;
         for client in &occupant.clients {
@@ -145,12 +146,12 @@ impl Occupant {
         self.address.resource().unwrap_or_default()
     }
 
-    /// The addresses of his clients.
+    /// The full JIDs of the occupant's clients.
     pub(crate) fn jids(&self) -> Vec<Jid> {
         self.clients.iter().map(|it| it.jid.clone()).collect()
     }
 
-    /// The client that has last said something of its presence.
+    /// The client whose presence is shown: the one that updated it last.
     pub(crate) fn shown(&self) -> Option<&Client> {
         self.clients.last()
     }

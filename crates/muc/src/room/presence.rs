@@ -1,4 +1,4 @@
-//! What the room says of its occupants (XEP-0045 §7.2.3 to §7.2.5, §17.3).
+//! Builds and broadcasts occupant presence (XEP-0045 §7.2.3 to §7.2.5, §17.3).
 
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza};
@@ -29,16 +29,16 @@ pub(crate) mod status {
     pub(crate) const TECHNICAL: u16 = 333;
 }
 
-/// What is said of an occupant beside his presence.
+/// Status codes and item details to add to an occupant's presence.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Note {
-    /// For everybody.
+pub(crate) struct PresenceDetails {
+    /// Status codes for all recipients.
     pub(crate) codes: Vec<u16>,
-    /// For himself alone.
+    /// Status codes for the self-presence only.
     pub(crate) own_codes: Vec<u16>,
-    /// His new nickname (§7.6).
+    /// The new nickname (§7.6).
     pub(crate) nick: Option<String>,
-    /// The nickname of who did it.
+    /// The actor's nickname.
     pub(crate) actor: Option<String>,
     pub(crate) reason: Option<String>,
 }
@@ -46,22 +46,22 @@ pub(crate) struct Note {
 // === impl Room ===
 
 impl Room {
-    /// Whether somebody with this role sees the JIDs of occupants.
+    /// Whether this role sees the real JIDs of occupants.
     pub(crate) fn sees_jids(&self, role: Role) -> bool {
         self.settings.visibility.shows_jids || role == Role::Moderator
     }
 
-    /// Whether others are told of somebody with this role.
+    /// Whether the presence of this role is broadcast.
     pub(crate) fn is_announced(&self, role: Role) -> bool {
         self.settings.visibility.announced.contains(&role)
     }
 
-    /// The presence of an occupant, as somebody gets it who sees JIDs or not.
+    /// Builds an occupant's presence, with the real JID if the recipient may see it.
     pub(crate) fn presence(
         &self,
         occupant: &Occupant,
         (client, role): (&Client, Role),
-        note: &Note,
+        note: &PresenceDetails,
         (sees_jids, is_own): (bool, bool),
     ) -> Stanza {
         let mut item = self.item(occupant, role);
@@ -101,13 +101,12 @@ impl Room {
             .with_attribute("role", role.as_str())
     }
 
-    /// Tells everybody what an occupant's client has said of its presence, or what was decided about him. He himself is told
-    /// first or last.
+    /// Broadcasts an occupant's presence: first to the others, then to the occupant.
     pub(crate) fn announce(
         &self,
         occupant: &Occupant,
         client: &Client,
-        note: &Note,
+        note: &PresenceDetails,
         step: &mut Step,
     ) {
         self.announce_to_others(occupant, client, note, step);
@@ -118,7 +117,7 @@ impl Room {
         &self,
         occupant: &Occupant,
         client: &Client,
-        note: &Note,
+        note: &PresenceDetails,
         step: &mut Step,
     ) {
         let own = self.presence(occupant, (client, occupant.role), note, (true, true));
@@ -129,21 +128,21 @@ impl Room {
         &self,
         occupant: &Occupant,
         client: &Client,
-        note: &Note,
+        note: &PresenceDetails,
         step: &mut Step,
     ) {
         if !self.is_announced(occupant.role) {
             return;
         }
-        self.tell_others(occupant, (client, occupant.role), note, step);
+        self.send_to_others(occupant, (client, occupant.role), note, step);
     }
 
-    /// Tells everybody but the occupant.
-    fn tell_others(
+    /// Sends the presence to all other occupants.
+    fn send_to_others(
         &self,
         occupant: &Occupant,
         (client, role): (&Client, Role),
-        note: &Note,
+        note: &PresenceDetails,
         step: &mut Step,
     ) {
         let others = self.occupants.clients();
@@ -160,13 +159,13 @@ impl Room {
         }
     }
 
-    /// Tells an occupant and everybody else that he is not in the room any more; he is gone already. Of `before` and `after`,
-    /// the first is done before whoever had it done is answered (§8.2).
+    /// Announces that an occupant has been removed. The occupant's own presence goes into `before`, which is sent
+    /// before the actor's IQ result, and the others' into `after` (§8.2).
     pub(crate) fn announce_leaving(
         &self,
         occupant: &Occupant,
         goodbye: &Stanza,
-        note: &Note,
+        note: &PresenceDetails,
         (before, after): (&mut Step, &mut Step),
     ) {
         for client in &occupant.clients {
@@ -184,17 +183,17 @@ impl Room {
                 presence: goodbye.clone(),
                 ..client.clone()
             };
-            self.tell_others(occupant, (&last, Role::None), note, after);
+            self.send_to_others(occupant, (&last, Role::None), note, after);
         }
     }
 }
 
-/// `unavailable`, without anything else.
+/// An empty unavailable presence.
 pub(crate) fn unavailable() -> Stanza {
     Stanza::presence(PresenceType::Unavailable)
 }
 
-/// A presence as others may have it: nothing that only the room may say (§17.3, rule 6).
+/// Strips the addresses and the elements reserved to the room from a presence (§17.3, rule 6).
 pub(crate) fn cleaned(mut presence: Stanza, room: &BareJid) -> Stanza {
     StanzaId::remove_forged(&mut presence, room);
     presence.retain(|child| !is_of_room(child.namespace()));
@@ -203,7 +202,7 @@ pub(crate) fn cleaned(mut presence: Stanza, room: &BareJid) -> Stanza {
     presence
 }
 
-/// Whether what has this namespace comes from rooms alone.
+/// Whether only the room may add elements in this namespace.
 pub(crate) fn is_of_room(namespace: &str) -> bool {
     matches!(namespace, ns::MUC | ns::USER | ns::OCCUPANT_ID | ns::HATS)
 }
@@ -218,17 +217,17 @@ pub(crate) fn occupant_id(id: &str) -> Element {
     Element::new("occupant-id", ns::OCCUPANT_ID).with_attribute("id", id.to_owned())
 }
 
-/// Somebody's `<x/>` in a message of the room.
+/// Wraps an element in the `<x/>` of `muc#user`.
 pub(crate) fn user(child: Element) -> Element {
     Element::new("x", ns::USER).with_child(child)
 }
 
-/// Whether a presence is the same for those who see it.
+/// Whether two presences have the same type and payload.
 pub(crate) fn is_same(one: &Stanza, other: &Stanza) -> bool {
     one.kind == other.kind && one.payload() == other.payload()
 }
 
-/// What may be said of somebody who has no place in the room.
+/// The kick presence that tells a client that it is not in the room.
 pub(crate) fn not_in_the_room(presence: &Stanza) -> Option<Stanza> {
     let (room, client): (&Jid, &Jid) = (presence.to.as_ref()?, presence.from.as_ref()?);
     debug_assert!(matches!(presence.kind, Kind::Presence(_)));

@@ -4,7 +4,7 @@ use rookery_stanza::{Condition, Jid, Kind, MessageType, Stanza};
 use rookery_xml::Element;
 
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::ns;
 
 impl Room {
@@ -13,7 +13,7 @@ impl Room {
         stanza: &Stanza,
         (from, to): (&Jid, &Jid),
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         if stanza.kind == Kind::Message(MessageType::Groupchat) {
             return refuse(Condition::BadRequest);
         }

@@ -1,4 +1,4 @@
-//! What is stored of a room. In the store a room is an account without a password: its records, and its message log.
+//! The stored records of a room. The store treats a room as an account without a password: records and a message log.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use rookery_storage::record::Record;
 use rookery_storage::{Datum, StoreError, Term, removal};
 use rookery_xml::Element;
 
-use super::affiliations::Affiliated;
+use super::affiliations::AffiliationEntry;
 use super::hats::Hat;
 use super::occupants::{Client, Occupant};
 pub(crate) use super::settings::RoomRecord;
 use super::subject::Subject;
-use super::vcard::Card;
-use super::{Room, Rules};
+use super::vcard::VCard;
+use super::{Room, SharedRoomConfig};
 use crate::affiliation::{Affiliation, Role};
 
 /// The kinds of all records.
@@ -51,7 +51,7 @@ macro_rules! record {
 }
 pub(super) use record;
 
-/// One entry of the lists.
+/// A stored affiliation.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct AffiliationRecord {
     #[prost(string, tag = "1")]
@@ -66,7 +66,7 @@ pub(crate) struct AffiliationRecord {
     hears_all: bool,
 }
 
-/// A client that is in the room: it stays there when the room's node is gone.
+/// A client in the room, stored so that it stays joined if the room's node fails.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OccupantRecord {
     #[prost(string, tag = "1")]
@@ -81,10 +81,10 @@ pub(crate) struct OccupantRecord {
     session: u64,
 }
 
-/// Somebody is in the room: by this it is found when its node is gone.
+/// The checkpoint of an occupied room. It also lets other nodes find the room if its node fails.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OccupiedRecord {
-    /// How many were there when it was written.
+    /// The number of occupants when it was written.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
     /// The room time up to which every occupant has been handed everything. 0 from a version that did not record it.
@@ -132,11 +132,11 @@ record!(HatRecord, "hat");
 // === impl Room ===
 
 impl Room {
-    /// A room as it is stored.
+    /// Rebuilds a room from its records.
     ///
     /// # Errors
     /// When a record cannot be read.
-    pub fn load(jid: BareJid, rules: Arc<Rules>, records: &[Datum]) -> Result<Self, StoreError> {
+    pub fn load(jid: BareJid, rules: Arc<SharedRoomConfig>, records: &[Datum]) -> Result<Self, StoreError> {
         let mut room = Self::new(jid, rules);
         let mut clients = Vec::new();
         for datum in records {
@@ -163,7 +163,7 @@ impl Room {
                 }
                 CardRecord::KIND => {
                     let record = CardRecord::from_record(&datum.value)?;
-                    room.vcard = Element::parse_str(&record.card).ok().map(Card::new);
+                    room.vcard = Element::parse_str(&record.card).ok().map(VCard::new);
                 }
                 HatRecord::KIND => {
                     let record = HatRecord::from_record(&datum.value)?;
@@ -182,7 +182,7 @@ impl Room {
         Ok(room)
     }
 
-    /// Puts a client back where it was.
+    /// Restores a client from its record.
     fn seat(&mut self, client: &str, record: OccupantRecord) {
         let (Ok(client), Ok(address)) = (Jid::parse(client), self.jid.with_resource(&record.nick))
         else {
@@ -217,24 +217,24 @@ impl Room {
 impl AffiliationRecord {
     pub(crate) const KIND: &'static str = "muc.affiliation";
 
-    pub(crate) fn of(entry: &Affiliated) -> Self {
+    pub(crate) fn of(entry: &AffiliationEntry) -> Self {
         Self {
             affiliation: entry.affiliation.as_str().to_owned(),
             nick: entry.nick.clone(),
             reason: entry.reason.clone(),
             role: entry.role.map(|it| it.as_str().to_owned()),
-            hears_all: entry.hears_all,
+            hears_all: entry.notifies_all,
         }
     }
 
-    fn into_entry(self) -> Affiliated {
-        Affiliated {
-            // Whoever is on a list that nobody knows does not get in by that.
+    fn into_entry(self) -> AffiliationEntry {
+        AffiliationEntry {
+            // An unknown affiliation must not grant access.
             affiliation: Affiliation::from_name(&self.affiliation).unwrap_or(Affiliation::Outcast),
             nick: self.nick,
             reason: self.reason,
             role: self.role.and_then(|it| Role::from_name(&it)),
-            hears_all: self.hears_all,
+            notifies_all: self.hears_all,
         }
     }
 }
@@ -262,7 +262,7 @@ impl OccupantRecord {
 impl OccupiedRecord {
     pub(crate) const KIND: &'static str = "muc.occupied";
 
-    /// What it is found by.
+    /// The search term by which occupied rooms are found.
     pub(crate) fn term() -> Term {
         Term {
             field: "occupied",
@@ -298,7 +298,7 @@ impl SubjectRecord {
 impl CardRecord {
     pub(crate) const KIND: &'static str = "muc.vcard";
 
-    pub(crate) fn of(card: &Card) -> Self {
+    pub(crate) fn of(card: &VCard) -> Self {
         let bytes = card.element.to_bytes("");
         Self {
             card: String::from_utf8_lossy(&bytes).into_owned(),

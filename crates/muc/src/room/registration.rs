@@ -1,26 +1,26 @@
-//! XEP-0045 §7.10 and §9.9: becoming a member, with a nickname that nobody else gets.
+//! XEP-0045 §7.10 and §9.9: registering as a member, with a reserved nickname.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
-use super::affiliations::Affiliated;
-use super::lists::Decision;
+use super::affiliations::AffiliationEntry;
+use super::lists::ChangeOrigin;
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
 const NICK: &str = "muc#register_roomnick";
-/// Of which messages a member hears while he is away; the standard has no field for it.
-const HEARS: &str = "muc#register_notify";
+/// Which messages notify an absent member. This field is not standard.
+const NOTIFY_FIELD: &str = "muc#register_notify";
 const ALL: &str = "all";
 const ALLOW: &str = "muc#register_allow";
-/// Who asks; beside the fields of §16.5.1, so that nobody has to be remembered who does.
-const WHO: &str = "muc#jid";
+/// The requester's JID, added to the fields of §16.5.1 so that the room need not store pending requests.
+const REQUESTER_FIELD: &str = "muc#jid";
 
 impl Room {
-    /// What it takes to register.
+    /// Builds the registration form.
     pub(super) fn registration(&self, from: &Jid) -> Result<Element, Box<StanzaError>> {
         let entry = self.affiliations.get(&from.bare());
         self.may_register(from)?;
@@ -42,10 +42,10 @@ impl Room {
             .with_title(format!("Registration with {}", self.jid))
             .with_field(nick.with_label("Nickname").required())
             .with_field(
-                Field::new(HEARS)
+                Field::new(NOTIFY_FIELD)
                     .with_type(FieldType::ListSingle)
                     .with_label("What you hear of while you are away")
-                    .with_value(if entry.hears_all { ALL } else { "mentions" })
+                    .with_value(if entry.notifies_all { ALL } else { "mentions" })
                     .with_option("Messages that mention you", "mentions")
                     .with_option("Everything", ALL),
             );
@@ -60,7 +60,7 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let account = from.bare();
         let affiliation = self.affiliations.of(&account);
         self.may_register(from)?;
@@ -71,7 +71,7 @@ impl Room {
         let form = form.filter(|form| form.form_type == FormType::Submit);
         let form = form.filter(|form| form.kind() == Some(ns::REGISTER_FORM));
         let value = |name| form.as_ref().and_then(|form| form.value(name));
-        let hears_all = value(HEARS) == Some(ALL);
+        let notifies_all = value(NOTIFY_FIELD) == Some(ALL);
         let Some(nick) = value(NICK) else {
             return refuse(Condition::BadRequest);
         };
@@ -83,7 +83,7 @@ impl Room {
         let needs_approval =
             self.settings.access.is_members_only || self.settings.talk.is_moderated;
         if needs_approval && affiliation < Affiliation::Member {
-            self.ask_administrators(&account, (nick, hears_all), step);
+            self.ask_administrators(&account, (nick, notifies_all), step);
             step.send(request.result_reply(None));
             return Ok(());
         }
@@ -93,12 +93,12 @@ impl Room {
             return refuse(Condition::ResourceConstraint);
         }
         step.send(request.result_reply(None));
-        self.enroll(&account, (nick, hears_all), false, step);
+        self.enroll(&account, (nick, notifies_all), false, step);
         Ok(())
     }
 
     /// Refuses users who may not register. Members may always reserve a nickname.
-    fn may_register(&self, from: &Jid) -> Refused {
+    fn may_register(&self, from: &Jid) -> StanzaResult {
         let access = &self.settings.access;
         let knows_password = access.password.is_none() || self.occupants.of(from).is_some();
         match self.affiliation(from) {
@@ -109,32 +109,32 @@ impl Room {
         }
     }
 
-    /// Makes somebody a member, if he is nothing more, and reserves his nickname.
+    /// Grants at least membership, and reserves the nickname.
     fn enroll(
         &mut self,
         account: &BareJid,
-        (nick, hears_all): (&str, bool),
+        (nick, notifies_all): (&str, bool),
         is_by_others: bool,
         step: &mut Step,
     ) {
         let entry = self.affiliations.get(account);
-        let entry = Affiliated {
+        let entry = AffiliationEntry {
             affiliation: entry.affiliation.max(Affiliation::Member),
             nick: Some(nick.to_owned()),
-            hears_all,
+            notifies_all,
             ..entry
         };
         let mut after = Step::default();
         self.affiliate(
             account,
             entry,
-            &Decision::of_room(is_by_others),
+            &ChangeOrigin::of_room(is_by_others),
             (step, &mut after),
         );
         step.then.append(&mut after.then);
     }
 
-    fn unregister(&mut self, account: &BareJid, request: &Stanza, step: &mut Step) -> Refused {
+    fn unregister(&mut self, account: &BareJid, request: &Stanza, step: &mut Step) -> StanzaResult {
         let entry = self.affiliations.get(account);
         if entry.affiliation < Affiliation::Member {
             return refuse(Condition::RegistrationRequired);
@@ -144,17 +144,17 @@ impl Room {
             Affiliation::Member => Affiliation::None,
             more => more,
         };
-        let entry = Affiliated {
+        let entry = AffiliationEntry {
             affiliation,
             nick: None,
-            hears_all: false,
+            notifies_all: false,
             ..entry
         };
         let mut after = Step::default();
         self.affiliate(
             account,
             entry,
-            &Decision::of_room(false),
+            &ChangeOrigin::of_room(false),
             (step, &mut after),
         );
         step.then.append(&mut after.then);
@@ -165,7 +165,7 @@ impl Room {
     fn ask_administrators(
         &self,
         account: &BareJid,
-        (nick, hears_all): (&str, bool),
+        (nick, notifies_all): (&str, bool),
         step: &mut Step,
     ) {
         let field = |name, kind, label| Field::new(name).with_type(kind).with_label(label);
@@ -173,14 +173,14 @@ impl Room {
             .with_title("Registration request")
             .with_instructions("To make this person a member, submit the form with a yes.")
             .with_field(field(NICK, FieldType::TextSingle, "Nickname").with_value(nick.to_owned()))
-            .with_field(field(WHO, FieldType::JidSingle, "Address").with_value(account.to_string()))
+            .with_field(field(REQUESTER_FIELD, FieldType::JidSingle, "Address").with_value(account.to_string()))
             .with_field(
-                Field::new(HEARS)
+                Field::new(NOTIFY_FIELD)
                     .with_type(FieldType::Hidden)
-                    .with_value(if hears_all { ALL } else { "mentions" }),
+                    .with_value(if notifies_all { ALL } else { "mentions" }),
             )
             .with_field(field(ALLOW, FieldType::Boolean, "Make a member?").with_value("0"));
-        self.ask_those(
+        self.send_approval_form(
             form,
             |_, affiliation| affiliation >= Affiliation::Admin,
             step,
@@ -192,21 +192,21 @@ impl Room {
         form: &Form,
         from: &Jid,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         if self.affiliation(from) < Affiliation::Admin {
             return refuse(Condition::Forbidden);
         }
         if form.field(ALLOW).and_then(Field::boolean) != Some(true) {
             return Ok(());
         }
-        let account = form.value(WHO).and_then(|it| Jid::parse(it).ok());
+        let account = form.value(REQUESTER_FIELD).and_then(|it| Jid::parse(it).ok());
         let (Some(account), Some(nick)) = (account.map(|it| it.bare()), form.value(NICK)) else {
             return refuse(Condition::BadRequest);
         };
         self.may_affiliate(&from.bare(), &account, Affiliation::Member)?;
         self.claim(&account, nick)?;
-        let hears_all = form.value(HEARS) == Some(ALL);
-        self.enroll(&account, (nick, hears_all), true, step);
+        let notifies_all = form.value(NOTIFY_FIELD) == Some(ALL);
+        self.enroll(&account, (nick, notifies_all), true, step);
         Ok(())
     }
 }

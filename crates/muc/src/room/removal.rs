@@ -1,14 +1,14 @@
-//! Accounts that are removed: whoever gets the name next is a stranger here.
+//! Removes deleted accounts from a room, so that the next owner of the name inherits no privileges.
 
 use rookery_stanza::{BareJid, Jid, Stanza, ns as names};
 use rookery_storage::removal;
 
 use super::Room;
-use super::affiliations::Affiliated;
+use super::affiliations::AffiliationEntry;
 use super::step::Step;
 
 impl Room {
-    /// The host of an account says that it is removed.
+    /// Handles a host's notice that one of its accounts was deleted.
     pub(super) fn account_removed(&mut self, from: &Jid, notice: &Stanza, step: &mut Step) {
         let item = notice.child("item", names::ROSTER).ok().flatten();
         let account = item.and_then(|item| BareJid::parse(item.attribute("jid")?).ok());
@@ -18,7 +18,7 @@ impl Room {
         }
     }
 
-    /// Forgets the accounts that were removed while nobody needed the room.
+    /// Removes the accounts that were deleted while the room was not loaded.
     pub(crate) fn forget_removed(&mut self) -> Step {
         let mut step = Step::default();
         for account in std::mem::take(&mut self.removed) {
@@ -28,9 +28,9 @@ impl Room {
     }
 
     fn forget(&mut self, account: &BareJid, step: &mut Step) {
-        if self.affiliations.get(account) != Affiliated::default() {
+        if self.affiliations.get(account) != AffiliationEntry::default() {
             let before = self.affiliations.of(account);
-            self.write_affiliation(account, Affiliated::default(), step);
+            self.write_affiliation(account, AffiliationEntry::default(), step);
             if self.affiliations.of(account) != before {
                 self.announce_affiliation(account, step);
             }

@@ -1,20 +1,20 @@
-//! XEP-0045 §8.2 to §8.5, §9.6 to §9.8: roles, given and taken by nickname.
+//! XEP-0045 §8.2 to §8.5, §9.6 to §9.8: reading and changing roles by nickname.
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_xml::Element;
 
 use super::join::write_occupant;
-use super::lists::Decision;
+use super::lists::ChangeOrigin;
 use super::occupants::Occupant;
-use super::presence::{self, Note, status};
+use super::presence::{self, PresenceDetails, status};
 use super::record::OccupantRecord;
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
 impl Room {
-    /// Those occupants who have a role, for a moderator (§8.5, §9.8).
+    /// Lists the occupants with this role, for a moderator (§8.5, §9.8).
     pub(super) fn with_role(&self, role: Role, asker: &Jid) -> Result<Element, Box<StanzaError>> {
         if self.role(asker) != Role::Moderator {
             return refuse(Condition::Forbidden);
@@ -32,8 +32,8 @@ impl Room {
         Ok(items.fold(query, Element::with_child))
     }
 
-    /// Whether somebody may give an occupant a role.
-    pub(super) fn may_give_role(&self, from: &Jid, nick: &str, role: Role) -> Refused {
+    /// Checks whether `from` may give an occupant this role.
+    pub(super) fn may_give_role(&self, from: &Jid, nick: &str, role: Role) -> StanzaResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }
@@ -46,25 +46,25 @@ impl Room {
         );
         let is_admin = own >= Affiliation::Admin;
         match role {
-            // §8.2: not somebody with a higher affiliation; §5.1.3: a moderator by an administrator only.
+            // §8.2: no kicking of a higher affiliation; §5.1.3: only an admin may kick a moderator.
             Role::None if other > own || (occupant.role == Role::Moderator && !is_admin) => {
                 refuse(Condition::NotAllowed)
             }
             // §9.6
             Role::Moderator if !is_admin => refuse(Condition::Forbidden),
             Role::None | Role::Moderator => Ok(()),
-            // §8.4, §9.7: administrators and owners keep what they have.
+            // §8.4, §9.7: admins and owners cannot be demoted.
             _ if role < occupant.role && other >= Affiliation::Admin => {
                 refuse(Condition::NotAllowed)
             }
             _ if occupant.role == Role::Moderator && !is_admin => refuse(Condition::Forbidden),
-            // §8.4: nobody takes the voice of whoever is at his level.
+            // §8.4: voice cannot be revoked from an equal or higher affiliation.
             Role::Visitor if other >= own && role < occupant.role => refuse(Condition::NotAllowed),
             _ => Ok(()),
         }
     }
 
-    /// Gives an occupant a role, and tells everybody.
+    /// Sets an occupant's role and broadcasts it.
     pub(super) fn give_role(
         &mut self,
         nick: &str,
@@ -85,20 +85,20 @@ impl Room {
         for client in &occupant.clients {
             write_occupant(&occupant, client, step);
         }
-        let note = Note {
+        let note = PresenceDetails {
             reason,
-            ..Note::default()
+            ..PresenceDetails::default()
         };
         if let Some(client) = occupant.shown() {
             self.announce(&occupant, client, &note, step);
         }
     }
 
-    /// Removes an occupant from the room. What others hear goes into `after`.
+    /// Removes an occupant from the room. The presence for the others goes into `after`.
     pub(super) fn expel(
         &mut self,
         nick: &str,
-        note: &Note,
+        note: &PresenceDetails,
         (step, after): (&mut Step, &mut Step),
     ) -> Option<Occupant> {
         let occupant = self.occupants.remove_all(nick)?;
@@ -110,15 +110,15 @@ impl Room {
         Some(occupant)
     }
 
-    /// A moderator has decided on an occupant.
+    /// Applies a moderator's role change. The role `None` kicks the occupant.
     pub(super) fn decide_role(
         &mut self,
         (nick, role): (&str, Role),
-        decision: &Decision,
+        decision: &ChangeOrigin,
         (step, after): (&mut Step, &mut Step),
     ) {
         if role == Role::None {
-            let note = Note {
+            let note = PresenceDetails {
                 codes: vec![status::KICKED],
                 ..decision.note()
             };

@@ -1,104 +1,104 @@
-//! What comes of something that happens to a room.
+//! The result of one input to a room: writes and effects.
 
 use rookery_stanza::{Jid, RowId, Stanza};
 use rookery_storage::record::Record;
 use rookery_storage::{DataWrite, Term};
 
-use super::history::Wanted;
+use super::history::HistoryLimits;
 
-/// What comes of one input. Nothing of `then` leaves before `records` and `append` are durable.
+/// The result of one input. The effects in `then` run only after `records` and `append` are durable.
 #[derive(Debug, Default)]
 pub struct Step {
     /// Changes to the room's records.
     pub records: Vec<DataWrite>,
     /// A message for the room's log.
     pub append: Option<Append>,
-    /// What is done then, in this order.
+    /// The effects, in order.
     pub then: Vec<Effect>,
-    /// The room ends: everything about it is removed.
+    /// The room is destroyed, and all its data deleted.
     pub destroys: bool,
 }
 
 /// A message for the room's log.
 #[derive(Clone, Debug)]
 pub struct Append {
-    /// As readers of the archive get it.
+    /// The message in its archived form.
     pub stanza: Stanza,
-    /// The occupant who said it.
+    /// The sender's occupant JID.
     pub with: Jid,
 }
 
-/// What a room does.
+/// An action that a room requests.
 #[derive(Debug)]
 pub enum Effect {
     /// Sends a stanza.
     Send(Stanza),
-    /// Sends a stanza to each of these.
+    /// Sends a stanza to each of these JIDs.
     Fan(Stanza, Vec<Jid>),
-    /// Sends the message of the step to each of these, with its id in the room's log if it has one.
+    /// Broadcasts the step's message, with its stanza id if it was archived.
     Reflect {
         /// The message.
         stanza: Stanza,
-        /// To whom.
+        /// The recipients.
         to: Vec<Jid>,
-        /// Whether those who enter later get it, too.
+        /// Whether to add it to the discussion history.
         is_history: bool,
     },
-    /// Tells these members, who are away, of the message of the step.
+    /// Notifies these absent members of the step's message.
     Forward(Stanza, Vec<Jid>),
-    /// Sends earlier messages to somebody who enters.
-    History(Jid, Wanted),
+    /// Sends the discussion history to a joining client.
+    History(Jid, HistoryLimits),
     /// Answers a request to the room's archive.
     Archive {
         /// The request.
         request: Stanza,
-        /// Whether the asker may see who occupants are.
+        /// Whether the requester may see real JIDs.
         sees_jids: bool,
     },
-    /// Takes a message out of the archive.
+    /// Removes a message from the archive.
     Retract(Retraction),
-    /// Takes all that somebody has said out of the archive.
+    /// Removes all messages of one user from the archive.
     Erase(Box<Erasure>),
 }
 
-/// A message that is taken back (XEP-0424, XEP-0425).
+/// The retraction of a message (XEP-0424, XEP-0425).
 #[derive(Debug)]
 pub struct Retraction {
-    /// Which one.
+    /// The message's id in the archive.
     pub row: RowId,
-    /// Only if this occupant sent it.
+    /// If set, the message must have this occupant id.
     pub sender: Option<String>,
-    /// What stands in its place.
+    /// The tombstone that replaces the message.
     pub tombstone: rookery_xml::Element,
-    /// The request to answer, and what the occupants are told when it is done.
+    /// Set if a moderator requested the retraction.
     pub moderation: Option<Box<Moderation>>,
 }
 
-/// A moderator takes back the message of somebody else.
+/// The request and notice of a retraction by a moderator.
 #[derive(Debug)]
 pub struct Moderation {
-    /// His request, if it is to be answered.
+    /// The moderator's request, if it needs a response.
     pub request: Option<Stanza>,
-    /// What the room says of it.
+    /// The notice for the occupants.
     pub notice: Stanza,
-    /// The address of the moderator in the room.
+    /// The moderator's occupant JID.
     pub by: Jid,
 }
 
-/// All that somebody has said is erased.
+/// The erasure of all messages of one user.
 #[derive(Debug)]
 pub struct Erasure {
-    /// His occupant id.
+    /// The author's occupant id.
     pub occupant: Box<str>,
-    /// What stands in the place of each message.
+    /// The tombstone that replaces each message.
     pub tombstone: rookery_xml::Element,
-    /// Who wants it, as occupants are told.
+    /// The `<moderated/>` element that names the requester to the occupants.
     pub moderated: rookery_xml::Element,
-    /// His address in the room.
+    /// The requester's occupant JID.
     pub by: Jid,
-    /// His request, and what it is answered when it is done.
+    /// The request to answer on completion.
     pub request: Stanza,
-    /// The answer.
+    /// The payload of the response.
     pub done: rookery_xml::Element,
 }
 

@@ -1,4 +1,4 @@
-//! XEP-0045 §7.2.15 and §8.1: what the room is talking about.
+//! XEP-0045 §7.2.15 and §8.1: the room subject.
 
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::{Condition, MessageType, Stanza, ns as names};
@@ -7,15 +7,15 @@ use rookery_xml::Element;
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
 use super::step::{Effect, Step};
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Role;
 
 /// The subject of a room.
 #[derive(Clone, Debug)]
 pub(crate) struct Subject {
-    /// The message that set it, as everybody got it.
+    /// The message that set it, as it was broadcast.
     pub(crate) message: Stanza,
-    /// When, in unix milliseconds.
+    /// When it was set, in unix milliseconds.
     pub(crate) since: u64,
 }
 
@@ -26,7 +26,7 @@ impl Room {
         sender: &Occupant,
         now: u64,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         let is_free = self.settings.talk.anybody_changes_subject;
         let needed = if is_free {
             Role::Participant
@@ -43,17 +43,17 @@ impl Room {
         };
         step.put(SubjectRecord::KIND, "", &SubjectRecord::of(&subject));
         self.subject = Some(subject);
-        // It is in the archive (XEP-0313 §5.1.2), and not among the earlier messages for newcomers.
+        // A subject change is archived (XEP-0313 §5.1.2), but is not part of the discussion history.
         step.append = Some(self.archived(&message, sender));
         step.then.push(Effect::Reflect {
             stanza: message,
-            to: self.occupants.everybody(),
+            to: self.occupants.client_jids(),
             is_history: false,
         });
         Ok(())
     }
 
-    /// The subject for somebody who enters: empty if there is none.
+    /// The subject message for a joining user; empty if no subject is set.
     pub(super) fn subject_message(&self) -> Stanza {
         let Some(subject) = &self.subject else {
             let none = Element::new("subject", names::CLIENT);

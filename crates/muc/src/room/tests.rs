@@ -1,4 +1,4 @@
-//! Random histories of a room against what its occupants see.
+//! Runs random action sequences on a room, and checks its state against the view of its occupants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use rookery_xml::{Limits, StreamNamespaces};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{Out, RoomHome};
+use crate::home::{RoomOutput, RoomHome};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -41,7 +41,7 @@ fn nobody_learns_an_address_from_the_id_of_a_request_s17_4() {
     assert_ne!(id(1), id(2), "it depends on what only the server knows");
 }
 
-/// A room, and what the clients of its occupants know.
+/// A room, and the state of its occupants' clients.
 pub(super) struct Stage {
     home: RoomHome,
     /// For each client, the nicknames that it takes to be in the room; nothing for those who are not there.
@@ -52,7 +52,7 @@ pub(super) struct Stage {
 
 impl Stage {
     fn new() -> Self {
-        let rules = Rules {
+        let rules = SharedRoomConfig {
             config: rookery_lifecycle::Settings::new(Config {
                 most_occupants: 100,
                 most_affiliations: 100,
@@ -95,11 +95,11 @@ impl Stage {
         let mut sent = Vec::new();
         for out in self.home.run(vec![step], &[row], 1_000) {
             match out {
-                Out::One(stanza) => sent.push(stanza),
-                Out::Many(stanza, to) => {
+                RoomOutput::One(stanza) => sent.push(stanza),
+                RoomOutput::Many(stanza, to) => {
                     sent.extend(to.into_iter().map(|to| stanza.clone().with_to(to)));
                 }
-                Out::Archive(..) | Out::Retract(_) | Out::Erase(_) => {}
+                RoomOutput::Archive(..) | RoomOutput::Retract(_) | RoomOutput::Erase(_) => {}
             }
         }
         for stanza in &sent {

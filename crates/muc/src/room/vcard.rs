@@ -1,4 +1,4 @@
-//! XEP-0054 and XEP-0486: the vCard of a room, with its picture.
+//! XEP-0054 and XEP-0486: the vCard and avatar of a room.
 
 use data_encoding::{BASE64, HEXLOWER};
 use rookery_stanza::{Condition, Jid, Stanza};
@@ -8,18 +8,18 @@ use sha1::{Digest, Sha1};
 use super::presence::status;
 use super::record::CardRecord;
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
-/// The most bytes of a vCard.
-const MOST: usize = 192 * 1024;
+/// Maximum size of a vCard.
+const MAX_VCARD_BYTES: usize = 192 * 1024;
 
 /// The vCard of a room.
 #[derive(Clone, Debug)]
-pub(crate) struct Card {
+pub(crate) struct VCard {
     pub(crate) element: Element,
-    /// Of the picture (XEP-0153).
+    /// The hash of the avatar (XEP-0153).
     hash: Option<String>,
 }
 
@@ -39,30 +39,30 @@ impl Room {
         request: &Stanza,
         from: &Jid,
         step: &mut Step,
-    ) -> Refused {
+    ) -> StanzaResult {
         if self.affiliation(from) != Affiliation::Owner {
             return refuse(Condition::Forbidden);
         }
-        if request.payload().len() > MOST {
+        if request.payload().len() > MAX_VCARD_BYTES {
             return refuse(Condition::PolicyViolation);
         }
         if card.children().next().is_none() {
             self.vcard = None;
             step.remove(CardRecord::KIND, "");
         } else {
-            let card = Card::new(card.clone());
+            let card = VCard::new(card.clone());
             step.put(CardRecord::KIND, "", &CardRecord::of(&card));
             self.vcard = Some(card);
         }
         step.send(request.result_reply(None));
-        self.tell_codes(&[status::CONFIGURATION_CHANGED], step);
+        self.broadcast_codes(&[status::CONFIGURATION_CHANGED], step);
         Ok(())
     }
 }
 
-// === impl Card ===
+// === impl VCard ===
 
-impl Card {
+impl VCard {
     pub(crate) fn new(element: Element) -> Self {
         let photo = element.child("PHOTO", ns::VCARD);
         let value = photo.and_then(|photo| photo.child("BINVAL", ns::VCARD));

@@ -1,10 +1,10 @@
-//! XEP-0045 §7.13 and §8.6: asking for voice; and the forms by which moderators and administrators decide.
+//! XEP-0045 §7.13 and §8.6: voice requests, and the approval forms of moderators and admins.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::step::Step;
-use super::{Refused, Room, refuse};
+use super::{StanzaResult, Room, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 
@@ -13,8 +13,8 @@ const ALLOW: &str = "muc#request_allow";
 const NICK: &str = "muc#roomnick";
 
 impl Room {
-    /// A form that came as a message; whether it was one for the room.
-    pub(super) fn form_came(
+    /// Handles a data form sent in a message. Returns whether the room knows its type.
+    pub(super) fn handle_form(
         &mut self,
         stanza: &Stanza,
         from: &Jid,
@@ -35,13 +35,13 @@ impl Room {
         Ok(true)
     }
 
-    fn ask_for_voice(&self, form: &Form, from: &Jid, step: &mut Step) -> Refused {
+    fn ask_for_voice(&self, form: &Form, from: &Jid, step: &mut Step) -> StanzaResult {
         let asker = self.occupant(from)?;
         if form.value(ROLE) != Some(Role::Participant.as_str()) {
             return refuse(Condition::BadRequest);
         }
         if asker.role != Role::Visitor {
-            return Ok(()); // He has voice.
+            return Ok(()); // The occupant already has voice.
         }
         let field = |name, kind, label| Field::new(name).with_type(kind).with_label(label);
         let role = field(ROLE, FieldType::ListSingle, "Requested role");
@@ -56,12 +56,12 @@ impl Room {
                 field(NICK, FieldType::TextSingle, "Nickname").with_value(asker.nick().to_owned()),
             )
             .with_field(field(ALLOW, FieldType::Boolean, "Give voice?").with_value("0"));
-        self.ask_those(form, |role, _| role == Role::Moderator, step);
+        self.send_approval_form(form, |role, _| role == Role::Moderator, step);
         Ok(())
     }
 
-    /// Sends a form to each of those occupants who can decide.
-    pub(super) fn ask_those(
+    /// Sends an approval form to the occupants who can decide on it.
+    pub(super) fn send_approval_form(
         &self,
         form: Form,
         can_decide: impl Fn(Role, crate::Affiliation) -> bool,
@@ -74,7 +74,7 @@ impl Room {
         step.fan(message, who.map(|(_, client)| client.jid.clone()).collect());
     }
 
-    fn decide_voice(&mut self, form: &Form, from: &Jid, step: &mut Step) -> Refused {
+    fn decide_voice(&mut self, form: &Form, from: &Jid, step: &mut Step) -> StanzaResult {
         if self.role(from) != Role::Moderator {
             return refuse(Condition::Forbidden);
         }

@@ -1,5 +1,5 @@
-//! What operators do with rooms. Whatever changes a room goes to its home, wherever that is, as a request of the service itself,
-//! which owns every room; what is shown is read from the store.
+//! Room administration for operators. Changes go to the room's home, on any node, as requests from the service's JID,
+//! which owns every room. Reads go directly to the store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,57 +10,57 @@ use rookery_storage::{Created, DataUpdate, DataWritten, Entity, Fence, Store, St
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
-use super::{Rooms, World};
+use super::{Rooms, RoomContext};
 use crate::affiliation::Affiliation;
 use crate::ns;
 use crate::room::{Room, Step, erasure, record};
 
-/// How often is looked whether something is done.
-const LOOK: Duration = Duration::from_millis(20);
-/// How long a room may take for it.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// How often to check the store for the result of a request.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a room may take to carry out a request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why an operator's request was not carried out.
 #[derive(Debug, thiserror::Error)]
-pub enum NotDone {
+pub enum RoomAdminError {
     /// There is no such room.
     #[error("there is no room {0}")]
     NoRoom(BareJid),
-    /// There is one.
+    /// The room already exists.
     #[error("there is a room {0} already")]
     Exists(BareJid),
-    /// The domain has no rooms.
-    #[error("{0} has no rooms; muc.domains says which domains have")]
+    /// The domain does not serve rooms.
+    #[error("{0} has no rooms; see muc.domains for the domains that serve rooms")]
     NoDomain(String),
-    /// The node starts or ends.
-    #[error("the node does not serve rooms at the moment")]
+    /// The node is starting or stopping.
+    #[error("the node does not serve rooms at the moment: it is starting or stopping")]
     Closed,
-    /// The store did not do it.
+    /// The store failed.
     #[error("{0}")]
     Store(#[from] StoreError),
-    /// The room did not do it in time.
-    #[error("the room has not done it yet; look again, or in the log of the nodes")]
+    /// The room did not carry out the request in time.
+    #[error("timed out waiting for the room; the change may still happen, so check again or see the nodes' logs")]
     TooLate,
 }
 
 // === impl Rooms ===
 
 impl Rooms {
-    fn world(&self) -> Result<&World, NotDone> {
-        let running = self.running.get().ok_or(NotDone::Closed)?;
-        Ok(&running.world)
+    fn context(&self) -> Result<&RoomContext, RoomAdminError> {
+        let running = self.running.get().ok_or(RoomAdminError::Closed)?;
+        Ok(&running.context)
     }
 
-    /// Up to `limit` rooms in order, those after `after`.
+    /// Lists up to `limit` rooms in order, starting after `after`.
     ///
     /// # Errors
-    /// See [`NotDone`].
+    /// See [`RoomAdminError`].
     pub async fn list(
         &self,
         after: Option<&BareJid>,
         limit: usize,
-    ) -> Result<Vec<BareJid>, NotDone> {
-        let world = self.world()?;
+    ) -> Result<Vec<BareJid>, RoomAdminError> {
+        let context = self.context()?;
         let mut domains = self.shared.domains.clone();
         domains.sort();
         let mut rooms = Vec::new();
@@ -71,47 +71,47 @@ impl Rooms {
             }
             let left = limit.saturating_sub(rooms.len());
             let last = last.and_then(BareJid::local);
-            rooms.extend(world.store.store.list_accounts(&domain, last, left).await?);
+            rooms.extend(context.store.store.list_accounts(&domain, last, left).await?);
         }
         Ok(rooms)
     }
 
-    /// A room as it is stored, with its occupants.
+    /// Loads a room and its occupants from the store.
     ///
     /// # Errors
-    /// See [`NotDone`].
-    pub async fn read(&self, room: &BareJid) -> Result<Room, NotDone> {
-        let world = self.world()?;
-        let state = world.store.store.load_account(room, record::KINDS).await?;
-        let state = state.ok_or_else(|| NotDone::NoRoom(room.clone()))?;
+    /// See [`RoomAdminError`].
+    pub async fn read(&self, room: &BareJid) -> Result<Room, RoomAdminError> {
+        let context = self.context()?;
+        let state = context.store.store.load_account(room, record::KINDS).await?;
+        let state = state.ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
         Ok(Room::load(
             room.clone(),
-            Arc::clone(&world.rules),
+            Arc::clone(&context.rules),
             &state.data,
         )?)
     }
 
-    /// Makes a room that stays when it is empty.
+    /// Creates a persistent room.
     ///
     /// # Errors
-    /// See [`NotDone`].
+    /// See [`RoomAdminError`].
     pub async fn create(
         &self,
         room: &BareJid,
         owner: &BareJid,
         name: Option<String>,
-    ) -> Result<(), NotDone> {
-        let world = self.world()?;
+    ) -> Result<(), RoomAdminError> {
+        let context = self.context()?;
         if !self.shared.domains.iter().any(|it| it == room.domain()) || room.local().is_none() {
-            return Err(NotDone::NoDomain(room.domain().to_owned()));
+            return Err(RoomAdminError::NoDomain(room.domain().to_owned()));
         }
-        let mut new = Room::new(room.clone(), Arc::clone(&world.rules));
+        let mut new = Room::new(room.clone(), Arc::clone(&context.rules));
         let mut step = Step::default();
         new.found(owner, name, &mut step);
-        let store: &dyn Store = &*world.store.store;
+        let store: &dyn Store = &*context.store.store;
         let created = store.create_entities(vec![(room.clone(), Entity::Room)]);
         if created.await?.first() == Some(&Created::Exists) {
-            return Err(NotDone::Exists(room.clone()));
+            return Err(RoomAdminError::Exists(room.clone()));
         }
         let update = DataUpdate {
             account: room.clone(),
@@ -120,15 +120,15 @@ impl Rooms {
         };
         match store.update_data(update, Fence::NONE).await? {
             DataWritten::Done => Ok(()),
-            _ => Err(NotDone::NoRoom(room.clone())),
+            _ => Err(RoomAdminError::NoRoom(room.clone())),
         }
     }
 
-    /// Removes everybody from a room, and the room.
+    /// Removes all occupants and destroys the room.
     ///
     /// # Errors
-    /// See [`NotDone`].
-    pub async fn destroy(&self, room: &BareJid, reason: Option<String>) -> Result<(), NotDone> {
+    /// See [`RoomAdminError`].
+    pub async fn destroy(&self, room: &BareJid, reason: Option<String>) -> Result<(), RoomAdminError> {
         let created = self.read(room).await?.created;
         let mut destroy = Element::new("destroy", ns::OWNER);
         if let Some(reason) = reason {
@@ -139,26 +139,26 @@ impl Rooms {
         // An occupant may create the room again at once.
         let is_gone = async || match self.read(room).await {
             Ok(now) => now.created != created,
-            Err(error) => matches!(error, NotDone::NoRoom(_)),
+            Err(error) => matches!(error, RoomAdminError::NoRoom(_)),
         };
         let gone = async {
             while !is_gone().await {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(PATIENCE, gone).await.map_err(|_| NotDone::TooLate)
+        timeout(REQUEST_TIMEOUT, gone).await.map_err(|_| RoomAdminError::TooLate)
     }
 
     /// Gives an account an affiliation with a room.
     ///
     /// # Errors
-    /// See [`NotDone`].
+    /// See [`RoomAdminError`].
     pub async fn affiliate(
         &self,
         room: &BareJid,
         user: &BareJid,
         affiliation: Affiliation,
-    ) -> Result<(), NotDone> {
+    ) -> Result<(), RoomAdminError> {
         self.read(room).await?;
         let item = Element::new("item", ns::ADMIN)
             .with_attribute("jid", user.to_string())
@@ -166,51 +166,51 @@ impl Rooms {
         self.ask(room, Element::new("query", ns::ADMIN).with_child(item))?;
         let is_set = async {
             while self.read(room).await?.affiliation_of(user) != affiliation {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
-            Ok::<_, NotDone>(())
+            Ok::<_, RoomAdminError>(())
         };
-        timeout(PATIENCE, is_set)
+        timeout(REQUEST_TIMEOUT, is_set)
             .await
-            .map_err(|_| NotDone::TooLate)?
+            .map_err(|_| RoomAdminError::TooLate)?
     }
 
-    /// Erases all that an account has said in a room: how many messages.
+    /// Erases all messages of an account in a room, and returns their number.
     ///
     /// # Errors
-    /// See [`NotDone`].
-    pub async fn erase(&self, room: &BareJid, user: &BareJid) -> Result<usize, NotDone> {
+    /// See [`RoomAdminError`].
+    pub async fn erase(&self, room: &BareJid, user: &BareJid) -> Result<usize, RoomAdminError> {
         let id = self.read(room).await?.occupant_id(user);
-        let store = &self.world()?.store;
-        let said = store.said_by(room, &id).await?.len();
+        let store = &self.context()?.store;
+        let said = store.messages_by(room, &id).await?.len();
         if said == 0 {
             return Ok(0);
         }
         self.ask(room, erasure::command(user.as_str()))?;
         let is_done = async {
-            while !store.said_by(room, &id).await?.is_empty() {
-                sleep(LOOK).await;
+            while !store.messages_by(room, &id).await?.is_empty() {
+                sleep(POLL_INTERVAL).await;
             }
-            Ok::<_, NotDone>(said)
+            Ok::<_, RoomAdminError>(said)
         };
-        timeout(PATIENCE, is_done)
+        timeout(REQUEST_TIMEOUT, is_done)
             .await
-            .map_err(|_| NotDone::TooLate)?
+            .map_err(|_| RoomAdminError::TooLate)?
     }
 
-    /// The service asks a room for something. Its answer comes to whichever node, and nobody reads it.
-    fn ask(&self, room: &BareJid, query: Element) -> Result<(), NotDone> {
-        let world = self.world()?;
+    /// Sends a request from the service to a room. The response may reach any node and is ignored.
+    fn ask(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
+        let context = self.context()?;
         let service = Jid::from_parts(None, room.domain(), None);
-        let service = service.map_err(|_| NotDone::NoDomain(room.domain().to_owned()))?;
+        let service = service.map_err(|_| RoomAdminError::NoDomain(room.domain().to_owned()))?;
         let request = Stanza::iq(IqType::Set, "operator").with_payload(query);
         let request = request.with_from(service).with_to(room.to_jid());
         let routed = Routed {
             content: Stanzas::One(request, None),
             permit: None,
         };
-        if let Some(passed) = world.inlet.pass(vec![routed]) {
-            world.run("request of an operator", passed);
+        if let Some(passed) = context.inlet.pass(vec![routed]) {
+            context.run("request of an operator", passed);
         }
         Ok(())
     }

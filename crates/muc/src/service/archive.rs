@@ -9,11 +9,11 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{End, LogReads as _, Page, Paged, Row};
 use rookery_xml::Element;
 
-use super::World;
+use super::RoomContext;
 use crate::{MAX_ANSWER_BYTES, ns};
 
-impl World {
-    /// The answer to a request, with the messages before it.
+impl RoomContext {
+    /// Answers an archive request: the result messages, then the IQ response.
     pub(super) async fn ask_archive(
         &self,
         room: &BareJid,
@@ -34,14 +34,14 @@ impl World {
 }
 
 async fn answer(
-    world: &World,
+    context: &RoomContext,
     room: &BareJid,
     request: &Stanza,
     sees_jids: bool,
 ) -> Result<(Vec<Stanza>, Option<Element>), StanzaError> {
     let refusal = |_: StoreError| StanzaError::new(Condition::ResourceConstraint);
     if request.has("metadata", names::ARCHIVE) {
-        let span = world.store.log.span(room).await.map_err(refusal)?;
+        let span = context.store.log.span(room).await.map_err(refusal)?;
         return Ok((Vec::new(), Some(metadata(span).to_element())));
     }
     if request.kind == Kind::Iq(IqType::Get) {
@@ -51,14 +51,14 @@ async fn answer(
     let query = request.child(Query::NAME, names::ARCHIVE).ok().flatten();
     let query = Query::parse(&query.ok_or_else(bad)?);
     let query = query.map_err(|error| StanzaError::new(error.condition()))?;
-    // Whoever may ask a room was admitted by it.
+    // The room has already checked the requester's access.
     let parties = Context {
         archive: room,
         asker: room.as_jid(),
     };
     let (mut query, mut question) = ArchiveQuery::new(query, parties, &Limits::default())?;
     let mut found: Results = loop {
-        let answer = put(world, room, question, sees_jids)
+        let answer = put(context, room, question, sees_jids)
             .await
             .map_err(refusal)?;
         match query.answered(answer)? {
@@ -71,14 +71,14 @@ async fn answer(
     Ok((messages, Some(found.finish().to_element())))
 }
 
-/// Puts one question to the log.
+/// Runs one query on the message log.
 async fn put(
-    world: &World,
+    context: &RoomContext,
     room: &BareJid,
     question: Question,
     sees_jids: bool,
 ) -> Result<Answer, StoreError> {
-    let log = &world.store.log;
+    let log = &context.store.log;
     let shown = |row: Row| if sees_jids { row } else { anonymous(row) };
     Ok(match question {
         Question::Rows(ids) => {
@@ -119,7 +119,7 @@ fn shorten(page: &mut Page, end: End) {
     }
 }
 
-/// A row for somebody who may not know who said it.
+/// Removes the sender's real JID from a row.
 fn anonymous(mut row: Row) -> Row {
     if let Ok(mut message) = Stanza::parse_again(row.payload.clone()) {
         message.retain(|child| !child.is("x", ns::USER));
@@ -127,7 +127,7 @@ fn anonymous(mut row: Row) -> Row {
         message.write(&mut payload);
         row.payload = payload.into();
     } else {
-        // What cannot be read is not shown.
+        // A row that cannot be parsed is not shown.
         row.payload.clear();
     }
     row

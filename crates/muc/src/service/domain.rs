@@ -1,4 +1,4 @@
-//! XEP-0045 §6.1 to §6.3: what the service says of itself, and which rooms everybody finds.
+//! XEP-0045 §6.1 to §6.3: service discovery for the MUC service, including the list of public rooms.
 
 use std::sync::Arc;
 
@@ -12,19 +12,19 @@ use rookery_storage::Term;
 use rookery_storage::record::Record;
 use rookery_xml::Element;
 
-use super::{Running, World};
+use super::{OpenedService, RoomContext};
 use crate::ns;
 use crate::room::record::{OccupiedRecord, RoomRecord};
 
-/// The most rooms that are listed.
-const LISTED: usize = 10_000;
-/// The most rooms of one answer.
-const PAGE: usize = 500;
+/// Maximum number of rooms listed.
+const MAX_LISTED_ROOMS: usize = 10_000;
+/// Maximum number of rooms per response.
+const PAGE_SIZE: usize = 500;
 
-/// A room with its name for people.
-type Named = (BareJid, String);
+/// A room's JID and display name.
+type NamedRoom = (BareJid, String);
 
-/// What the service does.
+/// The disco features of the service.
 const FEATURES: [&str; 8] = [
     names::DISCO_INFO,
     names::DISCO_ITEMS,
@@ -36,19 +36,19 @@ const FEATURES: [&str; 8] = [
     names::PING,
 ];
 
-impl Running {
+impl OpenedService {
     /// Opens the occupied rooms whose homes are here now, so that their occupants see who is gone.
     pub(super) fn wake_rooms(&self) {
-        let (world, homes) = (Arc::clone(&self.world), Arc::clone(&self.homes));
+        let (context, homes) = (Arc::clone(&self.context), Arc::clone(&self.homes));
         let wake = async move {
-            let World { store, nodes, .. } = &*world;
-            for domain in &world.shared.domains {
+            let RoomContext { store, nodes, .. } = &*context;
+            for domain in &context.shared.domains {
                 let kind = OccupiedRecord::KIND;
                 let found = store.store.find_data(domain, kind, Vec::new(), usize::MAX);
                 let found = match found.await {
                     Ok(found) => found,
                     Err(error) => {
-                        tracing::warn!(%domain, %error, "rooms of a node that is gone are read when somebody asks for them");
+                        tracing::warn!(%domain, %error, "cannot list the occupied rooms to reopen; each is loaded on its next stanza");
                         continue;
                     }
                 };
@@ -56,16 +56,16 @@ impl Running {
                     |room: &BareJid| nodes.as_ref().is_none_or(|it| it.home(room).is_none());
                 let rooms = found.into_iter().map(|(room, _)| room);
                 for room in rooms.filter(is_here).filter(|room| !homes.contains(room)) {
-                    world.wake(&room);
+                    context.wake(&room);
                 }
             }
         };
-        self.world.run("wake rooms", wake.boxed());
+        self.context.run("wake rooms", wake.boxed());
     }
 }
 
-impl World {
-    /// Has the home of a room open it, wherever that is. A room ignores probes otherwise (§17.2).
+impl RoomContext {
+    /// Makes a room's home, on any node, open it. The probe has no other effect (§17.2).
     pub(super) fn wake(&self, room: &BareJid) {
         let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
         let domain = Jid::from_parts(None, room.domain(), None).ok();
@@ -80,10 +80,10 @@ impl World {
 
     /// Answers a stanza to the service itself.
     pub(super) fn answer_for_domain(self: &Arc<Self>, arrived: ForService) {
-        let world = Arc::clone(self);
+        let context = Arc::clone(self);
         let answer = async move {
             let ForService { stanza, permit, .. } = arrived;
-            let reply = match answer(&world, &stanza).await {
+            let reply = match answer(&context, &stanza).await {
                 Ok(payload) => payload.map(|payload| stanza.result_reply(payload)),
                 Err(error) => stanza.error_reply(&error),
             };
@@ -91,17 +91,17 @@ impl World {
                 content: Stanzas::One(reply, None),
                 permit,
             });
-            if let Some(passed) = world.inlet.pass(routed.into_iter().collect()) {
+            if let Some(passed) = context.inlet.pass(routed.into_iter().collect()) {
                 passed.await;
             }
-            world.inlet.written(stanza.kind);
+            context.inlet.written(stanza.kind);
         };
         self.run("answer of rooms", answer.boxed());
     }
 }
 
-/// The payload of the answer; nothing where none is wanted.
-async fn answer(world: &World, stanza: &Stanza) -> Result<Option<Option<Element>>, StanzaError> {
+/// The payload of the response; the outer `None` if the stanza gets no response.
+async fn answer(context: &RoomContext, stanza: &Stanza) -> Result<Option<Option<Element>>, StanzaError> {
     let refused = |condition| Err(StanzaError::new(condition));
     let Kind::Iq(kind) = stanza.kind else {
         return match stanza.kind {
@@ -131,7 +131,7 @@ async fn answer(world: &World, stanza: &Stanza) -> Result<Option<Option<Element>
         ("query", names::DISCO_INFO) => Ok(Some(Some(info()))),
         ("query", names::DISCO_ITEMS) => {
             let domain = stanza.to.as_ref().map(Jid::domain).unwrap_or_default();
-            items(world, domain, &payload)
+            items(context, domain, &payload)
                 .await
                 .map(|it| Some(Some(it)))
         }
@@ -150,20 +150,20 @@ fn info() -> Element {
     })
 }
 
-/// The rooms that everybody may find, in the order of their names; by pages (XEP-0059) if there are many.
-async fn items(world: &World, domain: &str, query: &Element) -> Result<Element, StanzaError> {
+/// Lists the public rooms sorted by name, in pages (XEP-0059) if there are many.
+async fn items(context: &RoomContext, domain: &str, query: &Element) -> Result<Element, StanzaError> {
     let request = SetRequest::of(query);
     let request = request.map_err(|_| StanzaError::new(Condition::BadRequest))?;
     let public = Term {
         field: RoomRecord::PUBLIC,
         text: String::new(),
     };
-    let store = &world.store.store;
+    let store = &context.store.store;
     let found = store
-        .find_data(domain, RoomRecord::KIND, vec![public], LISTED)
+        .find_data(domain, RoomRecord::KIND, vec![public], MAX_LISTED_ROOMS)
         .await;
     let found = found.map_err(|_| StanzaError::new(Condition::ResourceConstraint))?;
-    let rooms: Vec<Named> = found
+    let rooms: Vec<NamedRoom> = found
         .into_iter()
         .filter_map(|(room, datum)| {
             let record = RoomRecord::from_record(&datum.value).ok()?;
@@ -186,14 +186,14 @@ async fn items(world: &World, domain: &str, query: &Element) -> Result<Element, 
     })
 }
 
-/// The rooms that a request asks for.
+/// Selects the requested page.
 fn page<'a>(
-    rooms: &'a [Named],
+    rooms: &'a [NamedRoom],
     request: &SetRequest,
-) -> Result<(&'a [Named], SetResult), StanzaError> {
+) -> Result<(&'a [NamedRoom], SetResult), StanzaError> {
     let most = request
         .max
-        .map_or(PAGE, |max| usize::try_from(max).unwrap_or(PAGE).min(PAGE));
+        .map_or(PAGE_SIZE, |max| usize::try_from(max).unwrap_or(PAGE_SIZE).min(PAGE_SIZE));
     let at = |id: &str| {
         let found = rooms.iter().position(|(room, _)| room.as_str() == id);
         found.ok_or_else(|| StanzaError::new(Condition::ItemNotFound))

@@ -15,9 +15,9 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::erasure::Retracted;
-use super::{World, erasure, opening, store};
-use crate::home::{Out, RoomHome, RoomStep};
-use crate::metrics::Share;
+use super::{RoomContext, erasure, opening, store};
+use crate::home::{RoomOutput, RoomHome, RoomStep};
+use crate::metrics::GaugeShare;
 use crate::ns;
 use crate::room::{Erasure, Room, record};
 
@@ -27,9 +27,9 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a closing room waits for its fan-out. Less than its next home waits for it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The address of a room, whose home is on this node.
+/// The actor state of a room JID whose home is on this node.
 pub(super) struct RoomEntity {
-    world: Arc<World>,
+    context: Arc<RoomContext>,
     handle: Handle,
     /// `None` while there is no such room.
     home: Option<Box<RoomHome>>,
@@ -38,10 +38,10 @@ pub(super) struct RoomEntity {
     has_checkpoint_timer: bool,
     /// The next id for messages that came without one.
     ingress: IngressId,
-    share: Share,
+    share: GaugeShare,
 }
 
-pub(super) enum Event {
+pub(super) enum RoomEvent {
     CheckpointDue,
     /// The sessions that the occupants' addresses have now.
     Sessions(Vec<Jid>, Vec<Bound>),
@@ -56,45 +56,45 @@ impl RoomEntity {
             return Err(Condition::ItemNotFound);
         }
         let from = stanza.from.as_ref();
-        if !from.is_some_and(|from| self.world.shared.may_create(from)) {
+        if !from.is_some_and(|from| self.context.shared.may_create(from)) {
             return Err(Condition::NotAllowed);
         }
-        let mut room = Room::new(self.handle.entity().clone(), Arc::clone(&self.world.rules));
-        room.created = self.world.shared.clock.unix_millis();
-        Ok(Box::new(RoomHome::new(room, true, self.world.holder())))
+        let mut room = Room::new(self.handle.entity().clone(), Arc::clone(&self.context.rules));
+        room.created = self.context.shared.clock.unix_millis();
+        Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
     }
 
     /// Starts the task of an effect, or returns its stanzas.
-    fn start(&self, out: Out, output: &mut Output<Self>) -> Option<Stanzas> {
-        let task = || (Arc::clone(&self.world), self.handle.entity().clone());
+    fn start(&self, out: RoomOutput, output: &mut Output<Self>) -> Option<Stanzas> {
+        let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
-            Out::One(stanza) => return Some(Stanzas::One(stanza, None)),
-            Out::Many(stanza, to) => {
+            RoomOutput::One(stanza) => return Some(Stanzas::One(stanza, None)),
+            RoomOutput::Many(stanza, to) => {
                 if stanza.kind == Kind::Message(MessageType::Groupchat) {
-                    self.world.shared.metrics.recipients.observe(to.len());
+                    self.context.shared.metrics.recipients.observe(to.len());
                 }
                 return Some(Stanzas::Many(stanza, to));
             }
-            Out::Archive(request, sees_jids) => {
-                let (world, room) = task();
+            RoomOutput::Archive(request, sees_jids) => {
+                let (context, room) = task();
                 output.spawn(async move {
-                    let batch = world.ask_archive(&room, request, sees_jids).await;
-                    world.inlet.pass(batch)?.await;
+                    let batch = context.ask_archive(&room, request, sees_jids).await;
+                    context.inlet.pass(batch)?.await;
                     None
                 });
             }
-            Out::Retract(retraction) => {
-                let (world, room) = task();
+            RoomOutput::Retract(retraction) => {
+                let (context, room) = task();
                 output.spawn(async move {
-                    let retracted = world.store.retract(&room, retraction).await;
-                    Some(Event::Retracted(Box::new(retracted)))
+                    let retracted = context.store.retract(&room, retraction).await;
+                    Some(RoomEvent::Retracted(Box::new(retracted)))
                 });
             }
-            Out::Erase(erasure) => {
-                let (world, room) = task();
+            RoomOutput::Erase(erasure) => {
+                let (context, room) = task();
                 output.spawn(async move {
-                    let erased = (world.store).erase(&room, &erasure.occupant, &erasure.tombstone);
-                    Some(Event::Erased(erased.await, erasure))
+                    let erased = (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
+                    Some(RoomEvent::Erased(erased.await, erasure))
                 });
             }
         }
@@ -103,8 +103,8 @@ impl RoomEntity {
 }
 
 impl Entity for RoomEntity {
-    type Service = World;
-    type Event = Event;
+    type Service = RoomContext;
+    type Event = RoomEvent;
     type Step = RoomStep;
     type Written = Vec<RowId>;
 
@@ -113,16 +113,16 @@ impl Entity for RoomEntity {
     /// The senders' credit bounds the queue, too.
     const MAX_QUEUED: usize = 65_536;
 
-    fn await_former_home(world: &Arc<World>, room: &BareJid) -> Pending<()> {
-        opening::await_former_home(Arc::clone(world), room.clone()).boxed()
+    fn await_former_home(context: &Arc<RoomContext>, room: &BareJid) -> Pending<()> {
+        opening::await_former_home(Arc::clone(context), room.clone()).boxed()
     }
 
-    fn open(world: Arc<World>, opened: Opened) -> Pending<(Self, Vec<RoomStep>)> {
+    fn open(context: Arc<RoomContext>, opened: Opened) -> Pending<(Self, Vec<RoomStep>)> {
         Box::pin(async move {
-            let (home, steps) = opening::reopen(&world, &opened).await?.unzip();
+            let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
             let entity = Self {
-                share: world.shared.metrics.share(),
-                world,
+                share: context.shared.metrics.share(),
+                context,
                 handle: opened.handle,
                 home: home.map(Box::new),
                 closing_since: None,
@@ -140,7 +140,7 @@ impl Entity for RoomEntity {
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
-                let now = self.world.shared.clock.unix_millis();
+                let now = self.context.shared.clock.unix_millis();
                 let home = self.home.insert(home);
                 home.handle(arrived.stanza.clone(), arrived.ingress, now)
             }
@@ -148,21 +148,21 @@ impl Entity for RoomEntity {
         }
     }
 
-    fn handle_event(&mut self, event: Event) -> Vec<RoomStep> {
-        if let Event::CheckpointDue = event {
+    fn handle_event(&mut self, event: RoomEvent) -> Vec<RoomStep> {
+        if let RoomEvent::CheckpointDue = event {
             self.has_checkpoint_timer = false;
         }
         let Some(home) = &mut self.home else {
             return Vec::new();
         };
         match event {
-            Event::CheckpointDue => vec![home.checkpoint(false)],
-            Event::Sessions(clients, bound) => {
+            RoomEvent::CheckpointDue => vec![home.checkpoint(false)],
+            RoomEvent::Sessions(clients, bound) => {
                 let lost = opening::lost(&home.room, clients, bound);
                 home.lose(&lost)
             }
-            Event::Retracted(retracted) => erasure::retracted(home, *retracted),
-            Event::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
+            RoomEvent::Retracted(retracted) => erasure::retracted(home, *retracted),
+            RoomEvent::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
         }
     }
 
@@ -171,8 +171,8 @@ impl Entity for RoomEntity {
         self.closing_since = None;
         if let Some(home) = &self.home {
             let clients = home.room.clients();
-            let bound = self.world.inlet.bound(clients.clone());
-            output.spawn(bound.map(|bound| Some(Event::Sessions(clients, bound))));
+            let bound = self.context.inlet.bound(clients.clone());
+            output.spawn(bound.map(|bound| Some(RoomEvent::Sessions(clients, bound))));
         }
     }
 
@@ -180,10 +180,10 @@ impl Entity for RoomEntity {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
         self.ingress.count += write.messages.len() as u64;
-        let (world, handle) = (Arc::clone(&self.world), self.handle.clone());
+        let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
         Box::pin(async move {
             let written = store::write(&handle, write, ingress).await;
-            written.inspect_err(|_| world.shared.metrics.failed.increment())
+            written.inspect_err(|_| context.shared.metrics.failed.increment())
         })
     }
 
@@ -203,10 +203,10 @@ impl Entity for RoomEntity {
             return output.stanzas.extend(replies);
         };
         let ends_room = step.ends_room;
-        let (out, in_flight) = home.perform(step, self.world.shared.clock.unix_millis());
+        let (out, in_flight) = home.perform(step, self.context.shared.clock.unix_millis());
         let in_flight = in_flight.clone();
         if home.needs_checkpoint() && !std::mem::replace(&mut self.has_checkpoint_timer, true) {
-            output.after(CHECKPOINT_INTERVAL, Event::CheckpointDue);
+            output.after(CHECKPOINT_INTERVAL, RoomEvent::CheckpointDue);
         }
         self.home.take_if(|_| ends_room);
         let occupants = self.home.as_ref().map(|home| home.room.occupants());
@@ -222,7 +222,7 @@ impl Entity for RoomEntity {
         let traced = traced.and_then(|it| it.fan_out("muc.fan_out", recipients));
         let permit = traced
             .or(permit)
-            .unwrap_or_else(|| self.world.shared.permit());
+            .unwrap_or_else(|| self.context.shared.permit());
         let permit = Some(permit.by(&in_flight));
         for routed in &mut batch {
             routed.permit.clone_from(&permit);
@@ -232,7 +232,7 @@ impl Entity for RoomEntity {
 
     /// Departures and errors cannot be refused. If one is dropped, its occupant is removed with the next error.
     fn refuse(
-        _: &World,
+        _: &RoomContext,
         mut arrived: ForService,
         _: &StoreError,
         output: &mut Output<Self>,
@@ -269,7 +269,7 @@ impl Entity for RoomEntity {
         let Some(home) = self.home.as_mut().filter(|home| home.is_held()) else {
             return Closing::Done;
         };
-        let now = self.world.shared.clock.now();
+        let now = self.context.shared.clock.now();
         if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
             Closing::Steps(vec![home.checkpoint(true)])
         } else {
@@ -279,7 +279,7 @@ impl Entity for RoomEntity {
 
     fn moved(self) {
         if self.usage() == Usage::InUse {
-            self.world.wake(self.handle.entity());
+            self.context.wake(self.handle.entity());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Messages that are taken out of the archive (XEP-0424 §5.1): a tombstone stands in the place of each.
+//! Replaces archived messages with tombstones (XEP-0424 §5.1).
 
 use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
 use rookery_storage::StoreError;
@@ -11,12 +11,12 @@ use crate::ns;
 use crate::room::{Erasure, Moderation, Retraction};
 
 /// How many messages are read at once.
-const PAGE: usize = 500;
+const PAGE_SIZE: usize = 500;
 
-/// What came of taking a message back; else the request to answer, and why not.
+/// The result of a retraction. On failure: the request to answer, if any, and the error condition.
 pub(super) type Retracted = Result<(RowId, Option<Moderation>), Option<(Stanza, Condition)>>;
 
-/// A message was taken out of the archive, or not. Everybody is told if a moderator asked for it.
+/// Handles the result of a retraction. The occupants are notified if a moderator requested it.
 pub(super) fn retracted(home: &mut RoomHome, retracted: Retracted) -> Vec<RoomStep> {
     match retracted {
         Ok((row, Some(moderation))) => {
@@ -34,7 +34,7 @@ pub(super) fn retracted(home: &mut RoomHome, retracted: Retracted) -> Vec<RoomSt
     }
 }
 
-/// All messages of an occupant were taken out of the archive, or not.
+/// Handles the result of erasing a user's messages.
 pub(super) fn erased(
     home: &mut RoomHome,
     rows: Result<Vec<RowId>, StoreError>,
@@ -56,7 +56,7 @@ pub(super) fn erased(
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Puts a tombstone in the place of a message.
+    /// Carries out a retraction.
     pub(super) async fn retract(&self, room: &BareJid, retraction: Retraction) -> Retracted {
         let Retraction {
             row,
@@ -69,15 +69,15 @@ impl RoomStore {
             let request = moderation.and_then(|moderation| moderation.request);
             Err(request.map(|request| (request, condition)))
         };
-        match self.bury(room, row, sender.as_deref(), tombstone).await {
+        match self.replace_with_tombstone(room, row, sender.as_deref(), tombstone).await {
             Ok(true) => Ok((row, moderation)),
             Ok(false) => refused(moderation, Condition::ItemNotFound),
             Err(_) => refused(moderation, Condition::ResourceConstraint),
         }
     }
 
-    /// Puts a tombstone in the place of a message, if this occupant has sent it; whether there was one.
-    pub(super) async fn bury(
+    /// Replaces a message with a tombstone. False if it does not exist, or is not from `sender`.
+    pub(super) async fn replace_with_tombstone(
         &self,
         room: &BareJid,
         row: RowId,
@@ -107,14 +107,14 @@ impl RoomStore {
         self.log.replace(room, row, payload.into()).await
     }
 
-    /// The messages of an occupant that are in the archive.
-    pub(super) async fn said_by(&self, room: &BareJid, id: &str) -> Result<Vec<RowId>, StoreError> {
+    /// The ids of an occupant's archived messages that are not retracted.
+    pub(super) async fn messages_by(&self, room: &BareJid, id: &str) -> Result<Vec<RowId>, StoreError> {
         let mut said = Vec::new();
         let mut after = None;
         loop {
             let query = PageQuery {
                 after,
-                limit: PAGE,
+                limit: PAGE_SIZE,
                 ..PageQuery::default()
             };
             let Paged::Page(page) = self.log.page(room, query).await? else {
@@ -134,16 +134,16 @@ impl RoomStore {
         }
     }
 
-    /// Puts tombstones in the place of all that an occupant has said: which messages those were.
+    /// Replaces all messages of an occupant with tombstones, and returns their ids.
     pub(super) async fn erase(
         &self,
         room: &BareJid,
         id: &str,
         tombstone: &Element,
     ) -> Result<Vec<RowId>, StoreError> {
-        let said = self.said_by(room, id).await?;
+        let said = self.messages_by(room, id).await?;
         for row in &said {
-            self.bury(room, *row, Some(id), tombstone.clone()).await?;
+            self.replace_with_tombstone(room, *row, Some(id), tombstone.clone()).await?;
         }
         Ok(said)
     }

@@ -1,4 +1,4 @@
-//! The rooms of a node, as a service beside the hosts. Each room that is in use is an actor.
+//! The MUC service of a node. Each room that is in use is an actor.
 
 mod administration;
 mod archive;
@@ -25,8 +25,8 @@ use rookery_telemetry::Registry;
 
 use crate::config::{Config, Create};
 use crate::metrics::Metrics;
-use crate::room::{Rules, record};
-pub use administration::NotDone;
+use crate::room::{SharedRoomConfig, record};
+pub use administration::RoomAdminError;
 use entity::RoomEntity;
 use store::RoomStore;
 
@@ -35,53 +35,53 @@ const NO_LOAD: Load = Load {
     bytes: 0,
 };
 
-/// What rooms are made with that is there from the start.
+/// The dependencies of [`Rooms`] that are available at startup.
 #[derive(Debug)]
-pub struct Parts {
+pub struct RoomsDependencies {
     /// The settings.
     pub config: Config,
-    /// The domains that have rooms, prepared.
+    /// The domains that serve rooms, normalised.
     pub domains: Vec<String>,
-    /// The names of the hosts: whoever has an account there may create rooms.
+    /// The local hosts, whose users may create rooms.
     pub hosts: Vec<String>,
     /// The clock.
     pub clock: Clock,
-    /// Where metrics go.
+    /// The metrics registry.
     pub registry: Registry,
 }
 
 /// All rooms of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Rooms {
-    shared: Arc<Shared>,
-    running: Arc<OnceLock<Running>>,
+    shared: Arc<SharedState>,
+    running: Arc<OnceLock<OpenedService>>,
 }
 
-/// What all rooms have.
-struct Shared {
+/// The state that all rooms share, available before the service is opened.
+struct SharedState {
     config: Settings<Config>,
     domains: Vec<String>,
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: Metrics,
-    /// For what rooms send of their own accord.
+    /// Credit for stanzas that rooms send on their own initiative.
     credit: Arc<Credit>,
 }
 
-/// What there is when the node runs.
-struct Running {
-    world: Arc<World>,
+/// The state of the opened service.
+struct OpenedService {
+    context: Arc<RoomContext>,
     homes: Arc<ServiceHomes<RoomEntity>>,
 }
 
 /// The dependencies that all rooms of a running node share.
-struct World {
-    shared: Arc<Shared>,
+struct RoomContext {
+    shared: Arc<SharedState>,
     store: RoomStore,
     inlet: Arc<dyn ServiceInlet>,
     nodes: Option<Arc<dyn Nodes>>,
     scope: TaskScope,
-    rules: Arc<Rules>,
+    rules: Arc<SharedRoomConfig>,
 }
 
 // === impl Rooms ===
@@ -90,9 +90,9 @@ impl Rooms {
     /// The kinds of records of rooms that name accounts.
     pub const LISTS: &'static [&'static str] = record::LISTS;
 
-    /// Rooms that nobody can enter yet.
-    pub fn new(parts: Parts) -> Self {
-        let Parts {
+    /// Creates the service. It accepts no stanzas until it is opened.
+    pub fn new(parts: RoomsDependencies) -> Self {
+        let RoomsDependencies {
             config,
             domains,
             hosts,
@@ -100,7 +100,7 @@ impl Rooms {
             registry,
         } = parts;
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedState {
                 config: Settings::new(config),
                 domains,
                 hosts: hosts.into_iter().collect(),
@@ -112,36 +112,37 @@ impl Rooms {
         }
     }
 
-    /// From now on these settings hold, but for the domains.
+    /// Applies reloaded settings, except the domains.
     pub fn configure(&self, config: Config) {
         self.shared.config.set(config);
     }
 
-    /// Opens the rooms. `scope` runs requests to the service itself; `secret` is known to all nodes and to nobody else.
+    /// Opens the rooms. `scope` runs requests to the service itself; `secret` is known to all nodes and to nobody
+    /// else.
     pub fn open(&self, environment: Environment, scope: TaskScope, secret: Vec<u8>) {
         let Entities { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
-        let world = Arc::new(World {
+        let context = Arc::new(RoomContext {
             shared: Arc::clone(&self.shared),
             store: RoomStore { store, log },
             inlet: Arc::clone(&environment.inlet),
             nodes: environment.nodes.clone(),
             scope,
-            rules: Arc::new(Rules { config, secret }),
+            rules: Arc::new(SharedRoomConfig { config, secret }),
         });
         let homes = ServiceHomes::new(environment);
-        let running = self.running.get_or_init(|| Running { world, homes });
-        if running.world.nodes.is_none() {
+        let running = self.running.get_or_init(|| OpenedService { context, homes });
+        if running.context.nodes.is_none() {
             // The occupants of a killed server are gone. In a cluster, a change of the members triggers this.
             running.wake_rooms();
         }
     }
 }
 
-// === impl Shared ===
+// === impl SharedState ===
 
-impl Shared {
-    /// Whether somebody may create a room by entering it.
+impl SharedState {
+    /// Whether the user may create a room by joining it.
     fn may_create(&self, jid: &Jid) -> bool {
         match self.config.get().create {
             Create::Accounts => self.hosts.contains(jid.domain()),
@@ -155,18 +156,18 @@ impl Shared {
     }
 }
 
-// === impl World ===
+// === impl RoomContext ===
 
-impl World {
+impl RoomContext {
     /// The id of this node's run in checkpoints.
     fn holder(&self) -> u64 {
         self.nodes.as_ref().map_or(u64::MAX, |nodes| nodes.own().0)
     }
 
-    /// Has something done that nobody waits for.
+    /// Spawns a background task.
     fn run(&self, name: &'static str, work: BoxFuture<'static, ()>) {
         if self.scope.spawn(name, work).is_err() {
-            tracing::debug!(name, "the node ends, and this is not done");
+            tracing::debug!(name, "task not started: the node is stopping");
         }
     }
 }
@@ -182,10 +183,10 @@ impl Service for Rooms {
             return Err(Box::new(NotTaken { outward, why }));
         };
         if to.local().is_none() {
-            running.world.answer_for_domain(outward);
+            running.context.answer_for_domain(outward);
             return Ok(());
         }
-        running.homes.deliver(&running.world, to.bare(), outward)
+        running.homes.deliver(&running.context, to.bare(), outward)
     }
 
     fn placement(&self, to: &Jid) -> Placement {

@@ -9,7 +9,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use tokio::time::sleep;
 
-use super::World;
+use super::RoomContext;
 use crate::home::{RoomHome, RoomStep};
 use crate::room::Room;
 
@@ -20,13 +20,13 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits while a room whose home is here now is still being closed on another node.
-pub(super) async fn await_former_home(world: Arc<World>, room: BareJid) -> Result<(), StoreError> {
-    let Some(nodes) = &world.nodes else {
+pub(super) async fn await_former_home(context: Arc<RoomContext>, room: BareJid) -> Result<(), StoreError> {
+    let Some(nodes) = &context.nodes else {
         return Ok(());
     };
-    let deadline = world.shared.clock.now() + HANDOVER_TIMEOUT;
-    while world.shared.clock.now() < deadline {
-        let holder = NodeId(world.store.holder(&room).await?);
+    let deadline = context.shared.clock.now() + HANDOVER_TIMEOUT;
+    while context.shared.clock.now() < deadline {
+        let holder = NodeId(context.store.holder(&room).await?);
         if holder == nodes.own() || !nodes.is_alive(holder) || nodes.home(&room).is_some() {
             break;
         }
@@ -37,21 +37,21 @@ pub(super) async fn await_former_home(world: Arc<World>, room: BareJid) -> Resul
 
 /// Rebuilds a room, unless it does not exist. The steps catch its occupants up.
 pub(super) async fn reopen(
-    world: &World,
+    context: &RoomContext,
     opened: &Opened,
 ) -> Result<Option<(RoomHome, Vec<RoomStep>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);
     };
-    let (jid, clock) = (opened.handle.entity().clone(), &world.shared.clock);
-    let room = Room::load(jid, Arc::clone(&world.rules), &state.data)?;
-    let stored = world.store.load_history(room, clock.unix_millis()).await?;
+    let (jid, clock) = (opened.handle.entity().clone(), &context.shared.clock);
+    let room = Room::load(jid, Arc::clone(&context.rules), &state.data)?;
+    let stored = context.store.load_history(room, clock.unix_millis()).await?;
     let clients = stored.room.clients();
-    let bound = world.inlet.bound(clients.clone()).await;
+    let bound = context.inlet.bound(clients.clone()).await;
     let lost = lost(&stored.room, clients, bound);
-    let metrics = &world.shared.metrics;
+    let metrics = &context.shared.metrics;
     metrics.loading.observe(clock.now() - opened.began);
-    Ok(Some(RoomHome::reopened(stored, &lost, world.holder())))
+    Ok(Some(RoomHome::reopened(stored, &lost, context.holder())))
 }
 
 /// The clients whose sessions have ended, given the sessions that their addresses have now.

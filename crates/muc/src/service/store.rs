@@ -1,4 +1,4 @@
-//! A room in the store: its records and its log.
+//! Reads and writes a room's records and message log.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use rookery_storage::message_log::{
 use rookery_storage::record::Record as _;
 use rookery_storage::{DataWritten, Handle, Store, StoreError};
 
-use crate::home::{Said, Stored, Write};
+use crate::home::{PendingMessage, LoadedRoom, RoomWrite};
 use crate::ns;
 use crate::room::record::OccupiedRecord;
-use crate::room::{Past, Room};
+use crate::room::{HistoryMessage, Room};
 
-/// The most bytes of the records of a room.
-const MOST_BYTES: u64 = 64 << 20;
+/// Maximum total size of a room's records.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
 
 /// How many messages the next home resends at most.
 const MAX_REPLAY: usize = 1000;
 
-/// Versions without checkpoints may have had the room since its last one. For them, the next home resends so many messages of the last
-/// so many milliseconds.
+/// A version without checkpoints may have hosted the room since its last one. In that case the next home resends
+/// at most this many messages, from at most this many milliseconds.
 const UNCHECKED_REPLAY: usize = 50;
 const UNCHECKED_TIME: u64 = 60_000;
 
@@ -65,7 +65,7 @@ impl RoomStore {
         &self,
         mut loaded: Room,
         now: u64,
-    ) -> Result<Stored, StoreError> {
+    ) -> Result<LoadedRoom, StoreError> {
         let room = loaded.jid().clone();
         let checkpoint = &loaded.checkpoint;
         let (unsettled_after, max_replay) = if checkpoint.holder == 0 {
@@ -78,7 +78,7 @@ impl RoomStore {
         } else {
             (checkpoint.settled_until, MAX_REPLAY)
         };
-        let limit = loaded.remembers().max(UNCHECKED_REPLAY);
+        let limit = loaded.history_length().max(UNCHECKED_REPLAY);
         let mut rows = self.newest(&room, limit).await?;
         if rows.len() == limit
             && limit < max_replay
@@ -102,10 +102,10 @@ impl RoomStore {
                 loaded.remember(stanza.clone(), received);
             }
             if at >= first && received > unsettled_after {
-                repeated.push(Past { stanza, received });
+                repeated.push(HistoryMessage { stanza, received });
             }
         }
-        Ok(Stored {
+        Ok(LoadedRoom {
             room: loaded,
             unsettled_after,
             repeated,
@@ -114,12 +114,13 @@ impl RoomStore {
     }
 }
 
-/// Makes a write, and returns the ids of its messages. These come first: if they fail, nothing has changed.
+/// Performs a write, and returns the ids of its messages. Messages are written first: if that fails, nothing has
+/// changed.
 ///
 /// The messages that have no ingress id get `ingress` and those after it.
 pub(super) async fn write(
     handle: &Handle,
-    write: Write,
+    write: RoomWrite,
     ingress: IngressId,
 ) -> Result<Vec<RowId>, StoreError> {
     if write.destroys {
@@ -132,7 +133,7 @@ pub(super) async fn write(
     if write.records.is_empty() {
         return Ok(rows);
     }
-    match handle.update(write.records, MOST_BYTES).await? {
+    match handle.update(write.records, MAX_RECORD_BYTES).await? {
         DataWritten::Done => Ok(rows),
         DataWritten::NoSuchAccount => {
             Err(StoreError::Unavailable("the room was removed".to_owned()))
@@ -143,7 +144,7 @@ pub(super) async fn write(
 
 async fn append(
     handle: &Handle,
-    messages: Vec<Said>,
+    messages: Vec<PendingMessage>,
     first: IngressId,
 ) -> Result<Vec<RowId>, StoreError> {
     if messages.is_empty() {
@@ -154,7 +155,7 @@ async fn append(
     let messages: Vec<NewMessage> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
-    // Messages from other servers are recognised by their content, which a new one may have too.
+    // Messages from other servers are deduplicated by content, but a new message may repeat an old one's content.
     let by_content = messages.iter();
     let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
     let by_content: Vec<_> = by_content.zip(own_ids).collect();
@@ -170,8 +171,8 @@ async fn append(
     Ok(rows)
 }
 
-fn new_message(ingress: IngressId, said: Said) -> NewMessage {
-    let Said {
+fn new_message(ingress: IngressId, said: PendingMessage) -> NewMessage {
+    let PendingMessage {
         append, received, ..
     } = said;
     let mut payload = Vec::with_capacity(append.stanza.size());

@@ -1,12 +1,12 @@
-//! What a room is called, and what it is about.
+//! Descriptive settings of a room.
 
 use rookery_stanza::payload::data_form::Field;
 
-use super::{Group, Unacceptable, line, write};
+use super::{FieldGroup, InvalidValue, line, write};
 
 /// Name, description and language.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct About {
+pub(crate) struct Description {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) language: String,
@@ -19,7 +19,7 @@ const DESCRIPTION: &str = "muc#roomconfig_roomdesc";
 const LANGUAGE: &str = "muc#roomconfig_lang";
 const PUBSUB: &str = "muc#roomconfig_pubsub";
 
-impl Group for About {
+impl FieldGroup for Description {
     fn fields(&self) -> Vec<Field> {
         vec![
             line(NAME, "Name", &self.name),
@@ -29,7 +29,7 @@ impl Group for About {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), Unacceptable>> {
+    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
         Some(match name {
             NAME => write(&mut self.name, field, 256),
             DESCRIPTION => write(&mut self.description, field, 4096),

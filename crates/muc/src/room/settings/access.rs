@@ -1,25 +1,25 @@
-//! Who may enter a room, and who finds it.
+//! Settings for who may join and discover a room.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form};
 
-use super::{Group, Unacceptable, boolean, set};
+use super::{FieldGroup, InvalidValue, boolean, set};
 
-/// Who may enter.
+/// Access settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Access {
     /// Only members (§3.2, *Members-Only Room*).
     pub(crate) is_members_only: bool,
-    /// What has to be said to enter.
+    /// The password required to join.
     pub(crate) password: Option<String>,
     /// Whether users without an affiliation may register (§7.10).
     pub(crate) allows_registration: bool,
-    /// The most occupants; `None`: as many as the service allows.
+    /// The occupant limit; `None` for the service's limit.
     pub(crate) most_occupants: Option<usize>,
     /// Whether members may invite others into a room that is for members only.
     pub(crate) members_invite: bool,
-    /// Whether everybody finds the room.
+    /// Whether service discovery lists the room.
     pub(crate) is_public: bool,
-    /// Whether it stays when nobody is there.
+    /// Whether the room survives being empty.
     pub(crate) is_persistent: bool,
 }
 
@@ -28,19 +28,19 @@ const PROTECTED: &str = "muc#roomconfig_passwordprotectedroom";
 const SECRET: &str = "muc#roomconfig_roomsecret";
 const OCCUPANTS: &str = "muc#roomconfig_maxusers";
 const INVITES: &str = "muc#roomconfig_allowinvites";
-/// The standard has no field for it.
+/// This field is not standard.
 const REGISTRATION: &str = "muc#roomconfig_allowregistration";
 const PUBLIC: &str = "muc#roomconfig_publicroom";
 const PERSISTENT: &str = "muc#roomconfig_persistentroom";
 
-/// What a form offers for the number of occupants.
-const NUMBERS: [&str; 7] = ["10", "20", "50", "100", "500", "1000", "5000"];
+/// The form's options for the occupant limit.
+const OCCUPANT_LIMITS: [&str; 7] = ["10", "20", "50", "100", "500", "1000", "5000"];
 
 // === impl Access ===
 
 impl Access {
     /// Sets the password from the two fields that describe it. Dino may submit the password alone, as Prosody expects.
-    pub(super) fn take_password(&mut self, form: &Form) -> Result<(), Unacceptable> {
+    pub(super) fn take_password(&mut self, form: &Form) -> Result<(), InvalidValue> {
         if let Some(field) = form.field(SECRET) {
             self.password = field.value().filter(|it| !it.is_empty()).map(str::to_owned);
         }
@@ -48,7 +48,7 @@ impl Access {
             None => {}
             Some(Some(true)) if self.password.is_some() => {}
             Some(Some(false)) => self.password = None,
-            Some(_) => return Err(Unacceptable),
+            Some(_) => return Err(InvalidValue),
         }
         Ok(())
     }
@@ -59,21 +59,21 @@ impl Access {
             .map_or_else(|| "none".to_owned(), |it| it.to_string());
         let field = Field::new(OCCUPANTS).with_type(FieldType::ListSingle);
         let field = field.with_label("Most occupants");
-        let is_offered = value == "none" || NUMBERS.contains(&value.as_str());
+        let is_offered = value == "none" || OCCUPANT_LIMITS.contains(&value.as_str());
         let field = if is_offered {
             field
         } else {
             field.with_option(value.clone(), value.clone())
         };
         let field = field.with_value(value);
-        let field = NUMBERS
+        let field = OCCUPANT_LIMITS
             .into_iter()
             .fold(field, |field, it| field.with_option(it, it));
         field.with_option("As many as the service allows", "none")
     }
 }
 
-impl Group for Access {
+impl FieldGroup for Access {
     fn fields(&self) -> Vec<Field> {
         let secret = Field::new(SECRET).with_type(FieldType::TextPrivate);
         let secret = secret.with_label("Password");
@@ -105,7 +105,7 @@ impl Group for Access {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), Unacceptable>> {
+    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
         Some(match name {
             PERSISTENT => set(&mut self.is_persistent, field),
             PUBLIC => set(&mut self.is_public, field),
@@ -122,7 +122,7 @@ impl Group for Access {
                         self.most_occupants = Some(number);
                         Ok(())
                     }
-                    _ => Err(Unacceptable),
+                    _ => Err(InvalidValue),
                 },
             },
             _ => return None,

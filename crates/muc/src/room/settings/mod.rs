@@ -11,28 +11,28 @@ use rookery_stanza::{BareJid, Condition, StanzaError};
 
 use crate::ns;
 
-pub(crate) use about::About;
+pub(crate) use about::Description;
 pub(crate) use access::Access;
 pub(crate) use record::RoomRecord;
-pub(crate) use talk::{PrivateMessages, Talk};
+pub(crate) use talk::{PrivateMessages, Messaging};
 pub(crate) use visibility::Visibility;
 
 /// How a room is configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// What it is called.
-    pub(crate) about: About,
-    /// Who may enter.
+    /// Name, description and language.
+    pub(crate) about: Description,
+    /// Who may join.
     pub(crate) access: Access,
-    /// Who may say what.
-    pub(crate) talk: Talk,
-    /// Who sees what.
+    /// Who may send messages.
+    pub(crate) talk: Messaging,
+    /// What is disclosed about occupants and the archive.
     pub(crate) visibility: Visibility,
 }
 
-/// What a configuration form says beside the settings: the full lists of people, where they are in it.
+/// The complete admin and owner lists of a configuration form, if it has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct People {
+pub(crate) struct AdminLists {
     pub(crate) admins: Option<Vec<BareJid>>,
     pub(crate) owners: Option<Vec<BareJid>>,
 }
@@ -41,26 +41,26 @@ const ADMINS: &str = "muc#roomconfig_roomadmins";
 const OWNERS: &str = "muc#roomconfig_roomowners";
 
 /// A group of fields.
-trait Group {
-    /// Its fields, with what is set.
+trait FieldGroup {
+    /// The group's form fields, with their current values.
     fn fields(&self) -> Vec<Field>;
 
-    /// Takes a field that was filled in. `None`: it is none of these.
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), Unacceptable>>;
+    /// Applies a submitted field. `None` if it does not belong to this group.
+    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>>;
 }
 
-/// A value that a field cannot have; its name.
-struct Unacceptable;
+/// A field has an invalid value.
+struct InvalidValue;
 
 // === impl Settings ===
 
 impl Settings {
     /// The form for an owner.
-    pub(crate) fn form(&self, room: &BareJid, people: &People) -> Form {
+    pub(crate) fn form(&self, room: &BareJid, people: &AdminLists) -> Form {
         let title = format!("Configuration of {room}");
         let form = Form::of_kind(FormType::Form, ns::ROOM_CONFIG).with_title(title);
-        let groups: [&dyn Group; 4] = [&self.about, &self.access, &self.talk, &self.visibility];
-        let fields = groups.into_iter().flat_map(Group::fields);
+        let groups: [&dyn FieldGroup; 4] = [&self.about, &self.access, &self.talk, &self.visibility];
+        let fields = groups.into_iter().flat_map(FieldGroup::fields);
         let list = |name, label, people: &Option<Vec<BareJid>>| {
             let people = people.iter().flatten().map(BareJid::to_string);
             let field = Field::new(name).with_type(FieldType::JidMulti);
@@ -73,9 +73,9 @@ impl Settings {
         fields.chain(lists).fold(form, Form::with_field)
     }
 
-    /// Takes a form that an owner has filled in. What is not in it stays as it is.
-    pub(crate) fn take(&mut self, form: &Form) -> Result<People, StanzaError> {
-        let mut people = People::default();
+    /// Applies a submitted form. Settings that it omits are unchanged.
+    pub(crate) fn take(&mut self, form: &Form) -> Result<AdminLists, StanzaError> {
+        let mut people = AdminLists::default();
         let mut settings = self.clone();
         for field in &form.fields {
             let Some(name) = field.var.as_deref() else {
@@ -85,14 +85,14 @@ impl Settings {
                 ADMINS => addresses(field).map(|list| people.admins = Some(list)),
                 OWNERS => addresses(field).map(|list| people.owners = Some(list)),
                 _ => {
-                    let groups: [&mut dyn Group; 4] = [
+                    let groups: [&mut dyn FieldGroup; 4] = [
                         &mut settings.about,
                         &mut settings.access,
                         &mut settings.talk,
                         &mut settings.visibility,
                     ];
                     let taken = groups.into_iter().find_map(|group| group.take(name, field));
-                    // Fields that nobody here knows are of others (XEP-0068 §3).
+                    // Unknown fields are ignored (XEP-0068 §3).
                     taken.unwrap_or(Ok(()))
                 }
             };
@@ -111,11 +111,11 @@ impl Settings {
 }
 
 /// The addresses of a field, each once.
-fn addresses(field: &Field) -> Result<Vec<BareJid>, Unacceptable> {
+fn addresses(field: &Field) -> Result<Vec<BareJid>, InvalidValue> {
     let values = field.values.iter().map(|value| value.trim());
     let jids = values.filter(|value| !value.is_empty()).map(|value| {
         let jid = rookery_stanza::Jid::parse(value);
-        jid.map(|jid| jid.bare()).map_err(|_| Unacceptable)
+        jid.map(|jid| jid.bare()).map_err(|_| InvalidValue)
     });
     let mut jids = jids.collect::<Result<Vec<_>, _>>()?;
     jids.sort();
@@ -140,17 +140,17 @@ fn line(name: &'static str, label: &'static str, value: &str) -> Field {
     }
 }
 
-/// Sets a value of two.
-fn set(value: &mut bool, field: &Field) -> Result<(), Unacceptable> {
-    *value = field.boolean().ok_or(Unacceptable)?;
+/// Sets a boolean from a field.
+fn set(value: &mut bool, field: &Field) -> Result<(), InvalidValue> {
+    *value = field.boolean().ok_or(InvalidValue)?;
     Ok(())
 }
 
 /// Sets a line of text.
-fn write(text: &mut String, field: &Field, most: usize) -> Result<(), Unacceptable> {
+fn write(text: &mut String, field: &Field, most: usize) -> Result<(), InvalidValue> {
     let value = field.value().unwrap_or_default().trim();
     if value.len() > most {
-        return Err(Unacceptable);
+        return Err(InvalidValue);
     }
     value.clone_into(text);
     Ok(())

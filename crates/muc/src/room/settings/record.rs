@@ -3,10 +3,10 @@
 use prost::Message;
 
 use super::super::record::record;
-use super::{About, Access, PrivateMessages, Settings, Talk, Visibility};
+use super::{Description, Access, PrivateMessages, Settings, Messaging, Visibility};
 use crate::affiliation::Role;
 
-/// The configuration.
+/// The stored configuration of a room.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct RoomRecord {
     #[prost(bool, tag = "1")]
@@ -62,7 +62,7 @@ record!(RoomRecord, "room");
 
 impl RoomRecord {
     pub(crate) const KIND: &'static str = "muc.room";
-    /// The term by which those rooms are found that everybody may find.
+    /// The search term field by which public rooms are found.
     pub(crate) const PUBLIC: &'static str = "public";
 
     pub(crate) fn of(settings: &Settings, is_locked: bool) -> Self {
@@ -115,14 +115,14 @@ impl RoomRecord {
             is_persistent: self.is_persistent,
         };
         Settings {
-            about: About {
+            about: Description {
                 name: self.name,
                 description: self.description,
                 language: self.language,
                 pubsub: self.pubsub,
             },
             access,
-            talk: Talk {
+            talk: Messaging {
                 is_moderated: self.is_moderated,
                 anybody_changes_subject: self.anybody_changes_subject,
                 private_messages: PrivateMessages::from_name(&self.private_messages)

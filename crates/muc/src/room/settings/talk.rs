@@ -1,26 +1,26 @@
-//! Who may say what in a room.
+//! Settings for the messages in a room.
 
 use rookery_stanza::payload::data_form::{Field, FieldType};
 
-use super::{Group, Unacceptable, boolean, set};
+use super::{FieldGroup, InvalidValue, boolean, set};
 use crate::affiliation::Role;
 
-/// Who may say what.
+/// Messaging settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Talk {
-    /// Only those speak who have voice (§3.2, *Moderated Room*).
+pub(crate) struct Messaging {
+    /// Only occupants with voice may send messages (§3.2, *Moderated Room*).
     pub(crate) is_moderated: bool,
     /// Whether participants may change the subject.
     pub(crate) anybody_changes_subject: bool,
-    /// Who may send messages to single occupants.
+    /// Who may send private messages.
     pub(crate) private_messages: PrivateMessages,
-    /// Whether members who are away hear of messages that mention them (XEP-0452).
+    /// Whether absent members are notified of mentions (XEP-0452).
     pub(crate) forwards_mentions: bool,
-    /// How many earlier messages somebody gets who enters.
+    /// How many history messages a joining user gets.
     pub(crate) history: usize,
 }
 
-/// Who may send messages to single occupants (§7.5).
+/// Who may send private messages (§7.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum PrivateMessages {
     #[default]
@@ -35,8 +35,8 @@ const SUBJECT: &str = "muc#roomconfig_changesubject";
 const PRIVATE: &str = "muc#roomconfig_allowpm";
 const MENTIONS: &str = "muc#roomconfig_forwardmentions";
 const HISTORY: &str = "muc#maxhistoryfetch";
-/// The most earlier messages that a room can be told to send.
-const MOST_HISTORY: usize = 100;
+/// Upper bound of the history setting.
+const MAX_HISTORY: usize = 100;
 
 // === impl PrivateMessages ===
 
@@ -59,7 +59,7 @@ impl PrivateMessages {
         all.find(|(_, it, _)| *it == name).map(|(it, ..)| it)
     }
 
-    /// Whether somebody with this role may.
+    /// Whether this role may send private messages.
     pub(crate) fn allow(self, role: Role) -> bool {
         match self {
             Self::Anyone => true,
@@ -70,7 +70,7 @@ impl PrivateMessages {
     }
 }
 
-impl Group for Talk {
+impl FieldGroup for Messaging {
     fn fields(&self) -> Vec<Field> {
         let private = Field::new(PRIVATE).with_type(FieldType::ListSingle);
         let private = private
@@ -104,7 +104,7 @@ impl Group for Talk {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), Unacceptable>> {
+    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
         Some(match name {
             MODERATED => set(&mut self.is_moderated, field),
             SUBJECT => set(&mut self.anybody_changes_subject, field),
@@ -114,21 +114,21 @@ impl Group for Talk {
                     self.private_messages = allowed;
                     Ok(())
                 }
-                None => Err(Unacceptable),
+                None => Err(InvalidValue),
             },
             HISTORY => match field.value().map(str::parse::<usize>) {
                 Some(Ok(number)) => {
-                    self.history = number.min(MOST_HISTORY);
+                    self.history = number.min(MAX_HISTORY);
                     Ok(())
                 }
-                _ => Err(Unacceptable),
+                _ => Err(InvalidValue),
             },
             _ => return None,
         })
     }
 }
 
-impl Default for Talk {
+impl Default for Messaging {
     fn default() -> Self {
         Self {
             is_moderated: false,

@@ -1,20 +1,20 @@
-//! Who sees what of a room and of its occupants.
+//! Settings for what a room discloses about its occupants and archive.
 
 use rookery_stanza::payload::data_form::{Field, FieldType};
 
-use super::{Group, Unacceptable, boolean, set};
+use super::{FieldGroup, InvalidValue, boolean, set};
 use crate::affiliation::Role;
 
-/// Who sees what.
+/// Privacy settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Visibility {
     /// Everybody sees the JIDs of occupants (§3.2, *Non-Anonymous Room*); else only moderators do.
     pub(crate) shows_jids: bool,
-    /// Those with these roles are announced to others.
+    /// The roles whose presence is broadcast.
     pub(crate) announced: Vec<Role>,
-    /// Those with these roles may see who the members are.
+    /// The roles that may see the member list.
     pub(crate) see_members: Vec<Role>,
-    /// Whoever may enter can read the archive, also without being there.
+    /// Users who could join may read the archive without joining.
     pub(crate) is_logged: bool,
 }
 
@@ -23,7 +23,7 @@ const ANNOUNCED: &str = "muc#roomconfig_presencebroadcast";
 const MEMBERS: &str = "muc#roomconfig_getmemberlist";
 const LOGGING: &str = "muc#roomconfig_enablelogging";
 
-impl Group for Visibility {
+impl FieldGroup for Visibility {
     fn fields(&self) -> Vec<Field> {
         let whois = Field::new(WHOIS).with_type(FieldType::ListSingle);
         let whois = whois
@@ -51,7 +51,7 @@ impl Group for Visibility {
         ]
     }
 
-    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), Unacceptable>> {
+    fn take(&mut self, name: &str, field: &Field) -> Option<Result<(), InvalidValue>> {
         Some(match name {
             WHOIS => match field.value() {
                 Some("anyone") => {
@@ -62,7 +62,7 @@ impl Group for Visibility {
                     self.shows_jids = false;
                     Ok(())
                 }
-                _ => Err(Unacceptable),
+                _ => Err(InvalidValue),
             },
             ANNOUNCED => choose(&mut self.announced, field),
             MEMBERS => choose(&mut self.see_members, field),
@@ -88,10 +88,10 @@ fn roles(name: &'static str, label: &'static str, chosen: &[Role]) -> Field {
     })
 }
 
-fn choose(chosen: &mut Vec<Role>, field: &Field) -> Result<(), Unacceptable> {
+fn choose(chosen: &mut Vec<Role>, field: &Field) -> Result<(), InvalidValue> {
     let values = field.values.iter().filter(|value| !value.is_empty());
     let roles = values.map(|value| Role::from_name(value).filter(|role| *role != Role::None));
-    *chosen = roles.collect::<Option<_>>().ok_or(Unacceptable)?;
+    *chosen = roles.collect::<Option<_>>().ok_or(InvalidValue)?;
     Ok(())
 }
 
