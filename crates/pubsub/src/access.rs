@@ -1,4 +1,4 @@
-//! Who may do what at a node (§4.1, §4.5).
+//! Access control for nodes (§4.1, §4.5).
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 
@@ -7,36 +7,37 @@ use crate::configuration::AccessModel;
 use crate::error::specific;
 use crate::node::Node;
 
-/// Whom the account knows that has the nodes.
+/// The roster of the account that owns the nodes.
 pub trait Contacts: Sync {
-    /// Whether somebody sees the presence of the account.
+    /// Whether the JID is subscribed to the account's presence.
     fn sees_presence(&self, jid: &Jid) -> bool;
 
-    /// Whether somebody is in a group of its roster.
+    /// Whether the JID is in this roster group.
     fn is_in_group(&self, jid: &Jid, group: &str) -> bool;
 
-    /// Everybody who sees its presence, itself included: they are subscribed to all nodes that they may read (§9.1).
+    /// The account and its presence subscribers. They are implicitly subscribed to all nodes that they may read
+    /// (§9.1).
     fn subscribed(&self) -> Vec<Jid>;
 }
 
-/// A service knows nobody.
+/// The empty roster of a standalone pubsub service.
 #[derive(Clone, Copy, Debug)]
-pub struct Strangers;
+pub struct NoContacts;
 
-/// Whoever asks.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub struct Asker<'a> {
-    /// His address.
+pub struct Requester<'a> {
+    /// The requester's JID.
     pub jid: &'a Jid,
-    /// Whether the nodes are his own: he is the account that has them.
+    /// Whether the requester is the account that owns the nodes (PEP).
     pub is_account: bool,
-    /// Whether he may create nodes.
+    /// Whether the requester may create nodes.
     pub creates: bool,
 }
 
-// === impl Strangers ===
+// === impl NoContacts ===
 
-impl Contacts for Strangers {
+impl Contacts for NoContacts {
     fn sees_presence(&self, _: &Jid) -> bool {
         false
     }
@@ -50,10 +51,10 @@ impl Contacts for Strangers {
     }
 }
 
-// === impl Asker ===
+// === impl Requester ===
 
-impl Asker<'_> {
-    /// How he belongs to a node.
+impl Requester<'_> {
+    /// The requester's affiliation with a node.
     pub(crate) fn affiliation(&self, node: &Node) -> Option<Affiliation> {
         if self.is_account {
             return Some(Affiliation::Owner);
@@ -61,7 +62,7 @@ impl Asker<'_> {
         node.affiliation(self.jid)
     }
 
-    /// §8: only owners.
+    /// Checks that the requester is an owner (§8).
     pub(crate) fn must_own(&self, node: &Node) -> Result<(), StanzaError> {
         match self.affiliation(node) {
             Some(Affiliation::Owner) => Ok(()),
@@ -69,7 +70,7 @@ impl Asker<'_> {
         }
     }
 
-    /// §7.1.3.1: who may publish.
+    /// Whether the requester may publish (§7.1.3.1).
     pub(crate) fn may_publish(&self, node: &Node) -> bool {
         match self.affiliation(node) {
             Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::PublishOnly) => true,
@@ -86,24 +87,24 @@ impl Asker<'_> {
 // === impl Node ===
 
 impl Node {
-    /// Whether somebody may read the items, and subscribe. `subscribing`: he is about to, so that he need not be approved yet.
+    /// Checks that the requester may read items and subscribe. With `subscribing`, no approval is needed yet.
     pub(crate) fn admits(
         &self,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
         contacts: &dyn Contacts,
         subscribing: bool,
     ) -> Result<(), StanzaError> {
-        match asker.affiliation(self) {
+        match requester.affiliation(self) {
             Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::Member) => {
                 return Ok(());
             }
-            // §4.1: who only publishes may neither subscribe nor read.
+            // §4.1: publish-only entities may neither subscribe nor read.
             Some(Affiliation::Outcast | Affiliation::PublishOnly) => {
                 return Err(Condition::Forbidden.into());
             }
             None => {}
         }
-        let is_open = self.is_open_to(asker.jid, contacts);
+        let is_open = self.is_open_to(requester.jid, contacts);
         match self.configuration.access() {
             _ if is_open => Ok(()),
             AccessModel::Authorize if subscribing => Ok(()),
@@ -119,7 +120,7 @@ impl Node {
         }
     }
 
-    /// Whether the access model lets somebody in who does not belong to the node.
+    /// Whether the access model admits a JID that has no affiliation.
     fn is_open_to(&self, jid: &Jid, contacts: &dyn Contacts) -> bool {
         match self.configuration.access() {
             AccessModel::Open => true,
@@ -133,8 +134,8 @@ impl Node {
         }
     }
 
-    /// Whether somebody is told what is published: he may read now, whatever he might when he subscribed.
-    pub(crate) fn tells(&self, jid: &Jid, contacts: &dyn Contacts) -> bool {
+    /// Whether the JID may receive notifications. Access is checked now, not as of the time of subscription.
+    pub(crate) fn may_notify(&self, jid: &Jid, contacts: &dyn Contacts) -> bool {
         match self.affiliation(jid) {
             Some(Affiliation::Owner | Affiliation::Publisher | Affiliation::Member) => true,
             Some(Affiliation::Outcast | Affiliation::PublishOnly) => false,

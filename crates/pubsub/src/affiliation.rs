@@ -1,22 +1,21 @@
-//! §4.1: how somebody belongs to a node.
+//! §4.1: affiliations with a node.
 
-/// How somebody belongs to a node; who does not is in no list.
+/// An entity's affiliation with a node. The affiliation `none` is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Affiliation {
-    /// He does whatever he wants.
+    /// May do everything.
     Owner,
-    /// He publishes and reads.
+    /// May publish and read.
     Publisher,
-    /// He publishes only.
+    /// May only publish.
     PublishOnly,
-    /// He reads, where only members do.
+    /// May read, also under the `whitelist` access model.
     Member,
-    /// He does nothing.
+    /// Is banned.
     Outcast,
 }
 
 impl Affiliation {
-    /// All of them.
     const ALL: [Self; 5] = [
         Self::Owner,
         Self::Publisher,
@@ -36,7 +35,7 @@ impl Affiliation {
         }
     }
 
-    /// The affiliation of this name. Those who do not belong to the node have `none`.
+    /// Parses a wire name. `None` for `none` and for unknown names.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|affiliation| affiliation.as_str() == name)

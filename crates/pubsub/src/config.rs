@@ -1,24 +1,24 @@
-//! `[pubsub]`: the service for nodes that many share.
+//! The `[pubsub]` settings.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[pubsub]`: nodes that many people publish to and read (XEP-0060), such as blogs and feeds, under a domain of its own for each host.
+/// `[pubsub]`: the publish-subscribe service (XEP-0060) for shared nodes such as blogs and feeds, on its own domains.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The domains that have such nodes, such as `news.example.org`. Without this setting each host has one: `pubsub.` and its name,
-    /// unless a component has that. An empty list turns them off.
+    /// The domains of the service, such as `news.example.org`. By default each host gets `pubsub.` followed by its
+    /// name, unless a component uses that domain. An empty list turns the service off.
     #[schemars(extend("x-reload" = false))]
     pub domains: Option<Vec<String>>,
     /// Who may create nodes.
     pub create: Create,
-    /// The most nodes of a domain.
+    /// Maximum number of pubsub nodes per domain.
     pub max_nodes: usize,
-    /// The most items of a node. An item that would be one more takes the place of the oldest.
+    /// Maximum number of items per node. A further item replaces the oldest.
     pub max_items: u32,
-    /// The most bytes of an item.
+    /// Maximum size of an item, in bytes.
     pub max_item_bytes: u32,
 }
 
@@ -26,38 +26,38 @@ pub struct Config {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Create {
-    /// Whoever has an account here.
+    /// Any user with a local account.
     #[default]
     Accounts,
     /// Nobody.
     Nobody,
 }
 
-/// A value that is not allowed.
+/// An invalid `[pubsub]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("pubsub.{0} must be at least 1")]
 pub struct ConfigError(&'static str);
 
-/// The most that the server allows.
+/// The server's limits for pubsub nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Most {
-    /// Items of a node.
+pub struct NodeLimits {
+    /// Maximum items per node.
     pub items: u32,
-    /// Bytes of an item.
+    /// Maximum bytes per item.
     pub item_bytes: u32,
-    /// Nodes of an account, or of the service.
+    /// Maximum nodes per account or service.
     pub nodes: usize,
-    /// Addresses that are subscribed to a node, or belong to it.
+    /// Maximum subscriptions, and maximum affiliations, per node.
     pub people: usize,
 }
 
 // === impl Config ===
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first value that leaves no room for anything.
+    /// The first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("max_nodes", self.max_nodes),
@@ -81,9 +81,9 @@ impl Default for Config {
     }
 }
 
-// === impl Most ===
+// === impl NodeLimits ===
 
-impl Most {
+impl NodeLimits {
     pub(crate) fn of(&self, name: &str) -> u64 {
         match name {
             "max_items" => self.items.into(),

@@ -2,8 +2,8 @@
 
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 
-use crate::config::Most;
-use crate::setting::{SETTINGS, Setting, Values};
+use crate::config::NodeLimits;
+use crate::setting::{SETTINGS, Setting, ValueType};
 
 /// The `FORM_TYPE` of configurations.
 const NODE_CONFIG: &str = "http://jabber.org/protocol/pubsub#node_config";
@@ -13,42 +13,42 @@ const LANGUAGES: [&str; 12] = [
     "ar", "de", "en", "es", "fr", "hi", "it", "ja", "pl", "pt", "ru", "zh",
 ];
 
-/// What the service is for, by which defaults differ.
+/// The kind of pubsub service, which determines the defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// An account (XEP-0163).
+    /// The PEP service of an account (XEP-0163).
     Personal,
-    /// Many people.
+    /// A standalone service shared by many users.
     Shared,
 }
 
 /// Who may subscribe and read (§4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessModel {
-    /// Everybody.
+    /// Anyone.
     Open,
-    /// Who sees the presence of the account.
+    /// The account's presence subscribers.
     Presence,
-    /// Who sees it, and is in certain groups of the roster.
+    /// Presence subscribers in certain roster groups.
     Roster,
-    /// Whom an owner has approved.
+    /// Subscribers approved by an owner.
     Authorize,
     /// Members.
     Whitelist,
 }
 
-/// When the last item is sent without being published anew.
+/// When the last published item is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendLast {
     /// Never.
     Never,
-    /// To who subscribes.
+    /// On a new subscription.
     OnSubscription,
-    /// To who subscribes, and to subscribers that appear.
+    /// On a new subscription, and when a subscriber comes online.
     OnPresence,
 }
 
-/// The configuration of a node: what differs from the defaults.
+/// The configuration of a node, stored as its differences from the defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Configuration {
     profile: Profile,
@@ -58,17 +58,17 @@ pub struct Configuration {
 // === impl Configuration ===
 
 impl Configuration {
-    /// What the service is for.
+    /// The kind of service that the node belongs to.
     pub(crate) fn profile(&self) -> Profile {
         self.profile
     }
 
-    /// Whether only accounts can do this.
+    /// Whether the access model needs a roster, which only PEP has.
     pub(crate) fn needs_roster(&self) -> bool {
         matches!(self.access(), AccessModel::Presence | AccessModel::Roster)
     }
 
-    /// The defaults.
+    /// Creates the default configuration.
     pub fn new(profile: Profile) -> Self {
         Self {
             profile,
@@ -76,14 +76,14 @@ impl Configuration {
         }
     }
 
-    /// What is set, as it is kept.
+    /// The settings that differ from the defaults, in their stored form.
     pub(crate) fn changed(&self) -> impl Iterator<Item = (&'static str, &[Box<str>])> {
         let changed = self.changed.iter();
         changed.map(|(setting, values)| (setting.name, values.as_slice()))
     }
 
-    /// Takes something as it was kept. What is not known any more is left out.
-    pub(crate) fn set_again(&mut self, name: &str, values: Vec<Box<str>>) {
+    /// Sets a value in its stored form, without validation. Unknown settings are ignored.
+    pub(crate) fn set_stored(&mut self, name: &str, values: Vec<Box<str>>) {
         if let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) {
             self.put(setting, values);
         }
@@ -102,11 +102,11 @@ impl Configuration {
         }
     }
 
-    /// Takes the fields of a form. Fields that nobody knows are left out (XEP-0004 §3.2).
+    /// Applies the fields of a form. Unknown fields are ignored (XEP-0004 §3.2).
     ///
     /// # Errors
-    /// The name of a field whose value cannot be.
-    pub(crate) fn set(&mut self, form: &Form, most: &Most) -> Result<(), String> {
+    /// The name of a field with an invalid value.
+    pub(crate) fn set(&mut self, form: &Form, most: &NodeLimits) -> Result<(), String> {
         for field in &form.fields {
             let Some(setting) = field.var.as_deref().and_then(Setting::of) else {
                 continue;
@@ -118,8 +118,8 @@ impl Configuration {
         Ok(())
     }
 
-    /// Whether all fields of a form are there with the same values (§7.1.5).
-    pub(crate) fn meets(&self, form: &Form, most: &Most) -> bool {
+    /// Whether the configuration meets the preconditions in a publish-options form (§7.1.5).
+    pub(crate) fn meets(&self, form: &Form, most: &NodeLimits) -> bool {
         let mut fields = form.fields.iter();
         fields.all(|field| {
             let Some(var) = field.var.as_deref().filter(|var| *var != "FORM_TYPE") else {
@@ -150,7 +150,7 @@ impl Configuration {
         found.map(|(_, values)| values.as_slice())
     }
 
-    /// The value of what has one.
+    /// The value of a single-valued setting.
     fn get(&self, name: &str) -> &str {
         let Some(setting) = SETTINGS.iter().find(|setting| setting.name == name) else {
             return "";
@@ -159,7 +159,7 @@ impl Configuration {
         set.map_or(setting.default(self.profile), |value| &**value)
     }
 
-    /// Whether this is on.
+    /// Whether a boolean setting is on.
     pub(crate) fn is(&self, name: &str) -> bool {
         self.get(name) == "1"
     }
@@ -180,7 +180,7 @@ impl Configuration {
         self.get("publish_model")
     }
 
-    /// The groups that may read where the roster decides.
+    /// The roster groups allowed under the `roster` access model.
     pub(crate) fn groups(&self) -> &[Box<str>] {
         let setting = Setting::of("pubsub#roster_groups_allowed");
         setting
@@ -197,22 +197,22 @@ impl Configuration {
         }
     }
 
-    /// The type of notifications.
+    /// Whether notifications have the type `headline`.
     pub(crate) fn are_headlines(&self) -> bool {
         self.get("notification_type") == "headline"
     }
 
-    /// Whether items name who published them.
+    /// Whether items name their publisher.
     pub(crate) fn names_publisher(&self) -> bool {
         self.get("itemreply") == "publisher"
     }
 
-    /// Whether a new item is refused when there are as many as there may be.
+    /// Whether a full node rejects new items.
     pub(crate) fn refuses_when_full(&self) -> bool {
         self.get("publish_node_full") == "reject"
     }
 
-    /// Whether nobody hears of the oldest item that goes for a new one.
+    /// Whether a full node drops its oldest item without a notification.
     pub(crate) fn discards_oldest(&self) -> bool {
         self.get("publish_node_full") == "discard-oldest"
     }
@@ -222,33 +222,33 @@ impl Configuration {
         self.is("persist_items") && self.number("item_expire").is_none()
     }
 
-    /// Its name for people; may be empty.
+    /// The node's title; may be empty.
     pub fn title(&self) -> &str {
         self.get("title")
     }
 
-    /// A number; `None` for `max`.
+    /// The value of a numeric setting; `None` for `max`.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.get(name).parse().ok()
     }
 
-    /// The form with all that is set (§8.2.2), or with what others may know (§5.4).
+    /// The form fields selected by `shown`: all for the owner (§8.2.2), or the public metadata (§5.4).
     pub(crate) fn fields(&self, mut shown: impl FnMut(&str) -> bool) -> Vec<Field> {
         let settings = SETTINGS.iter().filter(|setting| shown(setting.name));
         let fields = settings.map(|setting| {
             let field = setting.field();
             let field = match (&setting.values, self.values(setting)) {
                 (_, Some(values)) => field.with_values(values.iter().map(ToString::to_string)),
-                (Values::Many | Values::Language, None) => field,
+                (ValueType::Many | ValueType::Language, None) => field,
                 (_, None) => field.with_value(setting.default(self.profile)),
             };
             let options: Vec<&str> = match setting.values {
-                Values::OneOf(names) => names
+                ValueType::OneOf(names) => names
                     .iter()
                     .copied()
                     .filter(|it| self.profile.allows(it))
                     .collect(),
-                Values::Language => {
+                ValueType::Language => {
                     let current = Some(self.get(setting.name));
                     let other = current.filter(|it| !it.is_empty() && !LANGUAGES.contains(it));
                     other.into_iter().chain(LANGUAGES).collect()
@@ -262,7 +262,7 @@ impl Configuration {
         fields.collect()
     }
 
-    /// The form of the owner.
+    /// The owner's configuration form.
     pub(crate) fn form(&self, form_type: FormType) -> Form {
         let mut form = Form::of_kind(form_type, NODE_CONFIG);
         form.fields.extend(self.fields(|_| true));

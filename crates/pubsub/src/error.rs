@@ -5,12 +5,12 @@ use rookery_xml::Element;
 
 use crate::ERRORS;
 
-/// An error with a condition of XEP-0060 beside that of RFC 6120.
+/// A stanza error with a pubsub-specific condition.
 pub(crate) fn specific(condition: Condition, name: &'static str) -> StanzaError {
     StanzaError::new(condition).with_application(Element::new(name, ERRORS))
 }
 
-/// The service does not do this.
+/// The error for an unsupported feature.
 pub(crate) fn unsupported(feature: &'static str) -> StanzaError {
     let unsupported = Element::new("unsupported", ERRORS).with_attribute("feature", feature);
     StanzaError::new(Condition::FeatureNotImplemented).with_application(unsupported)

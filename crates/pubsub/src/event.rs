@@ -1,4 +1,4 @@
-//! What subscribers are told: messages with an `<event/>`.
+//! Builds event notifications: messages with an `<event/>`.
 
 use std::sync::Arc;
 
@@ -16,42 +16,42 @@ const ADDRESS: &str = "http://jabber.org/protocol/address";
 /// The namespace of [`IMPLICIT`].
 pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
 
-/// Marks a notification that a contact gets through a presence subscription alone. The contact's home delivers it only to clients
-/// that announce `+notify` for the node (XEP-0163 §4.3.2).
+/// Marks a notification that a contact gets through a presence subscription alone. The contact's home delivers it only
+/// to clients that announce `+notify` for the node (XEP-0163 §4.3.2).
 pub const IMPLICIT: &str = "implicit";
 
-/// One message for everybody in a list.
+/// A notification and its recipients.
 #[derive(Clone, Debug)]
 pub struct Notice {
-    /// The message, without an address.
+    /// The message, without `to`.
     pub stanza: Stanza,
-    /// For whom it is.
+    /// The recipients.
     pub to: Vec<Jid>,
 }
 
-/// Who hears of what is published at a node.
+/// The recipients of a node's notifications.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Audience {
-    /// Who sees the presence of the account, and so learns which session published it (XEP-0163 §4.3.1.1).
+    /// The account's presence subscribers, who also learn the publisher's full JID (XEP-0163 §4.3.1.1).
     pub(crate) contacts: Vec<Jid>,
-    /// Who has subscribed.
+    /// The explicit subscribers.
     pub(crate) subscribers: Vec<Jid>,
-    /// The session that publishes.
+    /// The publisher's full JID.
     pub(crate) publisher: Option<Jid>,
 }
 
-/// An `<event/>` with this in it.
+/// Wraps an element in `<event/>`.
 pub fn event(content: Element) -> Element {
     Element::new("event", EVENT).with_child(content)
 }
 
-/// `<items/>` of a node with this in it.
+/// Wraps an element in the `<items/>` of a node.
 pub(crate) fn items(node: &str, content: Element) -> Element {
     let items = Element::new("items", EVENT).with_attribute("node", node.to_owned());
     items.with_child(content)
 }
 
-/// An item that is published, as subscribers get it.
+/// The event content for a published item.
 pub(crate) fn published(node: &str, item: &Item, configuration: &Configuration) -> Element {
     let mut shown = item.clone();
     if !configuration.is("deliver_payloads") {
@@ -63,13 +63,13 @@ pub(crate) fn published(node: &str, item: &Item, configuration: &Configuration) 
     )
 }
 
-/// An item that is gone.
+/// The event content for a retracted item.
 pub(crate) fn retracted(node: &str, id: &str) -> Element {
     let retract = Element::new("retract", EVENT).with_attribute("id", id.to_owned());
     items(node, retract)
 }
 
-/// A message of a service.
+/// Builds a notification message from a service.
 pub(crate) fn message(from: &BareJid, id: &str, headline: bool, content: Element) -> Stanza {
     let kind = if headline {
         MessageType::Headline
@@ -80,7 +80,7 @@ pub(crate) fn message(from: &BareJid, id: &str, headline: bool, content: Element
     message.with_id(Arc::from(id)).with_payload(content)
 }
 
-/// What was published last, for somebody who has not seen it (§6.1.7).
+/// The notification of the last published item, with a `<delay/>` (§6.1.7).
 pub(crate) fn last(
     from: &BareJid,
     id: &str,
@@ -98,7 +98,7 @@ pub(crate) fn last(
 // === impl Audience ===
 
 impl Audience {
-    /// One message for the contacts and one for the others.
+    /// Builds one notification for the contacts and one for the explicit subscribers.
     pub(crate) fn notices(&self, message: &Stanza) -> Vec<Notice> {
         let mut notices = Vec::new();
         if !self.contacts.is_empty() {

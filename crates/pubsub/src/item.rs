@@ -1,4 +1,4 @@
-//! What is published.
+//! Published items.
 
 use rookery_stanza::BareJid;
 use rookery_xml::Element;
@@ -10,9 +10,9 @@ pub struct Item {
     pub id: Box<str>,
     /// Its payload, if it has one.
     pub payload: Option<Element>,
-    /// Who published it.
+    /// The publisher.
     pub publisher: BareJid,
-    /// When, in unix milliseconds.
+    /// The time of publication, in unix milliseconds.
     pub published: u64,
 }
 

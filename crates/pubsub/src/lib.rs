@@ -1,10 +1,10 @@
 //! XEP-0060: Publish-Subscribe.
 //!
-//! One engine for the nodes of accounts (XEP-0163) and for those of a service beside the hosts. [`Service::handle`] decides about a
-//! [`Request`] by what is in memory: the [`Nodes`] with their configuration, and who belongs to them. What is left to do says a
-//! [`Work`]: an answer, items to be read, or a [`Change`] that is written before anybody hears of it.
+//! One engine for PEP (XEP-0163) and for the standalone pubsub service. [`Service::handle`] evaluates a [`Request`]
+//! against the [`Nodes`] in memory, with their configuration and affiliations. It returns the remaining [`Work`]: a
+//! response, a read of items, or a [`Change`] that must be stored before any notification is sent.
 //!
-//! Not here: collections (XEP-0248), options of subscriptions (§6.3), and several subscriptions of one address.
+//! Not supported: collections (XEP-0248), subscription options (§6.3), and multiple subscriptions of one JID.
 
 use rookery_stanza::ns::PUBSUB_EVENT as EVENT;
 
@@ -25,12 +25,12 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use access::{Asker, Contacts, Strangers};
+pub use access::{Requester, Contacts, NoContacts};
 pub use affiliation::Affiliation;
-pub use config::{Config, ConfigError, Create, Most};
+pub use config::{Config, ConfigError, Create, NodeLimits};
 pub use configuration::{AccessModel, Configuration, Profile, SendLast};
-pub use engine::change::{Change, Changed};
-pub use engine::read::Reading;
+pub use engine::change::{Change, ChangeResult};
+pub use engine::read::ItemRead;
 pub use engine::{Service, Work};
 pub use event::{IMPLICIT, Notice, PERSONAL_EVENTING, event};
 pub use item::Item;
@@ -39,9 +39,9 @@ pub use nodes::Nodes;
 pub use request::{OwnerRequest, Request};
 pub use store::{INDEX, ITEMS, NODES, all_items};
 
-/// The requests of §5 to §7.
+/// The namespace of the requests in §5 to §7.
 pub const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
-/// The requests of owners (§8).
+/// The namespace of owner requests (§8).
 pub const OWNER: &str = "http://jabber.org/protocol/pubsub#owner";
-/// Errors that RFC 6120 does not know.
+/// The namespace of pubsub-specific error conditions.
 pub(crate) const ERRORS: &str = "http://jabber.org/protocol/pubsub#errors";

@@ -1,4 +1,4 @@
-//! A node, and how it is kept.
+//! A pubsub node and its stored form.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,17 @@ use crate::subscription::Subscription;
 /// A node: everything about it but its items.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
-    /// What is set for it.
+    /// The node's configuration.
     pub configuration: Configuration,
-    /// Who belongs to it, by address.
+    /// The affiliations, by JID.
     pub(crate) affiliations: Vec<(BareJid, Affiliation)>,
-    /// Who is told what is published.
+    /// The explicit subscriptions.
     pub(crate) subscriptions: Vec<Subscription>,
-    /// What was published last, where somebody may be sent it again.
+    /// The last published item, if the node resends it.
     pub last: Option<Item>,
-    /// Who made it; an account makes its own.
+    /// The creator; for PEP, the account.
     pub(crate) creator: BareJid,
-    /// When, in unix milliseconds.
+    /// The time of creation, in unix milliseconds.
     pub(crate) created: u64,
 }
 
@@ -34,9 +34,9 @@ struct NodeMessage {
     #[prost(message, repeated, tag = "1")]
     settings: Vec<SettingMessage>,
     #[prost(message, repeated, tag = "2")]
-    affiliations: Vec<PersonMessage>,
+    affiliations: Vec<JidStateMessage>,
     #[prost(message, repeated, tag = "3")]
-    subscriptions: Vec<PersonMessage>,
+    subscriptions: Vec<JidStateMessage>,
     #[prost(message, optional, tag = "4")]
     last: Option<ItemMessage>,
     #[prost(string, tag = "5")]
@@ -55,9 +55,9 @@ struct SettingMessage {
     values: Vec<String>,
 }
 
-/// Somebody, and the name of his affiliation or of the state of his subscription.
+/// A JID with its affiliation or subscription state.
 #[derive(Clone, PartialEq, Message)]
-struct PersonMessage {
+struct JidStateMessage {
     #[prost(string, tag = "1")]
     jid: String,
     #[prost(string, tag = "2")]
@@ -67,7 +67,7 @@ struct PersonMessage {
 // === impl Node ===
 
 impl Node {
-    /// A new one.
+    /// Creates a node with the default configuration.
     pub(crate) fn new(profile: Profile, creator: BareJid, now: u64) -> Self {
         let affiliations = match profile {
             // The account owns it anyway.
@@ -90,7 +90,7 @@ impl Node {
         self.last.as_ref().filter(|item| item.published >= expired)
     }
 
-    /// How somebody belongs to it.
+    /// The affiliation of a JID.
     pub(crate) fn affiliation(&self, jid: &Jid) -> Option<Affiliation> {
         let mut all = self.affiliations.iter();
         let found = all.find(|(other, _)| other.as_str() == jid.bare_str());
@@ -102,13 +102,13 @@ impl Node {
         self.subscriptions.iter().find(|it| it.jid == *jid)
     }
 
-    /// Whether any address of somebody is subscribed.
+    /// Whether any JID of the same account has an approved subscription.
     pub(crate) fn is_subscribed(&self, jid: &Jid) -> bool {
         let mut all = self.subscriptions.iter();
         all.any(|it| !it.pending && it.jid.bare_str() == jid.bare_str())
     }
 
-    /// Whether somebody belongs to it, or is subscribed.
+    /// Whether the account has an affiliation or a subscription.
     pub(crate) fn names(&self, account: &BareJid) -> bool {
         self.affiliations.iter().any(|(jid, _)| jid == account)
             || self
@@ -117,14 +117,14 @@ impl Node {
                 .any(|it| it.jid.bare_str() == account.as_str())
     }
 
-    /// Forgets somebody.
+    /// Removes an account's affiliation and subscriptions.
     pub(crate) fn forget(&mut self, account: &BareJid) {
         self.affiliations.retain(|(jid, _)| jid != account);
         self.subscriptions
             .retain(|it| it.jid.bare_str() != account.as_str());
     }
 
-    /// Everybody whom it names.
+    /// All accounts with an affiliation or a subscription.
     pub(crate) fn people(&self) -> BTreeSet<BareJid> {
         let subscribers = self.subscriptions.iter().map(|it| it.jid.bare());
         let others = self.affiliations.iter().map(|(jid, _)| jid.clone());
@@ -148,11 +148,11 @@ impl Record for Node {
             name: name.to_owned(),
             values: values.iter().map(ToString::to_string).collect(),
         });
-        let affiliations = self.affiliations.iter().map(|(jid, it)| PersonMessage {
+        let affiliations = self.affiliations.iter().map(|(jid, it)| JidStateMessage {
             jid: jid.to_string(),
             state: it.as_str().to_owned(),
         });
-        let subscriptions = self.subscriptions.iter().map(|it| PersonMessage {
+        let subscriptions = self.subscriptions.iter().map(|it| JidStateMessage {
             jid: it.jid.to_string(),
             state: it.state().to_owned(),
         });
@@ -176,17 +176,17 @@ impl Record for Node {
             Profile::Personal
         });
         for SettingMessage { name, values } in message.settings {
-            configuration.set_again(&name, values.into_iter().map(Into::into).collect());
+            configuration.set_stored(&name, values.into_iter().map(Into::into).collect());
         }
-        let bare = |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is none"));
-        let affiliation = |it: PersonMessage| {
+        let bare = |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is malformed"));
+        let affiliation = |it: JidStateMessage| {
             let affiliation = Affiliation::from_name(&it.state);
             let unknown = RecordError::Field("an affiliation is unknown");
             Ok((bare(&it.jid)?, affiliation.ok_or(unknown)?))
         };
-        let subscription = |it: PersonMessage| {
+        let subscription = |it: JidStateMessage| {
             Ok(Subscription {
-                jid: Jid::parse(&it.jid).map_err(|_| RecordError::Field("a JID is none"))?,
+                jid: Jid::parse(&it.jid).map_err(|_| RecordError::Field("a JID is malformed"))?,
                 pending: it.state == "pending",
             })
         };

@@ -20,7 +20,7 @@ pub struct Nodes {
 // === impl Nodes ===
 
 impl Nodes {
-    /// Reads them from their records.
+    /// Decodes the nodes from their records.
     ///
     /// # Errors
     /// A record cannot be read.
@@ -41,7 +41,7 @@ impl Nodes {
         self.by_name.get(name)
     }
 
-    /// Puts a node in its place, or removes it.
+    /// Inserts or replaces a node; `None` removes it.
     pub fn put(&mut self, name: &str, node: Option<Arc<Node>>) {
         match node {
             Some(node) => self.by_name.insert(name.into(), node),
@@ -55,11 +55,11 @@ impl Nodes {
             && node.configuration.access() != AccessModel::Whitelist
         {
             let configuration = &mut Arc::make_mut(node).configuration;
-            configuration.set_again("access_model", vec!["whitelist".into()]);
+            configuration.set_stored("access_model", vec!["whitelist".into()]);
         }
     }
 
-    /// Forgets somebody: he belongs to no node any more, and is subscribed to none. What is to be written.
+    /// Removes an account's affiliations and subscriptions from all nodes, and returns the writes.
     pub fn forget(&mut self, account: &BareJid) -> Vec<DataWrite> {
         let mut writes = Vec::new();
         for (name, node) in &mut self.by_name {
@@ -72,17 +72,17 @@ impl Nodes {
         writes
     }
 
-    /// All of them, in the order of their names.
+    /// Iterates over the nodes in name order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<Node>)> {
         self.by_name.iter().map(|(name, node)| (&**name, node))
     }
 
-    /// How many there are.
+    /// The number of nodes.
     pub fn len(&self) -> usize {
         self.by_name.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no nodes.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }

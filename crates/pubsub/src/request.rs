@@ -1,4 +1,4 @@
-//! What is asked of a service (§5 to §8).
+//! Parses pubsub requests (§5 to §8).
 
 use rookery_stanza::payload::data_form::{Form, FormType, MalformedForm};
 use rookery_stanza::payload::result_set::SetRequest;
@@ -8,80 +8,80 @@ use rookery_xml::Element;
 use crate::error::specific;
 use crate::{OWNER, PUBSUB};
 
-/// The most bytes that the name of a node or the id of an item may have, as the parts of a JID.
-const LONGEST_NAME: usize = 1023;
+/// Maximum size of a node name or item id, the same as for the parts of a JID.
+const MAX_NAME_BYTES: usize = 1023;
 
-/// What anybody may ask.
+/// A request in the `pubsub` namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
     /// §6.5: items of a node.
     Items {
-        /// Which node.
+        /// The node's name.
         node: Box<str>,
-        /// Only these items, if there are any.
+        /// If not empty, only the items with these ids.
         ids: Vec<Box<str>>,
-        /// Only so many, the newest.
+        /// Only this many of the newest items (`max_items`).
         newest: Option<u32>,
-        /// Which page of them.
+        /// The requested page.
         page: SetRequest,
     },
     /// §5.6: one's own subscriptions, at all nodes or at one.
     Subscriptions(Option<Box<str>>),
     /// §5.7: one's own affiliations.
     Affiliations(Option<Box<str>>),
-    /// §7.1
+    /// §7.1: publish an item.
     Publish {
-        /// Which node.
+        /// The node's name.
         node: Box<str>,
         /// The id of the item, if it has one, and its payloads; without an item only the event is published.
         item: Option<(Option<Box<str>>, Vec<Element>)>,
-        /// What the node has to be like (§7.1.5).
+        /// The publish options: preconditions on the node's configuration (§7.1.5).
         options: Option<Form>,
     },
-    /// §7.2
+    /// §7.2: retract an item.
     Retract {
-        /// Which node.
+        /// The node's name.
         node: Box<str>,
-        /// Which item.
+        /// The item's id.
         id: Box<str>,
-        /// Whether subscribers are told in any case.
+        /// Whether to notify subscribers regardless of the node's configuration.
         notify: bool,
     },
-    /// §6.1
+    /// §6.1: subscribe a JID to a node.
     Subscribe(Box<str>, Jid),
-    /// §6.2
+    /// §6.2: unsubscribe a JID from a node.
     Unsubscribe(Box<str>, Jid),
-    /// §8.1: a node of this name, or of any, with this configuration.
+    /// §8.1: create a node, with an optional name and configuration.
     Create(Option<Box<str>>, Option<Form>),
 }
 
-/// What owners may ask (§8).
+/// A request in the `pubsub#owner` namespace (§8).
 #[derive(Clone, Debug, PartialEq)]
 pub enum OwnerRequest {
-    /// §8.2.1: the form of a node.
+    /// §8.2.1: get a node's configuration form.
     Configuration(Box<str>),
-    /// §8.3: that of a new node.
+    /// §8.3: get the default configuration.
     Defaults,
-    /// §8.2.4
+    /// §8.2.4: submit a node's configuration.
     Configure(Box<str>, Form),
-    /// §8.4: with the address of what takes its place.
+    /// §8.4: delete a node, with an optional redirect URI.
     Delete(Box<str>, Option<Box<str>>),
-    /// §8.5
+    /// §8.5: purge all items.
     Purge(Box<str>),
-    /// §8.9.1
+    /// §8.9.1: list the affiliations.
     Affiliations(Box<str>),
-    /// §8.9.2: addresses, and the names of their affiliations.
+    /// §8.9.2: set the affiliations of these JIDs.
     SetAffiliations(Box<str>, Vec<(Jid, Box<str>)>),
-    /// §8.8.1
+    /// §8.8.1: list the subscriptions.
     Subscriptions(Box<str>),
-    /// §8.8.2: addresses, and the names of their states.
+    /// §8.8.2: set the subscription states of these JIDs.
     SetSubscriptions(Box<str>, Vec<(Jid, Box<str>)>),
 }
 
 // === impl Request ===
 
 impl Request {
-    /// The node that it is about, if it is about one.
+    /// The node that the request names, if any.
     pub fn node(&self) -> Option<&str> {
         match self {
             Self::Items { node, .. }
@@ -98,7 +98,7 @@ impl Request {
     /// Reads the `<pubsub/>` of an IQ get (`is_get`) or set.
     ///
     /// # Errors
-    /// What is missing, by the condition of its section.
+    /// The request is malformed or unsupported; the condition is the one that XEP-0060 specifies.
     pub fn parse(is_get: bool, pubsub: &Element) -> Result<Self, StanzaError> {
         let mut children = pubsub.children().filter(|it| it.namespace() == PUBSUB);
         let first = children.next().ok_or(Condition::BadRequest)?;
@@ -145,7 +145,7 @@ impl Request {
     fn publish(publish: &Element, options: Option<Form>) -> Result<Self, StanzaError> {
         let mut items = named(publish, "item");
         let item = items.next().map(|item| {
-            // COMPAT: an empty id is none.
+            // COMPAT: an empty id counts as no id.
             let id = item.attribute("id").filter(|id| !id.is_empty());
             let id = id.map(name).transpose()?;
             Ok::<_, StanzaError>((id, item.children().cloned().collect()))
@@ -165,7 +165,7 @@ impl Request {
 // === impl OwnerRequest ===
 
 impl OwnerRequest {
-    /// The node that it is about, if it is about one.
+    /// The node that the request names, if any.
     pub fn node(&self) -> Option<&str> {
         match self {
             Self::Defaults => None,
@@ -183,7 +183,7 @@ impl OwnerRequest {
     /// Reads the `<pubsub/>` of an IQ get (`is_get`) or set.
     ///
     /// # Errors
-    /// What is missing, by the condition of its section.
+    /// The request is malformed; the condition is the one that XEP-0060 specifies.
     pub fn parse(is_get: bool, pubsub: &Element) -> Result<Self, StanzaError> {
         let mut children = pubsub.children().filter(|it| it.namespace() == OWNER);
         let first = children.next().ok_or(Condition::BadRequest)?;
@@ -213,13 +213,13 @@ impl OwnerRequest {
     }
 }
 
-/// Who is to be changed, and to what. Where that is not said, nothing changes.
+/// Parses a list of JIDs with their new affiliation or state. Entries without one are skipped.
 fn people(list: &Element, what: &'static str) -> Result<Vec<(Jid, Box<str>)>, StanzaError> {
     let mut people: Vec<(Jid, Box<str>)> = Vec::new();
     for one in list.children().filter(|it| it.name() == what) {
         let jid = one.attribute("jid").ok_or(Condition::BadRequest)?;
         let jid = Jid::parse(jid).map_err(|_| Condition::BadRequest)?;
-        // §8.9.2.4: nobody twice.
+        // §8.9.2.4: a JID must not appear twice.
         if people.iter().any(|(other, _)| *other == jid) {
             return Err(Condition::BadRequest.into());
         }
@@ -234,8 +234,9 @@ fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'
     parent.children().filter(move |child| child.name() == name)
 }
 
-/// Reads the form that accompanies `<publish/>` or `<create/>`, in `<publish-options/>` (§7.1.5) or `<configure/>` (§8.1.3). An empty
-/// element or a cancelled form asks for the defaults; any other content is refused, since it may have been meant to restrict access.
+/// Reads the form that accompanies `<publish/>` or `<create/>`, in `<publish-options/>` (§7.1.5) or `<configure/>`
+/// (§8.1.3). An empty element or a cancelled form asks for the defaults; any other content is refused, since it may
+/// have been meant to restrict access.
 fn node_options(pubsub: &Element) -> Result<Option<Form>, MalformedForm> {
     let mut wrappers = pubsub.children().filter(|it| {
         matches!(it.name(), "publish-options" | "configure") && it.children().next().is_some()
@@ -259,15 +260,15 @@ fn node(element: &Element) -> Result<Box<str>, StanzaError> {
     }
 }
 
-/// The name of a node or the id of an item.
+/// Checks the length of a node name or item id.
 fn name(name: &str) -> Result<Box<str>, StanzaError> {
-    if name.len() > LONGEST_NAME {
+    if name.len() > MAX_NAME_BYTES {
         return Err(StanzaError::new(Condition::NotAcceptable).with_text("the name is too long"));
     }
     Ok(name.into())
 }
 
-/// §7.2.3.4
+/// The id of the item to retract, which is required (§7.2.3.4).
 fn retracted(retract: &Element) -> Result<Box<str>, StanzaError> {
     let item = named(retract, "item").next();
     match item.and_then(|item| item.attribute("id")) {
@@ -276,7 +277,7 @@ fn retracted(retract: &Element) -> Result<Box<str>, StanzaError> {
     }
 }
 
-/// §6.1.3.1: an address is needed, and a good one.
+/// The subscriber's JID, which must be present and valid (§6.1.3.1).
 fn subscriber(element: &Element) -> Result<Jid, StanzaError> {
     let jid = element.attribute("jid").map(Jid::parse);
     match jid {

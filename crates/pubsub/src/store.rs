@@ -1,4 +1,4 @@
-//! What is kept of nodes, as records of an account (or of the service, which is kept as one).
+//! Stores nodes and items as records of an account. A shared service is stored like an account.
 //!
 //! | kind | name | content |
 //! |---|---|---|
@@ -6,7 +6,7 @@
 //! | `pubsub_index` | the node | the ids of its items, the oldest first |
 //! | `pubsub_item` | the node, U+001F, the item | the item |
 //!
-//! U+001F cannot be in XML, and so in no name.
+//! U+001F is not allowed in XML, so it cannot occur in a name.
 
 use prost::Message;
 use rookery_stanza::BareJid;
@@ -17,22 +17,22 @@ use rookery_storage::{DataWrite, StoreError, removal};
 use crate::item::Item;
 use crate::node::Node;
 
-/// The kind of the records that say what nodes there are.
+/// The record kind of nodes.
 pub const NODES: &str = "pubsub_node";
-/// The kind of the records that say which items a node has.
+/// The record kind of item indexes.
 pub const INDEX: &str = "pubsub_index";
-/// The kind of the records of items.
+/// The record kind of items.
 pub const ITEMS: &str = "pubsub_item";
 
 /// The items of a node, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<IndexEntry>,
 }
 
-/// What the index says of an item.
+/// The index entry of an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub(crate) struct IndexEntry {
     pub(crate) id: Box<str>,
     /// In unix milliseconds.
     pub(crate) published: u64,
@@ -63,7 +63,7 @@ fn item_name(node: &str, id: &str) -> String {
     format!("{node}\u{1f}{id}")
 }
 
-/// Puts a record in its place.
+/// Builds the write that stores a record.
 pub(crate) fn put(kind: &'static str, name: &str, record: &impl Record) -> DataWrite {
     DataWrite::Put {
         kind,
@@ -73,7 +73,7 @@ pub(crate) fn put(kind: &'static str, name: &str, record: &impl Record) -> DataW
     }
 }
 
-/// Keeps a node. It is found by whom it names, so that it can forget them when their accounts are removed.
+/// Stores a node, indexed by its affiliates and subscribers so that deleted accounts can be removed from it.
 pub(crate) fn put_node(name: &str, node: &Node) -> DataWrite {
     DataWrite::Put {
         kind: NODES,
@@ -89,12 +89,12 @@ pub(crate) fn remove(kind: &'static str, name: &str) -> DataWrite {
     DataWrite::Remove { kind, name }
 }
 
-/// Keeps an item.
+/// Stores an item.
 pub(crate) fn put_item(node: &str, item: &Item) -> DataWrite {
     put(ITEMS, &item_name(node, &item.id), item)
 }
 
-/// Forgets an item.
+/// Removes an item.
 pub(crate) fn remove_item(node: &str, id: &str) -> DataWrite {
     remove(ITEMS, &item_name(node, id))
 }
@@ -126,7 +126,7 @@ pub async fn all_items(
     items(records, account, node, &ids).await
 }
 
-/// Reads items, in the order of their ids here. One that is gone is left out.
+/// Reads items in the order of `ids`. Missing items are skipped.
 pub(crate) async fn items(
     records: &AccountRecords,
     account: &BareJid,
@@ -167,7 +167,7 @@ impl ItemMessage {
 }
 
 fn bare(jid: &str) -> Result<BareJid, RecordError> {
-    BareJid::parse(jid).map_err(|_| RecordError::Field("who published it has no JID"))
+    BareJid::parse(jid).map_err(|_| RecordError::Field("the publisher is not a valid JID"))
 }
 
 // === impl Item ===
@@ -205,7 +205,7 @@ impl Record for Index {
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let entries = IndexMessage::decode(body)?.entries.into_iter();
         let entries = entries.map(|entry| {
-            Ok(Entry {
+            Ok(IndexEntry {
                 publisher: bare(&entry.publisher)?,
                 id: entry.id.into(),
                 published: entry.published,
@@ -217,14 +217,14 @@ impl Record for Index {
 }
 
 impl Index {
-    /// Removes an item from it.
-    pub(crate) fn take(&mut self, id: &str) -> Option<Entry> {
+    /// Removes an item's entry.
+    pub(crate) fn take(&mut self, id: &str) -> Option<IndexEntry> {
         let at = self.entries.iter().position(|entry| *entry.id == *id)?;
         Some(self.entries.remove(at))
     }
 
-    /// Removes what was published before this, and says what that was.
-    pub(crate) fn expire(&mut self, before: u64) -> Vec<Entry> {
+    /// Removes and returns the entries published before this time.
+    pub(crate) fn expire(&mut self, before: u64) -> Vec<IndexEntry> {
         let fresh = self
             .entries
             .partition_point(|entry| entry.published < before);

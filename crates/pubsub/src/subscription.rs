@@ -1,11 +1,11 @@
-//! §4.2: who is told what is published at a node.
+//! §4.2: subscriptions to a node.
 
 use rookery_stanza::Jid;
 
 /// A subscription to a node. An address has one at most.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
-    /// Who is told: a bare or a full address.
+    /// The subscriber's bare or full JID.
     pub(crate) jid: Jid,
     /// Whether an owner has yet to approve it (§8.6).
     pub(crate) pending: bool,

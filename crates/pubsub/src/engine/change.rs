@@ -1,4 +1,4 @@
-//! A change: what is written, and who hears of it when it is.
+//! A change to a node: its writes, and the notifications to send once they are stored.
 
 use std::sync::Arc;
 
@@ -7,82 +7,82 @@ use rookery_storage::DataWrite;
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
 
-use super::editing::{Editing, Outcome};
+use super::editing::{ItemEditor, EditOutcome};
 use crate::configuration::Configuration;
 use crate::event::{self, Audience, Notice};
 use crate::item::Item;
 use crate::node::Node;
 use crate::store::{self, INDEX, NODES};
 
-/// A change of a node, decided upon and not yet made.
+/// An authorised change to a node that is not yet stored.
 #[derive(Debug)]
 pub struct Change {
     pub(crate) address: BareJid,
     pub(crate) name: Box<str>,
-    /// The node as it will be; without one it is removed.
+    /// The node after the change; `None` deletes it.
     pub(crate) node: Option<Node>,
     /// Whether more than its last item changes.
     pub(crate) is_reconfigured: bool,
     pub(crate) items: ItemsChange,
     pub(crate) answer: Option<Element>,
-    /// Who hears of items.
+    /// The recipients of item notifications.
     pub(crate) audience: Audience,
-    /// What is said besides.
+    /// Further notifications.
     pub(crate) notices: Vec<Notice>,
-    /// What the ids of messages are made from.
+    /// A unique prefix for message ids.
     pub(crate) fresh: Box<str>,
     /// The time, in unix milliseconds.
     pub(crate) now: u64,
-    /// The most items that the node may have.
+    /// The node's item limit.
     pub(crate) most: usize,
 }
 
-/// What becomes of the items.
+/// The change to a node's items.
 #[derive(Debug)]
 pub(crate) enum ItemsChange {
-    /// Nothing.
+    /// No change.
     Untouched,
     /// Without an item, only the event is sent.
     Publish(Option<Item>),
     Retract {
         id: Box<str>,
-        /// Only if he published it.
+        /// If set, the item must have this publisher.
         by: Option<Jid>,
         notify: bool,
     },
-    /// These are published, and these go.
+    /// Publishes the given items and removes those with the given ids.
     Replace(Vec<Item>, Vec<Box<str>>),
-    /// All of them go.
+    /// Removes all items.
     Clear,
-    /// Those that are too many or too old go.
+    /// Removes excess and expired items.
     Trim,
 }
 
-/// What came of a change.
+/// The result of a change, valid once its writes are stored.
 #[derive(Debug)]
-pub struct Changed {
-    /// The payload of the answer.
+pub struct ChangeResult {
+    /// The payload of the response.
     pub answer: Option<Element>,
-    /// Which node it was.
+    /// The node's name.
     pub name: Box<str>,
-    /// The node as it is now.
+    /// The node after the change; `None` if it was deleted.
     pub node: Option<Arc<Node>>,
-    /// What is to be sent.
+    /// The notifications to send.
     pub notices: Vec<Notice>,
 }
 
 // === impl Change ===
 
 impl Change {
-    /// Says what is to be written, and what will be so then. Whoever makes several changes at once writes all of it in one step.
+    /// Computes the writes and the result. A caller with several changes stores all their writes in one step.
     ///
     /// # Errors
     /// The change cannot be made.
     pub async fn prepare(
         mut self,
         records: &AccountRecords,
-    ) -> Result<(Vec<DataWrite>, Changed), StanzaError> {
-        let Outcome { mut writes, events } = self.change_items(records).await?;
+    ) -> Result<(Vec<DataWrite>, ChangeResult), StanzaError> {
+        let EditOutcome { mut writes, events } = self.change_items(records).await?;
         match &self.node {
             Some(node) if self.is_reconfigured => writes.push(store::put_node(&self.name, node)),
             Some(_) => {}
@@ -96,7 +96,7 @@ impl Change {
             let message = event::message(&self.address, &id, headline, event::event(content));
             self.notices.extend(self.audience.notices(&message));
         }
-        let changed = Changed {
+        let changed = ChangeResult {
             answer: self.answer,
             name: self.name,
             node: self.node.map(Arc::new),
@@ -105,7 +105,7 @@ impl Change {
         Ok((writes, changed))
     }
 
-    /// Publishes these items and removes those.
+    /// Makes the change publish `items` and remove the items with the ids in `gone`.
     #[must_use]
     pub fn replacing(mut self, items: Vec<(Box<str>, Element)>, gone: Vec<Box<str>>) -> Self {
         let item = |(id, payload)| Item {
@@ -119,7 +119,7 @@ impl Change {
         self
     }
 
-    /// Notifies nobody.
+    /// Suppresses all notifications.
     #[must_use]
     pub fn silently(mut self) -> Self {
         self.audience = Audience::default();
@@ -127,12 +127,12 @@ impl Change {
         self
     }
 
-    /// Which node it is about.
+    /// The node's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The items that are published, and the ids of those that go. All go where the node is emptied.
+    /// The published items and the ids of the removed ones. A purge lists none: see [`Self::empties`].
     pub fn items(&self) -> (Vec<&Item>, Vec<&str>) {
         match &self.items {
             ItemsChange::Publish(item) => (item.iter().collect(), Vec::new()),
@@ -147,12 +147,12 @@ impl Change {
         }
     }
 
-    /// Whether all items go, with their node or without it.
+    /// Whether all items are removed, by a purge or by deleting the node.
     pub fn empties(&self) -> bool {
         self.node.is_none() || matches!(self.items, ItemsChange::Clear)
     }
 
-    /// Whether an item goes, or all of them, and none comes.
+    /// Whether the change only removes items.
     pub fn is_removal(&self) -> bool {
         self.empties() || matches!(self.items, ItemsChange::Retract { .. })
     }
@@ -161,28 +161,28 @@ impl Change {
         self.node.as_ref().map(|node| &node.configuration)
     }
 
-    /// Changes the items, and what the node remembers of them.
-    async fn change_items(&mut self, records: &AccountRecords) -> Result<Outcome, StanzaError> {
+    /// Applies the change to the items and to the node's last item.
+    async fn change_items(&mut self, records: &AccountRecords) -> Result<EditOutcome, StanzaError> {
         let items = std::mem::replace(&mut self.items, ItemsChange::Untouched);
         if self.node.is_some() && matches!(items, ItemsChange::Untouched) {
-            return Ok(Outcome::default());
+            return Ok(EditOutcome::default());
         }
         let index = store::index(records, &self.address, &self.name).await;
         let index = index.map_err(|error| refusal(&error))?;
         let Some(node) = &mut self.node else {
-            let mut outcome = Outcome::default();
+            let mut outcome = EditOutcome::default();
             outcome.forget(&self.name, index.entries, false);
             outcome.writes.push(store::remove(INDEX, &self.name));
             return Ok(outcome);
         };
         let before = node.last.clone();
-        let mut editing = Editing {
+        let mut editing = ItemEditor {
             name: &self.name,
             most: self.most,
             expired: node.configuration.expired(self.now),
             node,
             index,
-            outcome: Outcome::default(),
+            outcome: EditOutcome::default(),
         };
         match items {
             ItemsChange::Untouched => {}
@@ -208,7 +208,7 @@ impl Change {
                 editing.node.remember(item);
             }
         }
-        let Editing {
+        let ItemEditor {
             index,
             mut outcome,
             node,
@@ -223,7 +223,7 @@ impl Change {
 // === impl Configuration ===
 
 impl Configuration {
-    /// What was published before this has expired, in unix milliseconds.
+    /// The expiry cutoff in unix milliseconds: items published earlier have expired.
     pub(crate) fn expired(&self, now: u64) -> u64 {
         let seconds = self.number("item_expire");
         seconds.map_or(0, |seconds| {

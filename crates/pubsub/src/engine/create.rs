@@ -1,4 +1,4 @@
-//! §8.1: nodes are made.
+//! §8.1: creating nodes.
 
 use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{Condition, StanzaError};
@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::{Service, Work};
 use crate::PUBSUB;
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::error::specific;
 use crate::node::Node;
 
@@ -17,9 +17,9 @@ impl Service<'_> {
         &self,
         name: Option<Box<str>>,
         form: Option<&Form>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        if !asker.creates {
+        if !requester.creates {
             return Err(Condition::Forbidden.into());
         }
         let is_named = name.is_some();
@@ -27,7 +27,7 @@ impl Service<'_> {
         if self.nodes.get(&name).is_some() {
             return Err(Condition::Conflict.into());
         }
-        let mut node = self.new_node(asker)?;
+        let mut node = self.new_node(requester)?;
         if let Some(form) = form {
             self.configure_node(&mut node, form)?;
         }
@@ -40,15 +40,15 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// A node with the defaults, if there is room for one more.
-    pub(super) fn new_node(&self, asker: &Asker<'_>) -> Result<Node, StanzaError> {
+    /// Creates a node with the default configuration, unless the node limit is reached.
+    pub(super) fn new_node(&self, requester: &Requester<'_>) -> Result<Node, StanzaError> {
         if self.nodes.len() >= self.most.nodes {
             return Err(specific(Condition::Conflict, "max-nodes-exceeded"));
         }
-        Ok(Node::new(self.profile, asker.jid.bare(), self.now))
+        Ok(Node::new(self.profile, requester.jid.bare(), self.now))
     }
 
-    /// Takes what a form says for a node.
+    /// Applies a configuration form to a node.
     pub(super) fn configure_node(&self, node: &mut Node, form: &Form) -> Result<(), StanzaError> {
         let refused = |field: String| {
             let error = StanzaError::new(Condition::NotAcceptable);

@@ -1,4 +1,4 @@
-//! §5.2 to §5.4: which nodes there are, and what they are like.
+//! §5.2 to §5.4: discovery of nodes and their metadata.
 
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use rookery_stanza::{StanzaError, date, ns};
@@ -6,11 +6,11 @@ use rookery_xml::Element;
 
 use super::Service;
 use crate::PUBSUB;
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::affiliation::Affiliation;
 
-/// What others may know of the configuration.
-const PUBLIC: [&str; 7] = [
+/// The settings shown as public metadata.
+const PUBLIC_SETTINGS: [&str; 7] = [
     "title",
     "description",
     "language",
@@ -23,10 +23,10 @@ const PUBLIC: [&str; 7] = [
 // === impl Service ===
 
 impl Service<'_> {
-    /// §5.2: the nodes that somebody may read, as items of a service or an account (XEP-0163 §6.2).
-    pub fn node_items(&self, asker: &Asker<'_>) -> Vec<Element> {
+    /// The disco items for the nodes that the requester may read (§5.2; XEP-0163 §6.2).
+    pub fn node_items(&self, requester: &Requester<'_>) -> Vec<Element> {
         let nodes = self.nodes.iter();
-        let seen = nodes.filter(|(_, node)| node.admits(asker, self.contacts, true).is_ok());
+        let seen = nodes.filter(|(_, node)| node.admits(requester, self.contacts, true).is_ok());
         let items = seen.map(|(name, node)| {
             let item = Element::new("item", ns::DISCO_ITEMS)
                 .with_attribute("jid", self.address.to_string())
@@ -39,13 +39,13 @@ impl Service<'_> {
         items.collect()
     }
 
-    /// §5.3, §5.4: what a node is.
+    /// The identity and metadata of a node (§5.3, §5.4).
     ///
     /// # Errors
-    /// There is none, or it is none of his business.
-    pub fn node_info(&self, name: &str, asker: &Asker<'_>) -> Result<Element, StanzaError> {
+    /// The node does not exist, or the requester may not access it.
+    pub fn node_info(&self, name: &str, requester: &Requester<'_>) -> Result<Element, StanzaError> {
         let node = self.node(name)?;
-        node.admits(asker, self.contacts, true)?;
+        node.admits(requester, self.contacts, true)?;
         let identity = Element::new("identity", ns::DISCO_INFO)
             .with_attribute("category", "pubsub")
             .with_attribute("type", "leaf");
@@ -57,7 +57,7 @@ impl Service<'_> {
         let kind = "http://jabber.org/protocol/pubsub#meta-data";
         let mut form = Form::of_kind(FormType::Result, kind);
         form.fields
-            .extend(node.configuration.fields(|it| PUBLIC.contains(&it)));
+            .extend(node.configuration.fields(|it| PUBLIC_SETTINGS.contains(&it)));
         let created = i64::try_from(node.created).unwrap_or(i64::MAX);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending).count();
         let publishers = node.affiliations.iter();

@@ -1,4 +1,4 @@
-//! §7.1.2, §7.2.2: the items of a node change, by its configuration.
+//! §7.1.2, §7.2.2: adds and removes a node's items according to its configuration.
 
 use rookery_stanza::{Condition, Jid, StanzaError};
 use rookery_storage::DataWrite;
@@ -10,34 +10,34 @@ use crate::error::{not_found, specific};
 use crate::event;
 use crate::item::Item;
 use crate::node::Node;
-use crate::store::{self, Entry, Index};
+use crate::store::{self, IndexEntry, Index};
 
-/// A larger item is not kept in memory: subscribers that appear get its id, and ask for it.
-const LARGEST_LAST: usize = 4096;
+/// A larger last item is cached without its payload: subscribers that come online get its id and fetch it.
+const MAX_CACHED_PAYLOAD_BYTES: usize = 4096;
 
 /// A node whose items are being changed.
-pub(super) struct Editing<'a> {
+pub(super) struct ItemEditor<'a> {
     pub(super) name: &'a str,
     pub(super) node: &'a mut Node,
     pub(super) index: Index,
-    /// The most items that it may have.
+    /// The node's item limit.
     pub(super) most: usize,
-    /// What was published before has expired, in unix milliseconds.
+    /// The expiry cutoff, in unix milliseconds.
     pub(super) expired: u64,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: EditOutcome,
 }
 
-/// What is to be written, and told.
+/// The writes and events that an edit produces.
 #[derive(Default)]
-pub(super) struct Outcome {
+pub(super) struct EditOutcome {
     pub(super) writes: Vec<DataWrite>,
     pub(super) events: Vec<Element>,
 }
 
-// === impl Editing ===
+// === impl ItemEditor ===
 
-impl Editing<'_> {
-    /// Publishes an item behind all others. Those that are too many then go (§7.1.2.5). Without an item, only the event is sent.
+impl ItemEditor<'_> {
+    /// Appends an item and removes the oldest ones over the limit (§7.1.2.5). Without an item, only the event is sent.
     pub(super) fn publish(&mut self, item: Option<&Item>) -> Result<(), StanzaError> {
         let configuration = &self.node.configuration;
         let Some(item) = item else {
@@ -58,7 +58,7 @@ impl Editing<'_> {
             let notify = configuration.is("notify_retract") && !configuration.discards_oldest();
             let oldest = self.index.entries.drain(..excess).collect();
             self.outcome.forget(self.name, oldest, notify);
-            self.index.entries.push(Entry {
+            self.index.entries.push(IndexEntry {
                 id: item.id.clone(),
                 published: item.published,
                 publisher: item.publisher.clone(),
@@ -69,7 +69,7 @@ impl Editing<'_> {
         Ok(())
     }
 
-    /// §7.2. `by`: only if he published it.
+    /// Retracts an item (§7.2). If `by` is set, it must be the item's publisher.
     pub(super) fn retract(
         &mut self,
         id: &str,
@@ -85,13 +85,14 @@ impl Editing<'_> {
         Ok(())
     }
 
-    /// Removes an item, if there is one of this id.
+    /// Removes the item with this id, if it exists.
     pub(super) fn remove(&mut self, id: &str, notify: bool) {
         let gone = self.index.take(id).into_iter().collect();
         self.outcome.forget(self.name, gone, notify);
     }
 
-    /// Forgets a last item that is not the newest stored one. Returns the id of the item to remember instead, if one is needed.
+    /// Forgets a last item that is not the newest stored one. Returns the id of the item to remember instead, if one
+    /// is needed.
     pub(super) fn outdated_last(&mut self) -> Option<Box<str>> {
         let configuration = &self.node.configuration;
         if !configuration.is("persist_items") || configuration.send_last() == SendLast::Never {
@@ -109,7 +110,7 @@ impl Editing<'_> {
         self.outcome.forget(self.name, gone, false);
     }
 
-    /// Removes what may not be there any more by a new configuration.
+    /// Removes the items that a new configuration no longer allows.
     pub(super) fn trim(&mut self) {
         let most = if self.node.configuration.is("persist_items") {
             self.most
@@ -123,12 +124,12 @@ impl Editing<'_> {
     }
 }
 
-// === impl Outcome ===
+// === impl EditOutcome ===
 
-impl Outcome {
+impl EditOutcome {
     /// Removes these items from the store.
-    pub(super) fn forget(&mut self, node: &str, entries: Vec<Entry>, notify: bool) {
-        for Entry { id, .. } in entries {
+    pub(super) fn forget(&mut self, node: &str, entries: Vec<IndexEntry>, notify: bool) {
+        for IndexEntry { id, .. } in entries {
             self.writes.push(store::remove_item(node, &id));
             if notify {
                 self.events.push(event::retracted(node, &id));
@@ -140,11 +141,11 @@ impl Outcome {
 // === impl Node ===
 
 impl Node {
-    /// Takes an item for the last one, where somebody may be sent it again.
+    /// Caches an item as the last published one, if the node resends that.
     pub(super) fn remember(&mut self, item: &Item) {
         self.last = (self.configuration.send_last() != SendLast::Never).then(|| {
             let payload = item.payload.as_ref();
-            let is_small = payload.is_some_and(|it| it.to_bytes("").len() <= LARGEST_LAST);
+            let is_small = payload.is_some_and(|it| it.to_bytes("").len() <= MAX_CACHED_PAYLOAD_BYTES);
             Item {
                 payload: payload.filter(|_| is_small).cloned(),
                 ..item.clone()

@@ -1,4 +1,4 @@
-//! Decides about requests, by what is in memory.
+//! The pubsub engine: evaluates requests against the in-memory state of the nodes.
 
 pub(crate) mod change;
 mod create;
@@ -16,8 +16,8 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_xml::Element;
 
-use crate::access::{Asker, Contacts};
-use crate::config::Most;
+use crate::access::{Requester, Contacts};
+use crate::config::NodeLimits;
 use crate::configuration::{Profile, SendLast};
 use crate::error::not_found;
 use crate::event::{self, Audience, Notice};
@@ -25,88 +25,88 @@ use crate::node::Node;
 use crate::nodes::Nodes;
 use crate::request::{OwnerRequest, Request};
 use change::Change;
-use read::Reading;
+use read::ItemRead;
 
-/// A service at one moment.
+/// A borrowed view of a pubsub service, for handling one request.
 #[derive(Clone, Copy)]
 pub struct Service<'a> {
-    /// Its address.
+    /// The service's JID.
     pub address: &'a BareJid,
-    /// What it is for.
+    /// PEP or a shared service.
     pub profile: Profile,
     /// Its nodes.
     pub nodes: &'a Nodes,
-    /// Whom it knows.
+    /// The roster of the owning account.
     pub contacts: &'a dyn Contacts,
-    /// What it allows.
-    pub most: &'a Most,
+    /// The server's limits.
+    pub most: &'a NodeLimits,
     /// The time, in unix milliseconds.
     pub now: u64,
-    /// A text that was never used: ids are made from it.
+    /// A unique string from which ids are derived.
     pub fresh: &'a str,
 }
 
-/// What is left to do for a request.
+/// The work that remains after a request is evaluated.
 #[derive(Debug)]
 pub enum Work {
-    /// The payload of the answer.
+    /// Respond with this payload.
     Answer(Option<Element>),
-    /// Items are to be read.
-    Read(Reading),
-    /// Something changes.
+    /// Read items from the store.
+    Read(ItemRead),
+    /// Store a change.
     Change(Box<Change>),
 }
 
 // === impl Service ===
 
 impl Service<'_> {
-    /// Decides about a request.
+    /// Evaluates a request.
     ///
     /// # Errors
     /// The condition that §5 to §7 name.
-    pub fn handle(&self, request: Request, asker: &Asker<'_>) -> Result<Work, StanzaError> {
+    pub fn handle(&self, request: Request, requester: &Requester<'_>) -> Result<Work, StanzaError> {
         match request {
             Request::Items {
                 node,
                 ids,
                 newest,
                 page,
-            } => self.items(&node, ids, newest, page, asker),
-            Request::Subscriptions(node) => self.subscriptions(node.as_deref(), asker),
-            Request::Affiliations(node) => self.affiliations(node.as_deref(), asker),
+            } => self.items(&node, ids, newest, page, requester),
+            Request::Subscriptions(node) => self.subscriptions(node.as_deref(), requester),
+            Request::Affiliations(node) => self.affiliations(node.as_deref(), requester),
             Request::Publish {
                 node,
                 item,
                 options,
-            } => self.publish(&node, item, options.as_ref(), asker),
-            Request::Retract { node, id, notify } => self.retract(&node, id, notify, asker),
-            Request::Subscribe(node, jid) => self.subscribe(&node, jid, asker),
-            Request::Unsubscribe(node, jid) => self.unsubscribe(&node, &jid, asker),
-            Request::Create(node, form) => self.create(node, form.as_ref(), asker),
+            } => self.publish(&node, item, options.as_ref(), requester),
+            Request::Retract { node, id, notify } => self.retract(&node, id, notify, requester),
+            Request::Subscribe(node, jid) => self.subscribe(&node, jid, requester),
+            Request::Unsubscribe(node, jid) => self.unsubscribe(&node, &jid, requester),
+            Request::Create(node, form) => self.create(node, form.as_ref(), requester),
         }
     }
 
-    /// Decides about a request of an owner.
+    /// Evaluates an owner's request.
     ///
     /// # Errors
     /// The condition that §8 names.
     pub fn handle_owner(
         &self,
         request: OwnerRequest,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        self.owner_request(request, asker)
+        self.owner_request(request, requester)
     }
 
-    /// What was published last at a node, for somebody who appears or has been let in; nothing if he may not see it, or the node does
-    /// not send it.
+    /// The last published item, for a user who comes online or has been granted access. `None` if the user may not
+    /// see it or the node does not resend it.
     pub fn last(&self, name: &str, to: &Jid) -> Option<Notice> {
         let node = self.nodes.get(name)?;
         let sends = node.configuration.send_last() == SendLast::OnPresence
             && node.configuration.is("deliver_notifications");
         let item = node.current_last(self.now).filter(|_| sends)?;
         let is_own = self.profile == Profile::Personal && to.bare_str() == self.address.as_str();
-        if !is_own && !node.tells(to, self.contacts) {
+        if !is_own && !node.may_notify(to, self.contacts) {
             return None;
         }
         let id = format!("{}-{}", self.fresh, name.len());
@@ -120,17 +120,17 @@ impl Service<'_> {
         })
     }
 
-    /// Whether somebody may read a node.
-    pub fn admits(&self, name: &str, asker: &Asker<'_>) -> bool {
+    /// Whether the requester may read a node.
+    pub fn admits(&self, name: &str, requester: &Requester<'_>) -> bool {
         let node = self.nodes.get(name);
-        node.is_some_and(|node| node.admits(asker, self.contacts, false).is_ok())
+        node.is_some_and(|node| node.admits(requester, self.contacts, false).is_ok())
     }
 
     fn node(&self, name: &str) -> Result<&Arc<Node>, StanzaError> {
         self.nodes.get(name).ok_or_else(not_found)
     }
 
-    /// Who hears of what happens at a node. `publisher`: the session of the account that is at work.
+    /// The recipients of a node's notifications. `publisher` is the full JID that publishes.
     fn audience(&self, node: &Node, publisher: Option<&Jid>) -> Audience {
         if !node.configuration.is("deliver_notifications") {
             return Audience::default();
@@ -140,7 +140,7 @@ impl Service<'_> {
             Profile::Personal => self.contacts.subscribed(),
             Profile::Shared => Vec::new(),
         };
-        let may_read = |jid: &Jid| is_own(jid) || node.tells(jid, self.contacts);
+        let may_read = |jid: &Jid| is_own(jid) || node.may_notify(jid, self.contacts);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
         let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
         // A contact who has subscribed gets the notification on all clients.
@@ -162,7 +162,7 @@ impl Service<'_> {
         self.audience(node, None).notices(&message)
     }
 
-    /// One message for each of these addresses.
+    /// Builds an event notification for these JIDs; `None` if there are none.
     fn notice(&self, content: Element, to: Vec<Jid>) -> Option<Notice> {
         let content = event::event(content);
         let stanza = event::message(self.address, self.fresh, true, content);

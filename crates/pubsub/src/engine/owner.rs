@@ -1,4 +1,4 @@
-//! §8: what owners do to their nodes.
+//! §8: owner use cases.
 
 use rookery_stanza::payload::data_form::{Form, FormType};
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::change::{Change, ItemsChange};
 use super::subscribe::AUTHORIZATION;
 use super::{Service, Work};
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::affiliation::Affiliation;
 use crate::configuration::Configuration;
 use crate::error::{specific, unsupported};
@@ -22,7 +22,7 @@ impl Service<'_> {
     pub(super) fn owner_request(
         &self,
         request: OwnerRequest,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         match request {
             OwnerRequest::Defaults => {
@@ -31,15 +31,15 @@ impl Service<'_> {
                 Ok(answer(default))
             }
             OwnerRequest::Configuration(name) => {
-                let node = self.owned(&name, asker)?;
+                let node = self.owned(&name, requester)?;
                 let form = node.configuration.form(FormType::Form).to_element();
                 Ok(answer(list("configure", &name).with_child(form)))
             }
-            OwnerRequest::Configure(name, form) => self.configure(&name, &form, asker),
-            OwnerRequest::Delete(name, redirect) => self.delete(&name, redirect, asker),
-            OwnerRequest::Purge(name) => self.purge(&name, asker),
+            OwnerRequest::Configure(name, form) => self.configure(&name, &form, requester),
+            OwnerRequest::Delete(name, redirect) => self.delete(&name, redirect, requester),
+            OwnerRequest::Purge(name) => self.purge(&name, requester),
             OwnerRequest::Affiliations(name) => {
-                let node = self.owned(&name, asker)?;
+                let node = self.owned(&name, requester)?;
                 let mut people: Vec<(String, Affiliation)> = Vec::new();
                 if self.profile == crate::Profile::Personal {
                     people.push((self.address.to_string(), Affiliation::Owner));
@@ -56,7 +56,7 @@ impl Service<'_> {
                 ))
             }
             OwnerRequest::Subscriptions(name) => {
-                let node = self.owned(&name, asker)?;
+                let node = self.owned(&name, requester)?;
                 let people = node.subscriptions.iter().filter(|it| !it.pending);
                 let people = people.map(|it| {
                     Element::new("subscription", OWNER)
@@ -68,30 +68,30 @@ impl Service<'_> {
                 ))
             }
             OwnerRequest::SetAffiliations(name, people) => {
-                self.set_affiliations(&name, people, asker)
+                self.set_affiliations(&name, people, requester)
             }
             OwnerRequest::SetSubscriptions(name, people) => {
-                self.set_subscriptions(&name, people, asker)
+                self.set_subscriptions(&name, people, requester)
             }
         }
     }
 
-    fn owned(&self, name: &str, asker: &Asker<'_>) -> Result<&Node, StanzaError> {
+    fn owned(&self, name: &str, requester: &Requester<'_>) -> Result<&Node, StanzaError> {
         let node = self.node(name)?;
-        asker.must_own(node)?;
+        requester.must_own(node)?;
         Ok(node)
     }
 
-    /// A change of what a node is like.
+    /// A change that rewrites the node's record.
     fn reconfigure(&self, name: &str, node: Node) -> Change {
         let mut change = self.change(name, node);
         change.is_reconfigured = true;
         change
     }
 
-    /// §8.2.4
-    fn configure(&self, name: &str, form: &Form, asker: &Asker<'_>) -> Result<Work, StanzaError> {
-        let node = self.owned(name, asker)?;
+    /// Applies a submitted configuration form (§8.2.4).
+    fn configure(&self, name: &str, form: &Form, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+        let node = self.owned(name, requester)?;
         if form.form_type == FormType::Cancel {
             return Ok(Work::Answer(None));
         }
@@ -115,14 +115,14 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §8.4
+    /// Deletes a node (§8.4).
     fn delete(
         &self,
         name: &str,
         redirect: Option<Box<str>>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        let node = self.owned(name, asker)?;
+        let node = self.owned(name, requester)?;
         let mut deleted = Element::new("delete", EVENT).with_attribute("node", name.to_owned());
         if let Some(uri) = redirect {
             let redirect = Element::new("redirect", EVENT).with_attribute("uri", uri.to_string());
@@ -136,9 +136,9 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §8.5
-    fn purge(&self, name: &str, asker: &Asker<'_>) -> Result<Work, StanzaError> {
-        let node = self.owned(name, asker)?;
+    /// Purges all items of a node (§8.5).
+    fn purge(&self, name: &str, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+        let node = self.owned(name, requester)?;
         if !node.configuration.is("persist_items") {
             return Err(unsupported("persistent-items"));
         }
@@ -149,22 +149,22 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §8.9.2
+    /// Modifies affiliations (§8.9.2).
     fn set_affiliations(
         &self,
         name: &str,
         people: Vec<(Jid, Box<str>)>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        let mut node = self.owned(name, asker)?.clone();
+        let mut node = self.owned(name, requester)?.clone();
         for (jid, wanted) in people {
             let affiliation = Affiliation::from_name(&wanted);
             if affiliation.is_none() && *wanted != *"none" {
                 return Err(Condition::BadRequest.into());
             }
-            node.belongs(jid.bare(), affiliation);
+            node.set_affiliation(jid.bare(), affiliation);
         }
-        // §8.9.2.4: a node has an owner.
+        // §8.9.2.4: a node must keep an owner.
         if self.profile == crate::Profile::Shared && node.owners().next().is_none() {
             return Err(Condition::NotAcceptable.into());
         }
@@ -176,7 +176,7 @@ impl Service<'_> {
             (node.subscriptions.iter().cloned()).partition(|it| is_outcast(&it.jid));
         let told = gone
             .iter()
-            .filter_map(|it| self.tell_state(name, &it.jid, "none"));
+            .filter_map(|it| self.notify_state(name, &it.jid, "none"));
         let notices = told.collect();
         node.subscriptions = left;
         let mut change = self.reconfigure(name, node);
@@ -184,14 +184,14 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §8.8.2
+    /// Modifies subscriptions (§8.8.2).
     fn set_subscriptions(
         &self,
         name: &str,
         people: Vec<(Jid, Box<str>)>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        let mut node = self.owned(name, asker)?.clone();
+        let mut node = self.owned(name, requester)?.clone();
         let mut notices = Vec::new();
         for (jid, state) in people {
             let is_subscribed = match &*state {
@@ -207,7 +207,7 @@ impl Service<'_> {
                 continue;
             }
             node.subscriptions.retain(|it| it.jid != jid);
-            notices.extend(self.tell_state(name, &jid, &state));
+            notices.extend(self.notify_state(name, &jid, &state));
             if is_subscribed {
                 let (subscribed, pending) = (jid.clone(), false);
                 node.subscriptions.push(Subscription { jid, pending });
@@ -225,8 +225,8 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §8.6: an owner answers whether somebody may subscribe. `None`: it is no such answer, or changes nothing.
-    pub fn approval(&self, form: &Form, asker: &Asker<'_>) -> Option<Work> {
+    /// Handles an owner's decision on a pending subscription (§8.6). `None` if the form is not one or changes nothing.
+    pub fn approval(&self, form: &Form, requester: &Requester<'_>) -> Option<Work> {
         if form.form_type != FormType::Submit || form.kind() != Some(AUTHORIZATION) {
             return None;
         }
@@ -239,7 +239,7 @@ impl Service<'_> {
             "none"
         };
         let people = vec![(jid, state.into())];
-        is_pending.then(|| self.set_subscriptions(name, people, asker).ok())?
+        is_pending.then(|| self.set_subscriptions(name, people, requester).ok())?
     }
 }
 
@@ -254,8 +254,8 @@ fn list(what: &'static str, node: &str) -> Element {
 // === impl Node ===
 
 impl Node {
-    /// Says how somebody belongs to it.
-    fn belongs(&mut self, jid: BareJid, affiliation: Option<Affiliation>) {
+    /// Sets or removes an affiliation.
+    fn set_affiliation(&mut self, jid: BareJid, affiliation: Option<Affiliation>) {
         self.affiliations.retain(|(other, _)| *other != jid);
         self.affiliations.extend(affiliation.map(|it| (jid, it)));
     }

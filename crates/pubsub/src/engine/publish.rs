@@ -1,4 +1,4 @@
-//! §7: items are published and retracted.
+//! §7: publishing and retracting items.
 
 use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{Condition, StanzaError};
@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::change::{Change, ItemsChange};
 use super::{Service, Work};
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::affiliation::Affiliation;
 use crate::configuration::Configuration;
 use crate::error::{specific, unsupported};
@@ -14,26 +14,26 @@ use crate::item::Item;
 use crate::node::Node;
 use crate::{PUBSUB, configuration};
 
-/// The id of the only item that a node may have, where its publisher names none (§12.20).
+/// The default item id on a singleton node (§12.20).
 const CURRENT: &str = "current";
 
 /// An item as a publisher sends it: its id, and its payloads.
-type Sent = (Option<Box<str>>, Vec<Element>);
+type SubmittedItem = (Option<Box<str>>, Vec<Element>);
 
 // === impl Service ===
 
 impl Service<'_> {
-    /// §7.1. A node that there is not is made, by who may make one (§7.1.4).
+    /// Publishes an item (§7.1). Auto-creates the node if the requester may create nodes (§7.1.4).
     pub(super) fn publish(
         &self,
         name: &str,
-        item: Option<Sent>,
+        item: Option<SubmittedItem>,
         options: Option<&Form>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let (node, is_new) = match self.nodes.get(name) {
             Some(node) => {
-                if !asker.may_publish(node) {
+                if !requester.may_publish(node) {
                     return Err(Condition::Forbidden.into());
                 }
                 let is_met = options.is_none_or(|it| node.configuration.meets(it, self.most));
@@ -42,16 +42,16 @@ impl Service<'_> {
                 }
                 (Node::clone(node), false)
             }
-            None => (self.made_for(options, asker)?, true),
+            None => (self.auto_create(options, requester)?, true),
         };
         let has_id = item.as_ref().is_some_and(|(id, _)| id.is_some());
-        let item = self.item(item, &node.configuration, asker)?;
+        let item = self.item(item, &node.configuration, requester)?;
         let mut publish = Element::new("publish", PUBSUB).with_attribute("node", name.to_owned());
         if let Some(item) = item.as_ref().filter(|_| !has_id) {
             let item = Element::new("item", PUBSUB).with_attribute("id", item.id.to_string());
             publish.push(item);
         }
-        let audience = self.audience(&node, Some(asker.jid));
+        let audience = self.audience(&node, Some(requester.jid));
         let mut change = self.change(name, node);
         change.is_reconfigured = is_new;
         change.items = ItemsChange::Publish(item);
@@ -60,15 +60,15 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// A node as somebody wants it who publishes there first.
-    fn made_for(&self, options: Option<&Form>, asker: &Asker<'_>) -> Result<Node, StanzaError> {
-        if !asker.creates {
+    /// Auto-creates a node, configured by the publish options.
+    fn auto_create(&self, options: Option<&Form>, requester: &Requester<'_>) -> Result<Node, StanzaError> {
+        if !requester.creates {
             return Err(crate::error::not_found());
         }
-        let mut node = self.new_node(asker)?;
+        let mut node = self.new_node(requester)?;
         if let Some(options) = options {
             let set = node.configuration.set(options, self.most);
-            // §7.1.5: what is not known cannot be met.
+            // §7.1.5: an unknown precondition cannot be met.
             if set.is_err() || !node.configuration.meets(options, self.most) {
                 return Err(specific(Condition::Conflict, "precondition-not-met"));
             }
@@ -77,12 +77,12 @@ impl Service<'_> {
         Ok(node)
     }
 
-    /// §7.1.3: the item has to be what the node is for.
+    /// Validates an item against the node's configuration (§7.1.3).
     fn item(
         &self,
-        sent: Option<Sent>,
+        sent: Option<SubmittedItem>,
         configuration: &Configuration,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Option<Item>, StanzaError> {
         let bad = |name| specific(Condition::BadRequest, name);
         let persists = configuration.is("persist_items");
@@ -119,23 +119,23 @@ impl Service<'_> {
         Ok(Some(Item {
             id: id.unwrap_or_else(made),
             payload,
-            publisher: asker.jid.bare(),
+            publisher: requester.jid.bare(),
             published: self.now,
         }))
     }
 
-    /// §7.2. Owners remove any item, who publishes his own.
+    /// Retracts an item (§7.2). Owners may retract any item, publishers only their own.
     pub(super) fn retract(
         &self,
         name: &str,
         id: Box<str>,
         notify: bool,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let node = self.node(name)?;
-        let by = match asker.affiliation(node) {
+        let by = match requester.affiliation(node) {
             Some(Affiliation::Owner) => None,
-            _ if asker.may_publish(node) => Some(asker.jid.clone()),
+            _ if requester.may_publish(node) => Some(requester.jid.clone()),
             _ => return Err(Condition::Forbidden.into()),
         };
         if !node.configuration.is("persist_items") {
@@ -151,7 +151,7 @@ impl Service<'_> {
     /// Raises the node's `max_items` if it cannot hold this many items.
     ///
     /// # Errors
-    /// No node may hold as many.
+    /// The number exceeds the server's limit.
     pub fn with_room_for(&self, mut change: Change, items: usize) -> Result<Change, StanzaError> {
         let limit = self.most.items as usize;
         if items > limit {
@@ -162,24 +162,25 @@ impl Service<'_> {
             && let Some(node) = &mut change.node
         {
             node.configuration
-                .set_again("max_items", vec!["max".into()]);
+                .set_stored("max_items", vec!["max".into()]);
             change.most = limit;
             change.is_reconfigured = true;
         }
         Ok(change)
     }
 
-    /// The account itself changes items of a node, for a client that spoke another protocol. Where there is no such node it is made
-    /// with these settings. [`Change::replacing`] says what changes.
+    /// Starts a change on behalf of the account, for a client that used another protocol.
+    ///
+    /// A missing node is created with `settings`. Set the items with [`Change::replacing`].
     ///
     /// # Errors
-    /// The account has as many nodes as it may have.
+    /// The account has reached its node limit.
     pub fn on_behalf(
         &self,
         name: &str,
         settings: &[(&'static str, &'static str)],
     ) -> Result<Change, StanzaError> {
-        let asker = Asker {
+        let requester = Requester {
             jid: self.address.as_jid(),
             is_account: true,
             creates: true,
@@ -187,9 +188,9 @@ impl Service<'_> {
         let (node, is_new) = if let Some(node) = self.nodes.get(name) {
             (Node::clone(node), false)
         } else {
-            let mut node = self.new_node(&asker)?;
+            let mut node = self.new_node(&requester)?;
             for (setting, value) in settings {
-                node.configuration.set_again(setting, vec![(*value).into()]);
+                node.configuration.set_stored(setting, vec![(*value).into()]);
             }
             (node, true)
         };
@@ -200,7 +201,7 @@ impl Service<'_> {
         Ok(change)
     }
 
-    /// A change of a node that changes nothing yet.
+    /// Creates an empty change for a node.
     pub(super) fn change(&self, name: &str, node: Node) -> Change {
         let most = node.configuration.number("max_items");
         let most = most.map_or(self.most.items, |it| it.try_into().unwrap_or(u32::MAX));
@@ -219,7 +220,7 @@ impl Service<'_> {
         }
     }
 
-    /// §8.1.2: an access model that the service does not have.
+    /// Rejects an access model that the service does not support (§8.1.2).
     pub(super) fn check_access(&self, configuration: &Configuration) -> Result<(), StanzaError> {
         match self.profile {
             configuration::Profile::Shared if configuration.needs_roster() => Err(specific(

@@ -1,4 +1,4 @@
-//! §6.5: items are read.
+//! §6.5: retrieving items.
 
 use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
 use rookery_stanza::{BareJid, StanzaError, ns};
@@ -7,35 +7,36 @@ use rookery_xml::Element;
 
 use super::{Service, Work};
 use crate::PUBSUB;
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::error::{not_found, unsupported};
 use crate::item::Item;
 use crate::store::{self, Index};
 
-/// The most bytes of payloads in an answer, unless one item is larger. The requester asks for the rest by pages (§6.5.4).
+/// The most bytes of payloads in an answer, unless one item is larger. The requester asks for the rest by pages
+/// (§6.5.4).
 const PAGE_BYTES: usize = 512 * 1024;
-/// So many are read at a time.
-const AT_ONCE: usize = 50;
+/// Items read from the store per batch.
+const READ_BATCH_SIZE: usize = 50;
 
-/// Items that somebody may read.
+/// An authorised read of a node's items.
 #[derive(Debug)]
-pub struct Reading {
+pub struct ItemRead {
     address: BareJid,
     node: Box<str>,
-    what: What,
+    what: ItemSelection,
     with_publisher: bool,
-    /// What was published before has expired, in unix milliseconds.
+    /// The expiry cutoff, in unix milliseconds.
     expired: u64,
 }
 
-/// What of them is asked for.
+/// Which items are requested.
 #[derive(Debug)]
-enum What {
-    /// These.
+enum ItemSelection {
+    /// The items with these ids.
     Ids(Vec<Box<str>>),
-    /// A page, of the newest if there is a number.
+    /// A page, optionally of only the newest `max_items`.
     Page(SetRequest, Option<u32>),
-    /// Their ids, for service discovery (§5.5).
+    /// Only the ids, for service discovery (§5.5).
     Names,
 }
 
@@ -48,10 +49,10 @@ impl Service<'_> {
         ids: Vec<Box<str>>,
         newest: Option<u32>,
         page: SetRequest,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let node = self.node(name)?;
-        node.admits(asker, self.contacts, false)?;
+        node.admits(requester, self.contacts, false)?;
         if !node.configuration.is("persist_items") {
             // §6.5.5
             let last = node
@@ -66,22 +67,22 @@ impl Service<'_> {
             ))));
         }
         let what = if ids.is_empty() {
-            What::Page(page, newest)
+            ItemSelection::Page(page, newest)
         } else {
-            What::Ids(ids)
+            ItemSelection::Ids(ids)
         };
         Ok(Work::Read(self.reading(name, what, node)))
     }
 
-    /// §5.5: which items a node has.
-    pub fn item_names(&self, name: &str, asker: &Asker<'_>) -> Result<Work, StanzaError> {
+    /// Lists the ids of a node's items (§5.5).
+    pub fn item_names(&self, name: &str, requester: &Requester<'_>) -> Result<Work, StanzaError> {
         let node = self.node(name)?;
-        node.admits(asker, self.contacts, false)?;
-        Ok(Work::Read(self.reading(name, What::Names, node)))
+        node.admits(requester, self.contacts, false)?;
+        Ok(Work::Read(self.reading(name, ItemSelection::Names, node)))
     }
 
-    fn reading(&self, name: &str, what: What, node: &crate::Node) -> Reading {
-        Reading {
+    fn reading(&self, name: &str, what: ItemSelection, node: &crate::Node) -> ItemRead {
+        ItemRead {
             address: self.address.clone(),
             node: name.into(),
             what,
@@ -99,24 +100,24 @@ fn answer(node: &str, items: &[Item], with_publisher: bool) -> Element {
     Element::new("pubsub", PUBSUB).with_child(list)
 }
 
-// === impl Reading ===
+// === impl ItemRead ===
 
-impl Reading {
-    /// Reads them, and makes the payload of the answer.
+impl ItemRead {
+    /// Reads the items and builds the payload of the response.
     ///
     /// # Errors
     /// The store fails, or there is no such page.
     pub async fn perform(self, records: &AccountRecords) -> Result<Option<Element>, StanzaError> {
         let failed = |error| refusal(&error);
         let (address, node) = (&self.address, &*self.node);
-        if let What::Ids(ids) = &self.what {
+        if let ItemSelection::Ids(ids) = &self.what {
             let ids: Vec<&str> = ids.iter().map(|id| &**id).collect();
             let items = self.read_fitting(records, &ids).await?;
             return Ok(Some(answer(node, &items, self.with_publisher)));
         }
         let mut index = store::index(records, address, node).await.map_err(failed)?;
         index.expire(self.expired);
-        let What::Page(page, newest) = &self.what else {
+        let ItemSelection::Page(page, newest) = &self.what else {
             return Ok(Some(self.names(&index)));
         };
         if let Some(newest) = newest {
@@ -163,7 +164,7 @@ impl Reading {
         ids: &[&str],
     ) -> Result<Vec<Item>, StanzaError> {
         let (mut items, mut bytes) = (Vec::new(), 0);
-        for ids in ids.chunks(AT_ONCE) {
+        for ids in ids.chunks(READ_BATCH_SIZE) {
             let found = store::items(records, &self.address, &self.node, ids).await;
             let found = found.map_err(|error| refusal(&error))?;
             for item in found.into_iter().filter(|it| it.published >= self.expired) {

@@ -1,17 +1,17 @@
-//! §5.1, §5.2: what the service is, and which nodes it has.
+//! §5.1, §5.2: discovery of the service's features and nodes.
 
 use rookery_stanza::payload::result_set::{Ends, SetRequest, SetResult};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::engine::{Service, Work};
 use crate::{OWNER, PUBSUB};
 
-/// The most nodes of one answer.
-const PAGE: usize = 500;
+/// Maximum number of nodes per response.
+const PAGE_SIZE: usize = 500;
 
-/// What the service does, of §10.
+/// The supported features (§10).
 const FEATURES: &[&str] = &[
     "access-open",
     "auto-create",
@@ -49,13 +49,13 @@ const FEATURES: &[&str] = &[
 // === impl Service ===
 
 impl Service<'_> {
-    /// What the service, or one of its nodes, is.
+    /// Answers disco#info for the service or one of its nodes.
     ///
     /// # Errors
     /// The node does not exist, or the requester may not see it.
-    pub fn describe(&self, node: Option<&str>, asker: &Asker<'_>) -> Result<Work, StanzaError> {
+    pub fn describe(&self, node: Option<&str>, requester: &Requester<'_>) -> Result<Work, StanzaError> {
         if let Some(node) = node.filter(|node| !node.is_empty()) {
-            return Ok(Work::Answer(Some(self.node_info(node, asker)?)));
+            return Ok(Work::Answer(Some(self.node_info(node, requester)?)));
         }
         let identity = Element::new("identity", ns::DISCO_INFO)
             .with_attribute("category", "pubsub")
@@ -82,15 +82,15 @@ impl Service<'_> {
     ///
     /// # Errors
     /// The request is malformed, or names a node that the requester may not see.
-    pub fn list(&self, query: &Element, asker: &Asker<'_>) -> Result<Work, StanzaError> {
+    pub fn list(&self, query: &Element, requester: &Requester<'_>) -> Result<Work, StanzaError> {
         if let Some(node) = query.attribute("node").filter(|node| !node.is_empty()) {
-            return self.item_names(node, asker);
+            return self.item_names(node, requester);
         }
         let request = SetRequest::of(query).map_err(|_| Condition::BadRequest)?;
-        let nodes = self.node_items(asker);
+        let nodes = self.node_items(requester);
         let names: Vec<&str> = nodes.iter().filter_map(|it| it.attribute("node")).collect();
         let page = request
-            .select(&names, PAGE)
+            .select(&names, PAGE_SIZE)
             .ok_or(Condition::ItemNotFound)?;
         let shown = names.get(page.clone()).unwrap_or_default();
         let ends = shown.first().zip(shown.last());

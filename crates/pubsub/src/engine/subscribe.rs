@@ -1,11 +1,11 @@
-//! §5.6, §5.7, §6.1, §6.2: people subscribe, and ask how they belong to nodes.
+//! §5.6, §5.7, §6.1, §6.2: subscribing, and retrieving one's own subscriptions and affiliations.
 
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{BareJid, Condition, ErrorType, Jid, Stanza, StanzaError};
 use rookery_xml::Element;
 
 use super::{Service, Work};
-use crate::access::Asker;
+use crate::access::Requester;
 use crate::affiliation::Affiliation;
 use crate::configuration::{AccessModel, SendLast};
 use crate::error::{no_such_subscriber, specific, unsupported};
@@ -17,7 +17,7 @@ use crate::{EVENT, PUBSUB};
 /// The `FORM_TYPE` of requests for approval (§8.6).
 pub(crate) const AUTHORIZATION: &str = "http://jabber.org/protocol/pubsub#subscribe_authorization";
 
-/// `<subscription/>`, as answers and events have it.
+/// Builds `<subscription/>` for a response or an event.
 pub(crate) fn subscription(namespace: &'static str, node: &str, jid: &Jid, state: &str) -> Element {
     Element::new("subscription", namespace)
         .with_attribute("node", node.to_owned())
@@ -36,22 +36,22 @@ impl Service<'_> {
         &self,
         name: &str,
         jid: Jid,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
-        if jid.bare_str() != asker.jid.bare_str() {
+        if jid.bare_str() != requester.jid.bare_str() {
             return Err(specific(Condition::BadRequest, "invalid-jid"));
         }
         let node = self.node(name)?;
         if !node.configuration.is("subscribe") {
             return Err(unsupported("subscribe"));
         }
-        node.admits(asker, self.contacts, true)?;
+        node.admits(requester, self.contacts, true)?;
         match node.subscription(&jid) {
             // §6.1.3.7
             Some(it) if it.pending => {
                 return Err(specific(Condition::NotAuthorized, "pending-subscription"));
             }
-            // §6.1.6: the state is what it would be.
+            // §6.1.6: a repeated request returns the current state.
             Some(it) => {
                 let state = subscription(PUBSUB, name, &jid, it.state());
                 return Ok(Work::Answer(Some(answer(state))));
@@ -62,7 +62,7 @@ impl Service<'_> {
             let error = specific(Condition::PolicyViolation, "too-many-subscriptions");
             return Err(error.with_type(ErrorType::Wait));
         }
-        let belongs = asker.affiliation(node).is_some();
+        let belongs = requester.affiliation(node).is_some();
         let pending = node.configuration.access() == AccessModel::Authorize && !belongs;
         let new = Subscription { jid, pending };
         let state = subscription(PUBSUB, name, &new.jid, new.state());
@@ -82,10 +82,10 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §6.1.7: for somebody who is subscribed from now on, if he may see it.
+    /// The last published item for a new subscriber who may see it (§6.1.7).
     pub(super) fn last_for(&self, name: &str, node: &Node, to: &Jid) -> Option<Notice> {
         let configuration = &node.configuration;
-        let sends = configuration.send_last() != SendLast::Never && node.tells(to, self.contacts);
+        let sends = configuration.send_last() != SendLast::Never && node.may_notify(to, self.contacts);
         let item = node.current_last(self.now).filter(|_| sends)?;
         let id = format!("{}-last", self.fresh);
         Some(Notice {
@@ -94,7 +94,7 @@ impl Service<'_> {
         })
     }
 
-    /// §8.6: the owners are asked whether somebody may subscribe.
+    /// Asks the owners to approve a subscription (§8.6).
     pub(super) fn ask_owners(&self, name: &str, node: &Node, jid: &Jid) -> Vec<Notice> {
         let field = |name, label, value: String| {
             let field = Field::new(name).with_type(FieldType::TextSingle);
@@ -115,7 +115,7 @@ impl Service<'_> {
         }]
     }
 
-    /// Tells the owners that somebody has subscribed or unsubscribed, if `pubsub#notify_sub` is on (§16.4.4).
+    /// Notifies the owners of a subscription change, if `pubsub#notify_sub` is on (§16.4.4).
     fn notify_owners(&self, name: &str, node: &Node, jid: &Jid, state: &str) -> Option<Notice> {
         let is_wanted = node.configuration.is("notify_sub");
         is_wanted.then(|| self.notice(subscription(EVENT, name, jid, state), self.owners(node)))?
@@ -130,10 +130,10 @@ impl Service<'_> {
         &self,
         name: &str,
         jid: &Jid,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let node = self.node(name)?;
-        if jid.bare_str() != asker.jid.bare_str() {
+        if jid.bare_str() != requester.jid.bare_str() {
             return Err(Condition::Forbidden.into());
         }
         if node.subscription(jid).is_none() {
@@ -150,31 +150,31 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// §5.6
+    /// Lists the requester's subscriptions (§5.6).
     pub(super) fn subscriptions(
         &self,
         only: Option<&str>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let mut list = Element::new("subscriptions", PUBSUB);
-        for (name, node) in self.those(only)? {
+        for (name, node) in self.selected_nodes(only)? {
             let own = node.subscriptions.iter();
-            for it in own.filter(|it| it.jid.bare_str() == asker.jid.bare_str()) {
+            for it in own.filter(|it| it.jid.bare_str() == requester.jid.bare_str()) {
                 list.push(subscription(PUBSUB, name, &it.jid, it.state()));
             }
         }
         Ok(Work::Answer(Some(answer(with_node(list, only)))))
     }
 
-    /// §5.7
+    /// Lists the requester's affiliations (§5.7).
     pub(super) fn affiliations(
         &self,
         only: Option<&str>,
-        asker: &Asker<'_>,
+        requester: &Requester<'_>,
     ) -> Result<Work, StanzaError> {
         let mut list = Element::new("affiliations", PUBSUB);
-        for (name, node) in self.those(only)? {
-            if let Some(affiliation) = asker.affiliation(node) {
+        for (name, node) in self.selected_nodes(only)? {
+            if let Some(affiliation) = requester.affiliation(node) {
                 let affiliation = Element::new("affiliation", PUBSUB)
                     .with_attribute("node", name.to_owned())
                     .with_attribute("affiliation", Affiliation::as_str(affiliation));
@@ -184,8 +184,8 @@ impl Service<'_> {
         Ok(Work::Answer(Some(answer(with_node(list, only)))))
     }
 
-    /// One node, or all.
-    fn those<'a>(&'a self, only: Option<&'a str>) -> Result<Vec<(&'a str, &'a Node)>, StanzaError> {
+    /// The named node, or all nodes.
+    fn selected_nodes<'a>(&'a self, only: Option<&'a str>) -> Result<Vec<(&'a str, &'a Node)>, StanzaError> {
         match only {
             Some(name) => Ok(vec![(name, self.node(name)?)]),
             None => Ok(self
@@ -196,8 +196,8 @@ impl Service<'_> {
         }
     }
 
-    /// Tells somebody that his subscription is another one (§12.13).
-    pub(super) fn tell_state(&self, name: &str, jid: &Jid, state: &str) -> Option<Notice> {
+    /// Notifies a subscriber that the subscription state has changed (§12.13).
+    pub(super) fn notify_state(&self, name: &str, jid: &Jid, state: &str) -> Option<Notice> {
         self.notice(subscription(EVENT, name, jid, state), vec![jid.clone()])
     }
 }

@@ -1,5 +1,5 @@
-//! §4.5, §4.1: random histories of a node, beside a simple account of who may see it. Nobody is ever sent or shown what its access
-//! model hides, and everybody else who wants it is told.
+//! §4.5, §4.1: checks random action sequences on a node against a simple model of access. No user receives items that
+//! the access model hides, and every other subscriber is notified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use rookery_storage::{AccountStore as _, Credentials, Fence};
 use rookery_xml::Element;
 
 use crate::{
-    Asker, Contacts, Most, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request, Service,
+    Requester, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request, Service,
     Work,
 };
 
@@ -32,21 +32,21 @@ const AFFILIATIONS: [&str; 6] = [
     "publish-only",
 ];
 
-/// What happens.
+/// An action on the node.
 #[derive(Clone, Debug)]
 enum Step {
     Access(usize),
     Affiliation(usize, usize),
     Subscribe(usize),
     Unsubscribe(usize),
-    /// An owner says whether somebody is subscribed.
+    /// An owner sets a user's subscription state.
     Approve(usize, bool),
     SeesPresence(usize, bool),
     IsFriend(usize, bool),
     Publish,
 }
 
-/// What everybody can understand of a node.
+/// A simple reference model of a node.
 #[derive(Debug)]
 struct Model {
     access: &'static str,
@@ -151,7 +151,7 @@ impl Stage {
         stage
     }
 
-    /// Whoever owns the node: the account, or somebody else at a service.
+    /// The node's owner: the account for PEP, otherwise another user.
     fn owner(&self) -> Jid {
         match self.profile {
             Profile::Personal => self.address.to_jid(),
@@ -164,7 +164,7 @@ impl Stage {
         self.ask(&owner, false, is_owners, content)
     }
 
-    /// Somebody asks; nothing comes of what is refused.
+    /// Handles a user's request; a refused request has no effect.
     fn ask(
         &mut self,
         who: &Jid,
@@ -182,7 +182,7 @@ impl Stage {
             profile: self.profile,
             nodes: &self.nodes,
             contacts: &self.known,
-            most: &Most {
+            most: &NodeLimits {
                 nodes: 10,
                 items: 3,
                 item_bytes: 1000,
@@ -191,15 +191,15 @@ impl Stage {
             now: self.steps,
             fresh: &fresh,
         };
-        let asker = Asker {
+        let requester = Requester {
             jid: who,
             is_account: *who == self.address.to_jid(),
             creates: true,
         };
         let work = if is_owners {
-            service.handle_owner(OwnerRequest::parse(gets, &pubsub).unwrap(), &asker)
+            service.handle_owner(OwnerRequest::parse(gets, &pubsub).unwrap(), &requester)
         } else {
-            service.handle(Request::parse(gets, &pubsub).unwrap(), &asker)
+            service.handle(Request::parse(gets, &pubsub).unwrap(), &requester)
         };
         match work.ok()? {
             Work::Answer(_) | Work::Read(_) => Some(Vec::new()),
@@ -225,7 +225,7 @@ impl Stage {
             ns::DATA_FORMS
         );
         let done = self.own(true, &form);
-        // A service knows nobody's presence.
+        // A shared service has no presence information.
         assert_eq!(
             done.is_none(),
             self.profile == Profile::Shared && matches!(access, "presence" | "roster")

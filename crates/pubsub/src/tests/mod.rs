@@ -1,4 +1,4 @@
-//! The engine with what is stored.
+//! Tests of the engine together with the store.
 
 mod hidden;
 mod records;

@@ -1,4 +1,4 @@
-//! What is stored is read for ever: these bytes were written by the first version of each format.
+//! Stored records must stay readable: these bytes were written by the first version of each format.
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::Record;
@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use crate::affiliation::Affiliation;
 use crate::node::Node;
-use crate::store::{Entry, Index};
+use crate::store::{IndexEntry, Index};
 use crate::subscription::Subscription;
 use crate::{Item, Profile};
 
@@ -47,7 +47,7 @@ fn items_are_read_as_version_1_wrote_them() {
 
 #[test]
 fn indexes_are_read_as_version_1_wrote_them() {
-    let entry = |id: &str, published| Entry {
+    let entry = |id: &str, published| IndexEntry {
         id: id.into(),
         published,
         publisher: juliet(),
@@ -64,7 +64,7 @@ fn indexes_are_read_as_version_1_wrote_them() {
 fn nodes_are_read_as_version_1_wrote_them() {
     let mut node = Node::new(Profile::Shared, juliet(), 1_700_000_000_000);
     node.configuration
-        .set_again("access_model", vec!["authorize".into()]);
+        .set_stored("access_model", vec!["authorize".into()]);
     let romeo = BareJid::parse("romeo@montague.lit").unwrap();
     node.affiliations.push((romeo, Affiliation::Member));
     for (jid, pending) in [
