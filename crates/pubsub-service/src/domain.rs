@@ -8,8 +8,8 @@ use futures_util::future::ready;
 use rookery_delivery::{ForService, Routed, Stanzas};
 use rookery_homes::{Entity, Opened, Output, Pending, Usage};
 use rookery_pubsub::{
-    Asker, Change, Changed, Create, Most, NODES, Nodes, Notice, OWNER, OwnerRequest, PUBSUB,
-    Profile, Reading, Request, Service, Strangers, Work,
+    Requester, Change, ChangeResult, Create, NodeLimits, NODES, Nodes, Notice, OWNER, OwnerRequest, PUBSUB,
+    Profile, ItemRead, Request, Service, NoContacts, Work,
 };
 use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
@@ -17,20 +17,20 @@ use rookery_storage::records::{self, AccountRecords};
 use rookery_storage::{DataWrite, Handle, StoreError, removal};
 use rookery_xml::Element;
 
-use crate::{MAX_BYTES, Shared};
+use crate::{MAX_BYTES, SharedState};
 
 /// The most addresses that are affiliated with one node, or subscribed to it.
 const MAX_ADDRESSES: usize = 100_000;
 
 /// A domain whose home is on this node.
 pub(crate) struct Domain {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     handle: Handle,
     records: AccountRecords,
     nodes: Nodes,
     /// Whether the store has the domain.
     is_stored: bool,
-    /// Requests so far. Ids are made from it.
+    /// Number of requests so far, from which ids are derived.
     count: u64,
 }
 
@@ -38,17 +38,17 @@ pub(crate) struct Domain {
 pub(crate) enum Step {
     /// The payload of the reply and the notifications, or an error.
     Answer(Result<(Option<Element>, Vec<Notice>), StanzaError>),
-    Read(Box<Reading>),
+    Read(Box<ItemRead>),
     Change(Box<Change>),
-    /// Writes that forget removed accounts.
+    /// Writes that remove deleted accounts from the nodes.
     Forget(Vec<DataWrite>),
 }
 
 /// The result of a store job.
-pub(crate) enum Written {
+pub(crate) enum JobResult {
     Read(Option<Element>),
-    Changed(Changed),
-    /// The store works, and has changed nothing.
+    Changed(ChangeResult),
+    /// The request was refused without a store failure, and nothing changed.
     Refused(StanzaError),
     Forgotten,
 }
@@ -86,7 +86,7 @@ impl Domain {
                 // XEP-0060 §8.6: an owner answers a subscription request.
                 let form = stanza.child("x", ns::DATA_FORMS).ok().flatten();
                 let work = form.as_ref().and_then(Form::parse).and_then(|form| {
-                    self.decide(from, |it, asker| Ok(it.approval(&form, asker)))
+                    self.decide(from, |it, requester| Ok(it.approval(&form, requester)))
                         .ok()?
                 });
                 work.ok_or_else(|| Condition::ServiceUnavailable.into())
@@ -111,17 +111,17 @@ impl Domain {
         Ok(match (payload.name(), payload.namespace()) {
             ("pubsub", PUBSUB) => {
                 let request = Request::parse(is_get, payload)?;
-                self.decide(from, |service, asker| service.handle(request, asker))?
+                self.decide(from, |service, requester| service.handle(request, requester))?
             }
             ("pubsub", OWNER) => {
                 let request = OwnerRequest::parse(is_get, payload)?;
-                self.decide(from, |service, asker| service.handle_owner(request, asker))?
+                self.decide(from, |service, requester| service.handle_owner(request, requester))?
             }
-            ("query", ns::DISCO_INFO) if is_get => self.decide(from, |service, asker| {
-                service.describe(payload.attribute("node"), asker)
+            ("query", ns::DISCO_INFO) if is_get => self.decide(from, |service, requester| {
+                service.describe(payload.attribute("node"), requester)
             })?,
             ("query", ns::DISCO_ITEMS) if is_get => {
-                self.decide(from, |service, asker| service.list(payload, asker))?
+                self.decide(from, |service, requester| service.list(payload, requester))?
             }
             ("ping", ns::PING) if is_get => Work::Answer(None),
             _ => return Err(Condition::ServiceUnavailable.into()),
@@ -131,14 +131,14 @@ impl Domain {
     fn decide<T>(
         &mut self,
         from: &Jid,
-        decide: impl FnOnce(Service<'_>, &Asker<'_>) -> Result<T, StanzaError>,
+        decide: impl FnOnce(Service<'_>, &Requester<'_>) -> Result<T, StanzaError>,
     ) -> Result<T, StanzaError> {
         self.count += 1;
         let now = self.shared.clock.unix_millis();
         let fresh = format!("{now:x}-{:x}", self.count);
         let config = self.shared.config.get();
         let creates = config.create == Create::Accounts;
-        let asker = Asker {
+        let requester = Requester {
             jid: from,
             is_account: false,
             creates: creates && self.shared.hosts.contains(from.domain()),
@@ -147,8 +147,8 @@ impl Domain {
             address: self.handle.entity(),
             profile: Profile::Shared,
             nodes: &self.nodes,
-            contacts: &Strangers,
-            most: &Most {
+            contacts: &NoContacts,
+            most: &NodeLimits {
                 items: config.max_items,
                 item_bytes: config.max_item_bytes,
                 nodes: config.max_nodes,
@@ -157,10 +157,10 @@ impl Domain {
             now,
             fresh: &fresh,
         };
-        decide(service, &asker)
+        decide(service, &requester)
     }
 
-    /// Forgets a removed account, so that the next owner of its name is a stranger.
+    /// Removes a deleted account from all nodes, so that the next owner of its name inherits nothing.
     fn forget(&mut self, account: &BareJid) -> Vec<DataWrite> {
         let mut writes = self.nodes.forget(account);
         let (kind, name) = (removal::REMOVED, account.to_string());
@@ -168,34 +168,34 @@ impl Domain {
         writes
     }
 
-    fn change(&self, change: Change) -> Pending<Written> {
+    fn change(&self, change: Change) -> Pending<JobResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         let is_stored = self.is_stored;
         Box::pin(async move {
             let (writes, changed) = match change.prepare(&records).await {
                 Ok(prepared) => prepared,
-                Err(error) => return Ok(Written::Refused(error)),
+                Err(error) => return Ok(JobResult::Refused(error)),
             };
             if !is_stored {
                 handle.create().await?;
             }
             let written = records::answer(handle.update(writes, MAX_BYTES).await?);
-            Ok(written.map_or_else(Written::Refused, |()| Written::Changed(changed)))
+            Ok(written.map_or_else(JobResult::Refused, |()| JobResult::Changed(changed)))
         })
     }
 }
 
 impl Entity for Domain {
-    type Service = Shared;
+    type Service = SharedState;
     type Event = Infallible;
     type Step = Step;
-    type Written = Written;
+    type Written = JobResult;
 
     const KIND: rookery_storage::Entity = rookery_storage::Entity::PubSub;
     const RECORDS: &'static [&'static str] = &[NODES, removal::REMOVED];
     const MAX_QUEUED: usize = 4096;
 
-    fn open(shared: Arc<Shared>, opened: Opened) -> Pending<(Self, Vec<Step>)> {
+    fn open(shared: Arc<SharedState>, opened: Opened) -> Pending<(Self, Vec<Step>)> {
         let open = || {
             let stopped = || StoreError::Unavailable("the node is not running".to_owned());
             let records = shared.running.get().ok_or_else(stopped)?.records.clone();
@@ -246,7 +246,7 @@ impl Entity for Domain {
     }
 
     /// Each step with a job ends its batch, so there is only one.
-    fn write(&mut self, steps: Vec<&mut Step>) -> Pending<Written> {
+    fn write(&mut self, steps: Vec<&mut Step>) -> Pending<JobResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
             .into_iter()
@@ -256,26 +256,26 @@ impl Entity for Domain {
             Some(Step::Change(change)) => self.change(*change),
             Some(Step::Read(reading)) => Box::pin(async move {
                 let read = reading.perform(&records).await;
-                Ok(read.map_or_else(Written::Refused, Written::Read))
+                Ok(read.map_or_else(JobResult::Refused, JobResult::Read))
             }),
             Some(Step::Forget(writes)) => Box::pin(async move {
                 let written = handle.update(writes, u64::MAX).await;
-                written.map(|_| Written::Forgotten)
+                written.map(|_| JobResult::Forgotten)
             }),
-            Some(Step::Answer(_)) | None => ready(Ok(Written::Forgotten)).boxed(),
+            Some(Step::Answer(_)) | None => ready(Ok(JobResult::Forgotten)).boxed(),
         }
     }
 
-    fn written(&mut self, steps: Vec<&mut Step>, written: Written) {
+    fn written(&mut self, steps: Vec<&mut Step>, written: JobResult) {
         let answer = match written {
-            Written::Read(payload) => Ok((payload, Vec::new())),
-            Written::Changed(changed) => {
+            JobResult::Read(payload) => Ok((payload, Vec::new())),
+            JobResult::Changed(changed) => {
                 self.is_stored = true;
                 self.nodes.put(&changed.name, changed.node);
                 Ok((changed.answer, changed.notices))
             }
-            Written::Refused(error) => Err(error),
-            Written::Forgotten => return,
+            JobResult::Refused(error) => Err(error),
+            JobResult::Forgotten => return,
         };
         if let Some(step) = steps.into_iter().next() {
             *step = Step::Answer(answer);
@@ -288,9 +288,9 @@ impl Entity for Domain {
         }
     }
 
-    /// A lost notice of a removed account is no loss: the store has a record of it.
+    /// Dropping the notice of a deleted account is safe: the store has a record of the deletion.
     fn refuse(
-        shared: &Shared,
+        shared: &SharedState,
         arrived: ForService,
         error: &StoreError,
         output: &mut Output<Self>,
@@ -318,7 +318,7 @@ fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
 
 /// Sends the reply to a stanza, and the notifications.
 fn reply(
-    shared: &Shared,
+    shared: &SharedState,
     cause: &ForService,
     answer: Result<(Option<Element>, Vec<Notice>), StanzaError>,
     output: &mut Output<Domain>,

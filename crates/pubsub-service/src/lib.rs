@@ -1,5 +1,5 @@
-//! The pubsub service beside the hosts (XEP-0060). Each of its domains has one home in the cluster, which handles one request
-//! after the other.
+//! The standalone pubsub service (XEP-0060). Each domain has one home in the cluster, which handles its requests in
+//! order.
 
 mod domain;
 
@@ -18,41 +18,41 @@ use rookery_telemetry::{Counter, Registry};
 
 use domain::Domain;
 
-/// The most bytes that a domain may store.
+/// Maximum bytes that a domain may store.
 const MAX_BYTES: u64 = 16 << 30;
 
 /// The settings and dependencies of the service that exist before the node runs.
 #[derive(Debug)]
-pub struct Parts {
+pub struct PubsubDependencies {
     /// The settings.
     pub config: Config,
-    /// Its domains, prepared.
+    /// The service's domains, normalised.
     pub domains: Vec<String>,
     /// The hosts whose accounts may create nodes.
     pub hosts: Vec<String>,
     /// The clock.
     pub clock: Clock,
-    /// Where metrics go.
+    /// The metrics registry.
     pub registry: Registry,
 }
 
 /// The service. Cheap to clone.
 #[derive(Clone)]
 pub struct Pubsub {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
-struct Shared {
+struct SharedState {
     domains: Vec<String>,
     hosts: BTreeSet<String>,
     config: Settings<Config>,
     clock: Clock,
     /// Requests that failed in the store.
     failed: Counter,
-    running: OnceLock<Running>,
+    running: OnceLock<OpenedService>,
 }
 
-struct Running {
+struct OpenedService {
     records: AccountRecords,
     homes: Arc<ServiceHomes<Domain>>,
 }
@@ -60,9 +60,9 @@ struct Running {
 // === impl Pubsub ===
 
 impl Pubsub {
-    /// A service that does not answer yet.
-    pub fn new(parts: Parts) -> Self {
-        let Parts {
+    /// Creates the service. It accepts no stanzas until it is opened.
+    pub fn new(parts: PubsubDependencies) -> Self {
+        let PubsubDependencies {
             config,
             domains,
             hosts,
@@ -70,28 +70,28 @@ impl Pubsub {
             registry,
         } = parts;
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedState {
                 domains,
                 hosts: hosts.into_iter().collect(),
                 config: Settings::new(config),
                 clock,
                 failed: registry.counter(
                     "pubsub_failed_requests_total",
-                    "How many requests to nodes that many share could the store not fulfil?",
+                    "Pubsub requests that failed in the store.",
                 ),
                 running: OnceLock::new(),
             }),
         }
     }
 
-    /// From now on these settings hold, but for the domains.
+    /// Applies reloaded settings, except the domains.
     pub fn configure(&self, config: Config) {
         self.shared.config.set(config);
     }
 
-    /// The node runs: the service answers from now on.
+    /// Starts to accept stanzas.
     pub fn open(&self, environment: Environment) {
-        self.shared.running.get_or_init(|| Running {
+        self.shared.running.get_or_init(|| OpenedService {
             records: AccountRecords::new(Arc::clone(&environment.entities.store), MAX_BYTES),
             homes: ServiceHomes::new(environment),
         });
