@@ -1,4 +1,4 @@
-//! The components that are configured, connected or not: who has which queue.
+//! The registry of configured components, each with its secret, queue and current connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,19 +14,19 @@ use rookery_telemetry::Registry;
 use tokio::sync::watch;
 
 use crate::config::Listener;
-use crate::metrics::{Direction, Metrics, Returned};
-use crate::queue::{ConnectionId, Queue, Room};
+use crate::metrics::{Direction, Metrics, BounceReason};
+use crate::queue::{ConnectionId, Queue, QueueLimits};
 use crate::secret::Secret;
-use crate::stream::Directory;
+use crate::stream::SecretDirectory;
 
-/// A component as it is configured.
+/// The configuration of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// Its domain, prepared.
+    /// The component's domain, normalised.
     pub name: String,
-    /// What it proves to know.
+    /// The shared secret.
     pub secret: Secret,
-    /// What it is told when it connects, as it is written.
+    /// Serialised stanzas to send to the component after its handshake.
     pub greeting: Vec<u8>,
 }
 
@@ -40,7 +40,7 @@ struct Inner {
     by_name: BTreeMap<String, Component>,
     metrics: Metrics,
     connections: AtomicU64,
-    /// The node drains: nobody stays connected.
+    /// True while the node drains, which disconnects all components.
     draining: watch::Sender<bool>,
 }
 
@@ -50,10 +50,10 @@ struct Component {
     link: Mutex<Link>,
 }
 
-/// A component's queue, and how its connection is woken.
+/// A component's queue, and the waker of its connection.
 struct Link {
     queue: Queue,
-    /// Whether the component has connected to another node since.
+    /// Whether the component has since connected to another node.
     is_replaced: bool,
     waker: Option<Waker>,
 }
@@ -61,13 +61,13 @@ struct Link {
 // === impl Components ===
 
 impl Components {
-    /// These components, none of them connected.
+    /// Creates the registry, with no component connected.
     pub fn new(
         credentials: impl IntoIterator<Item = Credentials>,
         limits: &Listener,
         registry: &Registry,
     ) -> Self {
-        let room = Room {
+        let room = QueueLimits {
             stanzas: limits.queue_stanzas,
             bytes: limits.queue_bytes,
         };
@@ -97,8 +97,9 @@ impl Components {
         }
     }
 
-    /// From now on components prove to know these secrets; streams that are open stay. How many are other ones than
-    /// before. Who is not named keeps his, and a name that is not known is passed over.
+    /// Replaces the secrets, and returns how many changed. Open streams are unaffected.
+    ///
+    /// Components that are not listed keep their secret, and unknown names are ignored.
     pub fn change_secrets(&self, credentials: impl IntoIterator<Item = Credentials>) -> usize {
         let changed = credentials
             .into_iter()
@@ -113,21 +114,21 @@ impl Components {
         changed.count()
     }
 
-    /// What a component is told when it connects.
+    /// The bytes to send to a component after its handshake.
     pub(crate) fn greeting(&self, component: &str) -> &[u8] {
         let component = self.inner.by_name.get(component);
         component.map_or(&[], |component| &component.greeting)
     }
 
-    /// Their domains.
+    /// The domains of all components.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.inner.by_name.keys().map(String::as_str)
     }
 
-    /// Returns when components are to connect to other nodes.
+    /// Waits until the node drains, so that components should reconnect to other nodes.
     pub(crate) async fn draining(&self) {
         let mut draining = self.inner.draining.subscribe();
-        // It lives as long as whoever asks.
+        // This cannot fail: `self` keeps the sender alive.
         drop(draining.wait_for(|is_draining| *is_draining).await);
     }
 
@@ -135,13 +136,13 @@ impl Components {
         &self.inner.metrics
     }
 
-    /// A name for a connection.
+    /// Allocates a connection id.
     pub(crate) fn next_id(&self) -> ConnectionId {
         ConnectionId(self.inner.connections.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A connection has proved to be this component's. An older one learns of it, and is told `conflict`;
-    /// whether there is one.
+    /// Makes an authenticated connection the component's current one. Returns whether it replaces an older one,
+    /// which is then closed with `conflict`.
     pub(crate) fn take_over(&self, component: &str, connection: ConnectionId) -> bool {
         let replaced = self.with(component, |link| {
             let replaced = link.queue.take_over(connection);
@@ -157,8 +158,8 @@ impl Components {
         replaced
     }
 
-    /// Whether the connection is still the component's; if it is, it is woken when there is something to
-    /// write, or when a newer one takes its place.
+    /// Whether the connection is still the component's current one. If so, registers `waker` for new stanzas and for
+    /// a takeover.
     pub(crate) fn owns(&self, component: &str, connection: ConnectionId, waker: &Waker) -> bool {
         let owns = self.with(component, |link| {
             let owns = link.is_present() && link.queue.owner() == Some(connection);
@@ -175,8 +176,7 @@ impl Components {
         owns.unwrap_or_default()
     }
 
-    /// Writes what waits for the component to the end of its connection's buffer; `false` when nothing
-    /// waits, or the connection is not the component's any more.
+    /// Appends queued stanzas to the connection's buffer. False if the queue is empty or the connection was replaced.
     pub(crate) fn write(
         &self,
         component: &str,
@@ -195,7 +195,7 @@ impl Components {
         wrote.unwrap_or_default()
     }
 
-    /// The connection has written this many bytes in all: what is through.
+    /// Records the total bytes that the connection has written. Returns the kinds of the stanzas now delivered.
     pub(crate) fn written(
         &self,
         component: &str,
@@ -215,7 +215,7 @@ impl Components {
         through
     }
 
-    /// The connection has ended: what its component did not get, unless a newer connection has it.
+    /// Detaches a closed connection. Returns the undelivered stanzas, unless a newer connection has taken over.
     pub(crate) fn leave(&self, component: &str, connection: ConnectionId) -> Vec<ForService> {
         let left = self.with(component, |link| {
             if link.queue.owner() != Some(connection) {
@@ -228,7 +228,7 @@ impl Components {
             left
         });
         let left = left.unwrap_or_default();
-        self.count(component, Returned::ConnectionLost, &left);
+        self.count(component, BounceReason::ConnectionLost, &left);
         left
     }
 
@@ -237,8 +237,8 @@ impl Components {
         Some(act(&mut component.link.lock()))
     }
 
-    /// These go back to their senders.
-    fn count(&self, component: &str, why: Returned, batch: &[ForService]) {
+    /// Counts bounced stanzas.
+    fn count(&self, component: &str, why: BounceReason, batch: &[ForService]) {
         let returned = self.metrics().returned.of(component);
         for _ in batch {
             returned.of(why).increment();
@@ -281,11 +281,11 @@ impl Service for Components {
         let returned = self.metrics().returned.of(name);
         let mut link = component.link.lock();
         if !link.is_present() {
-            returned.of(Returned::Absent).increment();
+            returned.of(BounceReason::Absent).increment();
             return absent(outward);
         }
         if !link.queue.has_room(outward.stanza.size()) {
-            returned.of(Returned::QueueFull).increment();
+            returned.of(BounceReason::QueueFull).increment();
             let why = Unreachable::Unread;
             return Err(Box::new(NotTaken { outward, why }));
         }
@@ -307,7 +307,7 @@ impl Service for Components {
                 late
             });
             let late = late.unwrap_or_default();
-            self.count(name, Returned::Unread, &late);
+            self.count(name, BounceReason::Unread, &late);
             overdue.extend(late);
         }
         overdue
@@ -324,7 +324,7 @@ impl Service for Components {
     }
 }
 
-impl Directory for Components {
+impl SecretDirectory for Components {
     fn secret(&self, component: &str) -> Option<Secret> {
         let component = self.inner.by_name.get(component)?;
         Some(component.secret.lock().clone())
@@ -340,7 +340,7 @@ impl fmt::Debug for Components {
 // === impl Link ===
 
 impl Link {
-    /// Whether the component is connected here, and nowhere else since.
+    /// Whether the component's latest connection is to this node.
     fn is_present(&self) -> bool {
         self.queue.owner().is_some() && !self.is_replaced
     }

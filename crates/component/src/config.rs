@@ -1,4 +1,4 @@
-//! `[listener.component]` and `[[component]]`: where components connect, and which there are.
+//! The `[listener.component]` and `[[component]]` settings.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,70 +7,66 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[listener.component]`: external components (XEP-0114): gateways, bots, push services. It listens as
-/// soon as there is a `[[component]]`.
+/// `[listener.component]`: the listener for external components (XEP-0114), such as gateways, bots and push
+/// services. It starts only if a `[[component]]` is configured.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Listener {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
-    /// Whether it may listen on addresses that other machines can reach. What is said to components is not
-    /// encrypted: the network between must be trusted as the machine itself is.
+    /// Whether to allow listen addresses that other machines can reach. Component traffic is not encrypted, so the
+    /// network must be as trusted as the machine itself.
     pub allow_remote: bool,
-    /// The most connections at one time; more are closed as soon as they are accepted.
+    /// Maximum number of connections; further ones are closed as soon as they are accepted.
     pub connections: usize,
-    /// The most connections that one address may open in a minute; more are closed as soon as they are
-    /// accepted, so that nobody tries secrets for long. 0 turns this off.
+    /// Maximum number of new connections per minute from one IP address, which slows down guessing of secrets.
+    /// Further ones are closed as soon as they are accepted. 0 turns this off.
     pub connections_per_address_and_minute: u32,
-    /// The most stanzas that wait for one component. A further one is answered with
-    /// `remote-server-timeout`.
+    /// Maximum stanzas queued for one component. Further stanzas bounce with `remote-server-timeout`.
     pub queue_stanzas: usize,
-    /// The most bytes of stanzas that wait for one component. A stanza that would exceed this is answered
-    /// as one that exceeds `queue_stanzas` is.
+    /// Maximum bytes queued for one component. Further stanzas bounce with `remote-server-timeout`.
     pub queue_bytes: usize,
-    /// The most stanzas of one component that are under way inside of the server. While there are as many,
-    /// the component is not read from.
+    /// Maximum stanzas from one component that are being processed. At the limit, reading from it pauses.
     pub in_flight_stanzas: usize,
-    /// The most bytes of stanzas of one component that are under way inside of the server. While there are
-    /// as many, the component is not read from.
+    /// Maximum bytes of stanzas from one component that are being processed. At the limit, reading from it pauses.
     pub in_flight_bytes: usize,
 }
 
-/// `[[component]]`: a domain that an external component serves. More components are more tables.
+/// `[[component]]`: a domain that an external component serves. Repeat the table for each component.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Component {
-    /// The domain, such as `irc.example.org`. It cannot be that of a host.
+    /// The component's domain, such as `irc.example.org`. It must differ from every host.
     pub name: String,
-    /// What the component proves to know, at least 8 characters. Never shown.
+    /// The shared secret with which the component authenticates, at least 8 characters. Never shown.
     #[schemars(extend("x-reload" = true))]
     pub secret: String,
-    /// A file that holds the secret, in place of `secret`; white space around it does not count.
+    /// A file that holds the secret, instead of `secret`. Surrounding white space is ignored.
     #[schemars(extend("x-reload" = true))]
     pub secret_file: Option<PathBuf>,
-    /// What it may do to the rosters of accounts (XEP-0356), of the hosts that tell their users of it.
+    /// The component's access to rosters (XEP-0356), for accounts on the hosts that advertise the component.
     pub rosters: RosterAccess,
-    /// Whether it may send messages from the bare addresses of these accounts (XEP-0356).
+    /// Whether the component may send messages from the bare JIDs of those accounts (XEP-0356).
     pub messages: bool,
-    /// The namespaces of requests that it may make as if it were one of these accounts (XEP-0356), such as
+    /// The namespaces of IQ requests that the component may send on behalf of those accounts (XEP-0356), such as
     /// `http://jabber.org/protocol/pubsub` for bookmarks.
     pub requests: Vec<String>,
 }
 
-/// What a component may do to rosters.
+/// A component's access to rosters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RosterAccess {
-    /// Nothing.
+    /// No access.
     #[default]
     None,
-    /// Read them, and hear of changes.
+    /// Read rosters and receive roster pushes.
     Read,
-    /// Read and change them.
+    /// Read and change rosters.
     Both,
 }
 
-/// A value that is not allowed.
+/// An invalid `[listener.component]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("listener.component.{0} must be at least 1")]
 pub struct ConfigError(&'static str);
@@ -78,10 +74,10 @@ pub struct ConfigError(&'static str);
 // === impl Listener ===
 
 impl Listener {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first value that leaves no room for anything.
+    /// The first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("connections", self.connections),

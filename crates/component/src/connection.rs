@@ -1,7 +1,7 @@
 //! One connection of a component: an actor that owns the socket and drives the stream on it.
 //!
-//! All decisions about the stream are made by [`Stream`], all about what waits by the component's queue;
-//! this actor moves bytes between both and the socket.
+//! [`Stream`] makes all protocol decisions and the component's queue holds the outgoing stanzas. This actor only moves
+//! bytes between them and the socket.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -21,70 +21,70 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
 
-use crate::edge::{ConnectionPermit, Edge};
+use crate::edge::{ConnectionPermit, ListenerContext};
 use crate::metrics::{Attempt, Direction};
 use crate::queue::ConnectionId;
-use crate::stream::{Effect, Ending, Stream};
+use crate::stream::{Effect, CloseReason, Stream};
 
-/// How much one read takes at most.
-const READ: usize = 64 * 1024;
-/// How many reads one wake-up makes before others have their turn.
-const READS: usize = 4;
-/// About how much is written at once.
-const PIECE: usize = 64 * 1024;
-/// Nothing is read while more than this waits to be written: the component shall read first.
-const WRITE_FIRST: usize = 256 * 1024;
-/// How long the last bytes may take, and the component to close its side after them.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How many random bytes are in the id of a stream.
-const ID: usize = 16;
+/// Size of the read buffer.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
+/// Reads per wake-up before yielding to other tasks.
+const MAX_READS_PER_POLL: usize = 4;
+/// Approximate size of one write.
+const WRITE_BATCH_BYTES: usize = 64 * 1024;
+/// Reading pauses while this many bytes are unwritten, so that the component has to read first.
+const MAX_UNWRITTEN_BYTES: usize = 256 * 1024;
+/// Timeout for writing the final bytes and for the component to close its side.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of random bytes in a stream id.
+const STREAM_ID_BYTES: usize = 16;
 
-/// A connection.
+/// The actor for one component connection.
 #[derive(Debug)]
 struct Connection {
-    edge: Arc<Edge>,
+    edge: Arc<ListenerContext>,
     id: ConnectionId,
     peer: SocketAddr,
     _place: ConnectionPermit,
     socket: TcpStream,
     stream: Stream,
-    /// Which component it is, once it has proved that.
+    /// The component's domain, once it has authenticated.
     component: Option<String>,
-    /// Whether the other nodes take it for connected here.
+    /// Whether the connection is registered with the other nodes.
     is_attached: bool,
     credit: Arc<Credit>,
     input: Box<[u8]>,
-    output: Output,
+    output: WriteBuffer,
     phase: Phase,
 }
 
-/// What the socket has yet to take.
+/// The write buffer of a connection.
 #[derive(Debug, Default)]
-struct Output {
-    /// What was in the buffer before and is written.
+struct WriteBuffer {
+    /// Total bytes written before the current buffer.
     before: u64,
     buffer: Vec<u8>,
     /// How much of the buffer is written.
     sent: usize,
 }
 
-/// How far the connection's life has gone.
+/// The lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The stream is open, or on its way to be.
+    /// The stream is open or being negotiated.
     Open,
-    /// The stream ends.
+    /// The stream is closing.
     Closing,
-    /// Both sides are through: what is left is written, until then at the latest.
+    /// Both sides have closed the stream. The remaining bytes are written until this deadline.
     Leaving(Instant),
 }
 
-/// Reads, writes and keeps time.
-struct Pump {
+/// The future that drives a connection's reads, writes and timer.
+struct ConnectionDriver {
     timer: Option<Pin<Box<Sleep>>>,
-    /// The node ends, or drains.
+    /// Completes when the node stops or drains.
     ends: Option<BoxFuture<'static, ()>>,
-    /// Wakes the connection when the node may serve nobody any more.
+    /// Completes when the node loses its lease.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
@@ -93,16 +93,16 @@ pub(crate) fn accept(
     socket: std::net::TcpStream,
     peer: SocketAddr,
     place: ConnectionPermit,
-    edge: Arc<Edge>,
+    edge: Arc<ListenerContext>,
 ) {
-    let mut random = [0; ID];
+    let mut random = [0; STREAM_ID_BYTES];
     if let Err(error) = getrandom::fill(&mut random) {
-        // The proof of a stream whose id can be guessed could be used again.
-        return tracing::error!(%error, "the system gives no randomness");
+        // With a guessable stream id, a handshake could be replayed.
+        return tracing::error!(%error, "component connection refused: no random bytes available");
     }
     let socket = match TcpStream::from_std(socket) {
         Ok(socket) => socket,
-        Err(error) => return tracing::warn!(%peer, %error, "the arbiter has no place"),
+        Err(error) => return tracing::warn!(%peer, %error, "cannot register the component's socket"),
     };
     let stream = Stream::new(
         edge.stream.keep(),
@@ -119,8 +119,8 @@ pub(crate) fn accept(
         component: None,
         is_attached: false,
         credit: Credit::new(edge.in_flight),
-        input: vec![0; READ].into_boxed_slice(),
-        output: Output::default(),
+        input: vec![0; READ_BUFFER_BYTES].into_boxed_slice(),
+        output: WriteBuffer::default(),
         phase: Phase::Open,
         edge,
     };
@@ -133,7 +133,7 @@ impl Actor for Connection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.spawn(Pump {
+        ctx.spawn(ConnectionDriver {
             timer: None,
             ends: Some(Arc::clone(&self.edge).ends().boxed()),
             lease_lost: self.edge.lease.lost().map(FutureExt::boxed),
@@ -141,7 +141,7 @@ impl Actor for Connection {
     }
 
     fn stopped(&mut self, _: &mut Self::Context) {
-        self.let_go();
+        self.release_queue();
         if self.phase == Phase::Open {
             self.failed(Attempt::Incomplete);
         }
@@ -151,7 +151,7 @@ impl Actor for Connection {
 }
 
 impl Connection {
-    /// Has the stream do something, and carries out what it wants.
+    /// Calls the stream state machine, and carries out its effects.
     fn drive(&mut self, act: impl FnOnce(&mut Stream, std::time::Instant, &mut Vec<Effect>)) {
         let now = self.edge.clock.now();
         let (mut effects, mut stanzas) = (Vec::new(), Vec::new());
@@ -167,7 +167,7 @@ impl Connection {
                     self.submit(std::mem::take(&mut stanzas), now);
                     self.closing(&ending);
                 }
-                Effect::Disconnect => self.phase = Phase::Leaving(now + PATIENCE),
+                Effect::Disconnect => self.phase = Phase::Leaving(now + CLOSE_TIMEOUT),
             }
         }
         if let Some(component) = self.component.as_deref().filter(|_| is_new) {
@@ -177,9 +177,8 @@ impl Connection {
         self.submit(stanzas, now);
     }
 
-    /// The peer is this component. A component that lost its connection comes back while the server still
-    /// takes the old one for alive: the newer one is right (RFC 6120 §4.9.3.3 leaves the choice), and
-    /// has proved to be the same.
+    /// Registers the authenticated component. The newer connection wins (RFC 6120 §4.9.3.3 leaves the choice), because
+    /// a component may reconnect before the server notices that its old connection is dead.
     fn opened(&mut self, component: String) {
         let components = &self.edge.components;
         let attempts = &components.metrics().attempts;
@@ -216,7 +215,7 @@ impl Connection {
         (self.edge.inlet).submit(stanzas.into_iter().map(|it| (it, None)).collect(), permit);
     }
 
-    /// Answers a stanza that has a fault of its own, unless it is an answer itself.
+    /// Answers a faulty stanza with an error, unless it is itself a response or an error.
     fn refuse(&mut self, fault: &StanzaFault) {
         let Some(component) = self.component.as_deref() else {
             return;
@@ -236,11 +235,11 @@ impl Connection {
         reply.write(&mut self.output.buffer);
     }
 
-    fn closing(&mut self, ending: &Ending) {
+    fn closing(&mut self, ending: &CloseReason) {
         if self.component.is_none() {
             let attempt = match ending {
-                Ending::ByPeer => Attempt::Incomplete,
-                Ending::Error(error) => match error.condition {
+                CloseReason::ByPeer => Attempt::Incomplete,
+                CloseReason::Error(error) => match error.condition {
                     StreamCondition::NotAuthorized => Attempt::NotAuthorized,
                     StreamCondition::HostUnknown => Attempt::HostUnknown,
                     StreamCondition::ConnectionTimeout | StreamCondition::SystemShutdown => {
@@ -251,15 +250,15 @@ impl Connection {
             };
             self.failed(attempt);
         }
-        if let Ending::Error(error) = ending {
+        if let CloseReason::Error(error) = ending {
             let component = self.component.as_deref();
             tracing::warn!(peer = %self.peer, component, %error, "a component's stream ends");
         }
         self.phase = Phase::Closing;
-        self.let_go();
+        self.release_queue();
     }
 
-    /// The peer has not become a component.
+    /// Counts a failed attempt, if the peer never authenticated.
     fn failed(&self, attempt: Attempt) {
         if self.component.is_none() {
             let metrics = self.edge.components.metrics();
@@ -267,8 +266,8 @@ impl Connection {
         }
     }
 
-    /// Parts with the component's queue, and has returned what the component did not get.
-    fn let_go(&mut self) {
+    /// Releases the component's queue, and bounces the undelivered stanzas.
+    fn release_queue(&mut self) {
         let Some(component) = self.component.as_deref() else {
             return;
         };
@@ -283,7 +282,7 @@ impl Connection {
         tracing::info!(
             component,
             stanzas = left.len(),
-            "returning what a component did not read"
+            "bouncing stanzas that a component did not read"
         );
         let returning = self.edge.inlet.returned(left, Unreachable::Unread);
         if let Err(error) = self.edge.scope.spawn("component-returns", returning) {
@@ -291,14 +290,14 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is to be read from now.
+    /// Whether backpressure allows reading now.
     fn may_read(&self, cx: &TaskContext<'_>) -> bool {
-        self.output.waiting() < WRITE_FIRST && self.credit.available(cx.waker())
+        self.output.waiting() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
     }
 
-    /// Reads while the socket has something, up to a fair share; ready when the connection is at its end.
+    /// Reads available input, up to a fair share. Ready when the connection has ended.
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
-        for _ in 0..READS {
+        for _ in 0..MAX_READS_PER_POLL {
             if self.stream.has_more() {
                 if !self.may_read(cx) {
                     return Poll::Pending;
@@ -306,7 +305,7 @@ impl Connection {
                 self.drive(|stream, now, effects| stream.receive(&[], now, effects));
                 continue;
             }
-            // What comes at the end is read and left alone, or the end would be a reset.
+            // When closing, input is read and discarded, because unread data would cause a TCP reset.
             if !matches!(self.phase, Phase::Leaving(_)) && !self.may_read(cx) {
                 return Poll::Pending;
             }
@@ -325,11 +324,11 @@ impl Connection {
                 Poll::Ready(_) => return Poll::Ready(()),
             }
         }
-        cx.waker().wake_by_ref(); // There may be more; others first.
+        cx.waker().wake_by_ref(); // There may be more input; yield to other tasks first.
         Poll::Pending
     }
 
-    /// Writes until the socket takes no more or nothing is left; ready then.
+    /// Writes until the socket would block. Ready when nothing is left to write.
     fn poll_write(&mut self, cx: &mut TaskContext<'_>) -> Poll<std::io::Result<()>> {
         loop {
             let flushed = self.output.poll_flush(&mut self.socket, cx);
@@ -348,13 +347,13 @@ impl Connection {
             };
             let (before, buffer) = (self.output.before, &mut self.output.buffer);
             let components = &self.edge.components;
-            if !components.write(component, self.id, before, buffer, PIECE) {
+            if !components.write(component, self.id, before, buffer, WRITE_BATCH_BYTES) {
                 return Poll::Ready(Ok(()));
             }
         }
     }
 
-    /// Ends the stream when a newer connection is the component's.
+    /// Closes the stream with `conflict` if a newer connection has replaced this one.
     fn watch_owner(&mut self, cx: &TaskContext<'_>) {
         let (Some(component), Phase::Open) = (&self.component, self.phase) else {
             return;
@@ -366,15 +365,15 @@ impl Connection {
     }
 }
 
-// === impl Output ===
+// === impl WriteBuffer ===
 
-impl Output {
-    /// How many bytes wait.
+impl WriteBuffer {
+    /// Number of unwritten bytes.
     fn waiting(&self) -> usize {
         self.buffer.len().saturating_sub(self.sent)
     }
 
-    /// How many bytes the socket has taken in all.
+    /// Total bytes written to the socket.
     fn written(&self) -> u64 {
         self.before.saturating_add(self.sent as u64)
     }
@@ -399,9 +398,9 @@ impl Output {
     }
 }
 
-// === impl Pump ===
+// === impl ConnectionDriver ===
 
-impl ActorFuture<Connection> for Pump {
+impl ActorFuture<Connection> for ConnectionDriver {
     type Output = ();
 
     fn poll(
@@ -424,16 +423,16 @@ impl ActorFuture<Connection> for Pump {
         }
         let ended = connection.poll_read(cx).is_ready();
         if !connection.edge.lease.holds() {
-            // The component is to connect to a node that the others hear.
+            // Without a lease, disconnect so that the component reconnects to a node that is in the cluster.
             ctx.stop();
             return Poll::Ready(());
         }
-        // After the handshake may have been read, and before what waits is looked at.
+        // This must follow the read, which may complete the handshake, and precede the write of queued stanzas.
         connection.watch_owner(cx);
-        let wrote_first = connection.output.waiting() >= WRITE_FIRST;
+        let wrote_first = connection.output.waiting() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);
-        if wrote_first && connection.output.waiting() < WRITE_FIRST {
-            // Nothing else tells that it may be read again.
+        if wrote_first && connection.output.waiting() < MAX_UNWRITTEN_BYTES {
+            // Nothing else would wake the task to resume reading.
             cx.waker().wake_by_ref();
         }
         let broken = matches!(&written, Poll::Ready(Err(_)));
@@ -449,8 +448,8 @@ impl ActorFuture<Connection> for Pump {
     }
 }
 
-impl Pump {
-    /// Sets the timer to the next deadline, and does what is due; ready when nobody waits any longer.
+impl ConnectionDriver {
+    /// Sets the timer to the next deadline and runs what is due. Ready when the closing deadline has passed.
     fn poll_timer(&mut self, connection: &mut Connection, cx: &mut TaskContext<'_>) -> Poll<()> {
         loop {
             let stream = connection.stream.deadline().map(Instant::from_std);
@@ -463,7 +462,7 @@ impl Pump {
                 return Poll::Pending;
             };
             let timer = match &mut self.timer {
-                // One that fires early finds a later deadline and is set again.
+                // A timer that fires early is set again for the later deadline.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };

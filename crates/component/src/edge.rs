@@ -1,4 +1,4 @@
-//! What all connections of components share.
+//! The context shared by all component connections, and the connection limits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,49 +13,49 @@ use crate::components::Components;
 use crate::config::Listener;
 use crate::metrics::Attempt;
 
-/// How many networks are remembered that have opened connections of late.
-const NETWORKS: usize = 4096;
+/// Maximum number of networks that the connection rate limiter tracks.
+const MAX_TRACKED_NETWORKS: usize = 4096;
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// What all connections share.
+/// The dependencies and state shared by all component connections.
 #[derive(Debug)]
-pub(crate) struct Edge {
-    /// Who is told of components that come and go, if there are other nodes.
+pub(crate) struct ListenerContext {
+    /// Tells the other nodes which components are connected here; `None` without a cluster.
     pub(crate) attendance: Option<Arc<dyn ServiceDirectory>>,
-    /// Where connections live.
+    /// The threads that run connections.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) clock: Clock,
     pub(crate) components: Components,
-    /// When connections end.
+    /// Signals that connections must close.
     pub(crate) drain: DrainSignal,
-    /// Whether this node may serve anybody.
+    /// The node's lease, without which it must not serve.
     pub(crate) lease: Lease,
-    /// Where stanzas go.
+    /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
-    /// What one component may have under way.
+    /// The credit of each component.
     pub(crate) in_flight: Load,
-    pub(crate) places: Places,
-    /// Where stanzas are returned that a component did not get.
+    pub(crate) places: ConnectionLimiter,
+    /// Runs the listeners, and the tasks that bounce undelivered stanzas.
     pub(crate) scope: TaskScope,
     pub(crate) stream: Settings<rookery_stream::Config>,
 }
 
 /// Counts connections against their limit.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct ConnectionLimiter {
     taken: AtomicUsize,
     limit: usize,
     opened: Option<Mutex<AddressLimiter>>,
 }
 
-/// A connection's place; given back on drop.
+/// A connection's slot within the limit; released on drop.
 #[derive(Debug)]
-pub(crate) struct ConnectionPermit(Arc<Edge>);
+pub(crate) struct ConnectionPermit(Arc<ListenerContext>);
 
-// === impl Edge ===
+// === impl ListenerContext ===
 
-impl Edge {
-    /// Returns when the node ends or drains: nobody stays connected.
+impl ListenerContext {
+    /// Waits until the node stops or drains, which disconnects all components.
     pub(crate) async fn ends(self: Arc<Self>) {
         let mut drain = self.drain.clone();
         tokio::select! {
@@ -64,7 +64,7 @@ impl Edge {
         }
     }
 
-    /// A place for a connection from `address`, or the reason why there is none.
+    /// Reserves a slot for a connection from `address`, or returns the reason for refusing it.
     pub(crate) fn admit(
         self: &Arc<Self>,
         address: std::net::IpAddr,
@@ -84,12 +84,12 @@ impl Edge {
     }
 }
 
-// === impl Places ===
+// === impl ConnectionLimiter ===
 
-impl Places {
+impl ConnectionLimiter {
     pub(crate) fn new(limits: &Listener) -> Self {
         let opened = limits.connections_per_address_and_minute;
-        let opened = (opened > 0).then(|| AddressLimiter::new(opened, MINUTE, NETWORKS));
+        let opened = (opened > 0).then(|| AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS));
         Self {
             taken: AtomicUsize::new(0),
             limit: limits.connections,
@@ -97,7 +97,7 @@ impl Places {
         }
     }
 
-    /// How many connections there are.
+    /// The number of open connections.
     pub(crate) fn taken(&self) -> usize {
         self.taken.load(Ordering::Relaxed)
     }

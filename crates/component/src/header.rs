@@ -5,30 +5,30 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, StreamCondition, ns};
 use rookery_xml::{Header, StreamNamespaces, escape_attribute};
 
-/// The content namespace of the streams that components begin.
+/// The content namespace of streams opened by components.
 pub(crate) const ACCEPT: &str = "jabber:component:accept";
 
-/// No language tag that is taken for one is longer (RFC 5646 §4.4.1).
-const LONGEST_LANGUAGE: usize = 35;
+/// Longer language tags are ignored (RFC 5646 §4.4.1).
+const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
-/// What a component's header says, if it can be served.
+/// A component's valid stream header.
 #[derive(Debug)]
-pub(crate) struct Greeting {
-    /// The component that it says it is, prepared.
+pub(crate) struct PeerHeader {
+    /// The domain that the component claims, normalised.
     pub(crate) component: String,
     /// The language of its stanzas.
     pub(crate) lang: Option<Arc<str>>,
-    /// What its header declared.
+    /// The namespaces that the header declares.
     pub(crate) declared: StreamNamespaces,
 }
 
-// === impl Greeting ===
+// === impl PeerHeader ===
 
-impl Greeting {
-    /// Understands a header.
+impl PeerHeader {
+    /// Validates a stream header.
     ///
     /// # Errors
-    /// What is wrong with it, but for the name, which is for others to judge.
+    /// The stream error for an invalid header. The caller checks whether the component is configured.
     pub(crate) fn read(header: Header) -> Result<Self, StreamCondition> {
         if header.namespace != ns::STREAM {
             return Err(StreamCondition::InvalidNamespace);
@@ -53,15 +53,14 @@ impl Greeting {
             component: name.domain().to_owned(),
             lang: header
                 .attribute_ns("lang", ns::XML)
-                .filter(|tag| (1..=LONGEST_LANGUAGE).contains(&tag.len()))
+                .filter(|tag| (1..=MAX_LANGUAGE_TAG_BYTES).contains(&tag.len()))
                 .map(Into::into),
             declared: header.namespaces,
         })
     }
 
-    /// What is in scope in each stanza, if what the component calls its content namespace is that of
-    /// clients: its stanzas then need no rewriting.
-    pub(crate) fn as_of_client(&self) -> StreamNamespaces {
+    /// The declared namespaces with `jabber:client` as the content namespace, so that stanzas need no rewriting.
+    pub(crate) fn client_namespaces(&self) -> StreamNamespaces {
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let prefixes = self.declared.prefixes();
         prefixes.fold(client, |all, (prefix, namespace)| {

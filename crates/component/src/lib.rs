@@ -1,15 +1,14 @@
-//! External components (XEP-0114): gateways, bots and push services that serve domains of their own beside
-//! the hosts.
+//! External components (XEP-0114): gateways, bots and push services that serve their own domains.
 //!
-//! A component connects to the [listener](listen), proves to know its secret, and from then on gets what is
-//! addressed to its domain and sends on behalf of anybody there. The [`Components`] are the registry of
-//! those that are configured: each has a bounded queue, from which its connection writes.
+//! A component connects to the [listener](listen) and authenticates with its secret. It then receives the stanzas for
+//! its domain and may send from any JID in it. [`Components`] is the registry of the configured components: each has a
+//! bounded queue, from which its connection writes.
 //!
 //! * `stream`: a stream as a pure state machine, with `header` and `secret`;
-//! * `queue`: what waits for a component, as a pure state machine; `components`: all of them;
-//! * `listener`, `connection`: the shell.
+//! * `queue`: a component's outgoing queue, as a pure state machine; `components`: the registry;
+//! * `listener`, `connection`: the I/O.
 //!
-//! This crate knows neither accounts nor where stanzas go: it meets the homes at the ports
+//! This crate knows neither accounts nor routing. It reaches the homes through the traits
 //! [`Service`](rookery_delivery::Service) and [`ServiceInlet`].
 
 mod components;
@@ -36,25 +35,25 @@ pub use config::{Component, ConfigError, Listener, RosterAccess};
 pub use rookery_lifecycle::ListenError;
 pub use secret::Secret;
 
-use edge::{Edge, Places};
+use edge::{ListenerContext, ConnectionLimiter};
 
-/// How often is looked whether the components have left.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often shutdown checks whether all components have disconnected.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What the listener works with.
+/// What the listener needs from the rest of the server.
 #[derive(Debug)]
-pub struct Services {
-    /// Who is told of components that come and go, if there are other nodes.
+pub struct ListenerDependencies {
+    /// Tells the other nodes which components are connected here; `None` without a cluster.
     pub attendance: Option<Arc<dyn ServiceDirectory>>,
-    /// Where connections live.
+    /// The threads that run connections.
     pub arbiters: Vec<ArbiterHandle>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Which components there are.
+    /// The configured components.
     pub components: Components,
-    /// Whether the node may serve anybody.
+    /// The node's lease, without which it must not serve.
     pub lease: Lease,
-    /// Where stanzas go.
+    /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,
     /// Owns the listeners.
     pub scope: TaskScope,
@@ -62,22 +61,22 @@ pub struct Services {
     pub stream: rookery_stream::Config,
 }
 
-/// Where components can connect.
+/// A handle to the running component listener.
 #[derive(Debug)]
-pub struct Listening {
-    /// The addresses.
+pub struct ListenerHandle {
+    /// The bound addresses.
     pub addresses: Vec<SocketAddr>,
     drain: Drain,
-    edge: Arc<Edge>,
+    edge: Arc<ListenerContext>,
 }
 
-/// Listens for components, if there is any.
+/// Starts the listener, if any component is configured.
 ///
 /// # Errors
 /// The first address that cannot be listened on.
-pub fn listen(config: &Listener, services: Services) -> Result<Listening, ListenError> {
+pub fn listen(config: &Listener, services: ListenerDependencies) -> Result<ListenerHandle, ListenError> {
     let (drain, signal) = Drain::new();
-    let edge = Arc::new(Edge {
+    let edge = Arc::new(ListenerContext {
         attendance: services.attendance,
         arbiters: services.arbiters,
         clock: services.clock,
@@ -89,39 +88,39 @@ pub fn listen(config: &Listener, services: Services) -> Result<Listening, Listen
             stanzas: config.in_flight_stanzas,
             bytes: config.in_flight_bytes,
         },
-        places: Places::new(config),
+        places: ConnectionLimiter::new(config),
         scope: services.scope,
         stream: Settings::new(services.stream),
     });
     let none = edge.components.names().next().is_none();
     let addresses = if none { &[][..] } else { &config.address };
-    Ok(Listening {
+    Ok(ListenerHandle {
         addresses: listener::listen(addresses, &edge)?,
         drain,
         edge,
     })
 }
 
-// === impl Listening ===
+// === impl ListenerHandle ===
 
-impl Listening {
-    /// The settings that streams begin with.
+impl ListenerHandle {
+    /// The reloadable settings for new streams.
     pub fn stream(&self) -> Settings<rookery_stream::Config> {
         self.edge.stream.clone()
     }
 
-    /// Lets nobody in any more, ends the streams of all components with `system-shutdown`, and waits up to
-    /// `patience` until they are gone.
+    /// Stops accepting connections, closes all streams with `system-shutdown`, and waits up to `patience` for the
+    /// components to disconnect.
     pub async fn stop(&self, patience: Duration) {
         self.drain.start();
         let gone = async {
             while self.edge.places.taken() > 0 {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(patience, gone).await.is_err() {
             let connections = self.edge.places.taken();
-            tracing::info!(connections, "not waiting for the rest of the components");
+            tracing::info!(connections, "components did not disconnect in time; continuing to shut down");
         }
     }
 }

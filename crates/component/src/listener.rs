@@ -10,31 +10,31 @@ use rookery_lifecycle::{Accepting, ListenError, accepted};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::connection;
-use crate::edge::Edge;
+use crate::edge::ListenerContext;
 
-const ACCEPTING: Accepting = Accepting {
+const LISTENER_OPTIONS: Accepting = Accepting {
     backlog: 64,
     keepalive: Duration::from_secs(60),
 };
 
-/// Listens on `addresses` until connections are to end. Every address is bound, or none is used.
+/// Listens on `addresses` until the drain begins. Binds all of them or none.
 pub(crate) fn listen(
     addresses: &[SocketAddr],
-    edge: &Arc<Edge>,
+    edge: &Arc<ListenerContext>,
 ) -> Result<Vec<SocketAddr>, ListenError> {
     let _runtime = edge.scope.runtime().enter();
-    let listeners = ACCEPTING.bind(addresses)?;
+    let listeners = LISTENER_OPTIONS.bind(addresses)?;
     let mut local = Vec::with_capacity(listeners.len());
     for listener in listeners {
         local.extend(listener.local_addr());
-        let keeping = keep(listener, Arc::clone(edge));
+        let keeping = accept_loop(listener, Arc::clone(edge));
         edge.scope.spawn("component-listener", keeping)?;
     }
     Ok(local)
 }
 
-/// Accepts connections until they are to end.
-async fn keep(listener: TcpListener, edge: Arc<Edge>) {
+/// Accepts connections until the drain begins.
+async fn accept_loop(listener: TcpListener, edge: Arc<ListenerContext>) {
     let (mut drain, next) = (edge.drain.clone(), AtomicUsize::new(0));
     loop {
         let outcome = tokio::select! {
@@ -53,7 +53,7 @@ async fn keep(listener: TcpListener, edge: Arc<Edge>) {
 fn admit(
     socket: TcpStream,
     peer: SocketAddr,
-    edge: &Arc<Edge>,
+    edge: &Arc<ListenerContext>,
     next: &AtomicUsize,
 ) -> io::Result<()> {
     let place = match edge.admit(peer.ip()) {

@@ -1,11 +1,11 @@
-//! What is counted about components.
+//! Component metrics.
 
 use rookery_delivery::StanzaKind;
 use rookery_stanza::Kind;
 use rookery_telemetry::{ByName, Counter, CounterFamily, Gauge, Registry, label};
 
 label! {
-    /// Which way a stanza went.
+    /// Direction of a stanza.
     pub(crate) enum Direction("direction") {
         /// From the component.
         In = "in",
@@ -17,17 +17,17 @@ label! {
 label! {
     /// How an attempt to connect as a component ended.
     pub(crate) enum Attempt("outcome") {
-        /// The peer is the component.
+        /// The component authenticated.
         Accepted = "accepted",
-        /// The secret was wrong, or something came before it.
+        /// The secret was wrong, or another element preceded the handshake.
         NotAuthorized = "not_authorized",
         /// There is no such component.
         HostUnknown = "host_unknown",
-        /// There was no stream of a component.
+        /// The peer did not send a valid component stream.
         StreamError = "stream_error",
-        /// The peer did nothing in time, or went.
+        /// The peer timed out or disconnected.
         Incomplete = "incomplete",
-        /// There are as many connections as there may be.
+        /// The connection limit was reached.
         MaxConnections = "max_connections",
         /// One address opens too many connections.
         Rate = "rate",
@@ -36,14 +36,14 @@ label! {
 
 label! {
     /// Why a stanza was returned to its sender.
-    pub(crate) enum Returned("reason") {
+    pub(crate) enum BounceReason("reason") {
         /// The component is not connected.
         Absent = "absent",
-        /// What waits for the component is as much as may.
+        /// The component's queue is full.
         QueueFull = "queue_full",
         /// The component did not read it in time.
         Unread = "unread",
-        /// The connection ended before the component had it.
+        /// The connection ended before the stanza was written.
         ConnectionLost = "connection_lost",
     }
 }
@@ -57,7 +57,7 @@ pub(crate) struct Metrics {
     pub(crate) connected: ByName<Gauge, ()>,
     pub(crate) stanzas: ByName<Counter, (Direction, StanzaKind)>,
     pub(crate) refused: ByName<Counter, ()>,
-    pub(crate) returned: ByName<Counter, (Returned,)>,
+    pub(crate) returned: ByName<Counter, (BounceReason,)>,
     pub(crate) queued: ByName<Gauge, ()>,
     pub(crate) shared: rookery_delivery::Metrics,
 }
@@ -70,45 +70,45 @@ impl Metrics {
         Self {
             connections: registry.gauge(
                 "component_connections",
-                "How many connections of components are open?",
+                "Open component connections.",
             ),
             attempts: registry.counters(
                 "component_attempts_total",
-                "How do attempts to connect as a component end?",
+                "Attempts to connect as a component, by outcome.",
             ),
             replaced: registry.by_name(
                 "component_replaced_total",
-                "Do two processes connect as the same component?",
+                "Component connections replaced by a newer one. Rises if two processes connect as the same component.",
                 label,
                 components,
             ),
             connected: registry.by_name(
                 "component_connected",
-                "Is each component connected?",
+                "1 if the component is connected to this node, otherwise 0.",
                 label,
                 components,
             ),
             stanzas: registry.by_name(
                 "component_stanzas_total",
-                "How much do components send and get?",
+                "Stanzas received from and sent to components.",
                 label,
                 components,
             ),
             refused: registry.by_name(
                 "component_refused_total",
-                "Does a component send stanzas that cannot be, such as from malformed addresses?",
+                "Invalid stanzas from a component that were refused, such as those with a malformed sender.",
                 label,
                 components,
             ),
             returned: registry.by_name(
                 "component_returned_total",
-                "What did not reach its component, and went back to its sender?",
+                "Stanzas that did not reach their component and bounced to their senders.",
                 label,
                 components,
             ),
             queued: registry.by_name(
                 "component_queue_bytes",
-                "How many bytes wait for each component?",
+                "Bytes queued for each component.",
                 label,
                 components,
             ),
@@ -116,7 +116,7 @@ impl Metrics {
         }
     }
 
-    /// A stanza went this way.
+    /// Counts a stanza from or to a component.
     pub(crate) fn passed(&self, component: &str, direction: Direction, kind: Kind) {
         let family = self.stanzas.of(component);
         family.get((direction, kind.into())).increment();

@@ -1,7 +1,7 @@
-//! What waits for one component, and what of it the component has, without I/O.
+//! The outgoing queue of one component, without I/O.
 //!
-//! The queue belongs to the component and not to its connection: when a newer connection takes its place,
-//! what the old one has not written goes on by the new one, in order.
+//! The queue belongs to the component, not to its connection: a newer connection continues, in order, with the stanzas
+//! that the old one has not written.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -9,33 +9,33 @@ use std::time::Instant;
 use rookery_delivery::ForService;
 use rookery_stanza::Kind;
 
-/// How much may wait.
+/// The limits of a queue.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct QueueLimits {
     pub(crate) stanzas: usize,
     pub(crate) bytes: usize,
 }
 
-/// Names one connection, unlike any other of the node.
+/// Identifies a connection uniquely within the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ConnectionId(pub(crate) u64);
 
-/// What waits for a component, and its connection.
+/// The stanzas queued for a component, and the connection that owns them.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    room: Room,
+    room: QueueLimits,
     owner: Option<ConnectionId>,
     waiting: VecDeque<ForService>,
-    /// Written into the owner's buffer, each with where it ends there.
+    /// Stanzas in the owner's write buffer, each with the offset at which it ends.
     handed: VecDeque<(u64, ForService)>,
-    /// Bytes of both.
+    /// Total size of `waiting` and `handed`.
     bytes: usize,
 }
 
 // === impl Queue ===
 
 impl Queue {
-    pub(crate) fn new(room: Room) -> Self {
+    pub(crate) fn new(room: QueueLimits) -> Self {
         Self {
             room,
             owner: None,
@@ -45,22 +45,22 @@ impl Queue {
         }
     }
 
-    /// The connection that writes what waits.
+    /// The connection that currently writes the queue.
     pub(crate) fn owner(&self) -> Option<ConnectionId> {
         self.owner
     }
 
-    /// Bytes of what the component does not have yet.
+    /// Total size of the undelivered stanzas.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether nothing waits to be written.
+    /// Whether no stanza is waiting to be written.
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Whether a stanza of this size may wait. One that is larger than all of the room may wait alone.
+    /// Whether a stanza of this size fits. One larger than the limit is accepted into an empty queue.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
         let stanzas = self.waiting.len() + self.handed.len();
         let fits = self.bytes.saturating_add(bytes) <= self.room.bytes || stanzas == 0;
@@ -72,8 +72,7 @@ impl Queue {
         self.waiting.push_back(outward);
     }
 
-    /// A connection has proved to be the component's: it writes what waits from now on, beginning with what
-    /// the connection before it has not got rid of.
+    /// Gives the queue to a new connection, and returns the previous owner. Its unwritten stanzas are sent first.
     pub(crate) fn take_over(&mut self, owner: ConnectionId) -> Option<ConnectionId> {
         for (_, outward) in std::mem::take(&mut self.handed).into_iter().rev() {
             self.waiting.push_front(outward);
@@ -81,8 +80,8 @@ impl Queue {
         self.owner.replace(owner)
     }
 
-    /// Writes what waits to the end of the owner's buffer, until that has `piece` bytes. `before` is how many
-    /// bytes the connection has written before the buffer.
+    /// Appends queued stanzas to the owner's buffer until it has `piece` bytes. `before` is the number of bytes that
+    /// the connection has written before this buffer.
     pub(crate) fn write(&mut self, before: u64, buffer: &mut Vec<u8>, piece: usize) {
         while buffer.len() < piece
             && let Some(outward) = self.waiting.pop_front()
@@ -93,7 +92,7 @@ impl Queue {
         }
     }
 
-    /// The owner's connection has taken this many bytes in all: the kinds of the stanzas that are through.
+    /// Records the total bytes that the owner has written. Returns the kinds of the stanzas now delivered.
     pub(crate) fn written(&mut self, bytes: u64) -> Vec<Kind> {
         let mut kinds = Vec::new();
         while self.handed.front().is_some_and(|(end, _)| *end <= bytes)
@@ -108,8 +107,8 @@ impl Queue {
         kinds
     }
 
-    /// Gives back what was read before this moment and is not in the owner's buffer. Who sent what is there waits for it no
-    /// longer.
+    /// Removes queued stanzas that entered the server before this time. Those already in the owner's buffer only
+    /// return their sender's credit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
         let handed = self.handed.iter_mut().map(|(_, outward)| outward);
         let overdue = ForService::take_overdue(&mut self.waiting, handed, before);
@@ -118,7 +117,7 @@ impl Queue {
         overdue
     }
 
-    /// The owner is gone and nobody is in its place: what the component did not get, in order.
+    /// Removes the owner, and returns the undelivered stanzas in order.
     pub(crate) fn abandon(&mut self) -> Vec<ForService> {
         self.owner = None;
         self.bytes = 0;
@@ -138,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    const ROOM: Room = Room {
+    const ROOM: QueueLimits = QueueLimits {
         stanzas: 4,
         bytes: 1_000,
     };
@@ -199,7 +198,7 @@ mod tests {
             let mut outward = message(id);
             outward.permit = Some(credit.take(load, since));
             if id == 2 {
-                // It can go back to nobody, so it stays.
+                // An error cannot bounce, so it stays.
                 outward.stanza.kind = Kind::Message(MessageType::Error);
             }
             queue.push(outward);
@@ -228,7 +227,7 @@ mod tests {
     proptest! {
         #[test]
         fn nothing_is_lost_doubled_or_reordered(steps in prop::collection::vec((0_u8..4, 1_usize..200), 0..80)) {
-            let mut queue = Queue::new(Room { stanzas: usize::MAX, bytes: usize::MAX });
+            let mut queue = Queue::new(QueueLimits { stanzas: usize::MAX, bytes: usize::MAX });
             let (mut pushed, mut through) = (0, 0);
             let (mut connections, mut sent, mut taken) = (0, 0_u64, 0_u64);
             for (step, amount) in steps {

@@ -1,4 +1,4 @@
-//! What a component proves to know, and the proof (XEP-0114 §3).
+//! A component's shared secret, and the handshake that proves it (XEP-0114 §3).
 
 use std::fmt;
 
@@ -6,26 +6,26 @@ use sha1::{Digest as _, Sha1};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-/// The secret that a component shares with the server. It is not shown.
+/// The secret that a component shares with the server. Its `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Zeroizing<String>);
 
 // === impl Secret ===
 
 impl Secret {
-    /// This secret.
+    /// Wraps a secret.
     pub fn new(text: &str) -> Self {
         Self(Zeroizing::new(text.to_owned()))
     }
 
-    /// Whether this is the handshake of who knows the secret, on the stream of this id: the SHA-1 of both,
-    /// in lowercase hexadecimal. How long the comparison takes tells nothing of how much was right.
+    /// Whether `handshake` is the lowercase hexadecimal SHA-1 of the stream id and the secret. Compares in constant
+    /// time.
     pub(crate) fn is_proved_by(&self, handshake: &str, stream: &str) -> bool {
         let right = self.handshake(stream);
         right.as_bytes().ct_eq(handshake.as_bytes()).into()
     }
 
-    /// The handshake for the stream of this id.
+    /// Computes the handshake for a stream id.
     pub(crate) fn handshake(&self, stream: &str) -> String {
         const DIGITS: &[char; 16] = &[
             '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f',

@@ -15,7 +15,7 @@ use std::time::Duration;
 use actix::Arbiter;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use rookery_component::{Components, Credentials, Listener, Listening, Secret, Services, listen};
+use rookery_component::{Components, Credentials, Listener, ListenerHandle, Secret, ListenerDependencies, listen};
 use rookery_delivery::{Bound, ForService, Permit, Routed, Service, ServiceInlet, Unreachable};
 use rookery_lifecycle::{Clock, Lease, TaskScope};
 use rookery_stanza::{IngressId, Jid, Kind, MessageType, Stanza};
@@ -29,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const NAME: &str = "irc.example.com";
 const SECRET: &str = "correct horse";
 
-/// What the homes were told.
+/// A call that the listener made to the homes.
 #[derive(Debug)]
 enum Event {
     Submitted(Vec<Stanza>, Permit),
@@ -76,7 +76,7 @@ impl ServiceInlet for FakeHomes {
 }
 
 struct Fixture {
-    listening: Listening,
+    listening: ListenerHandle,
     components: Components,
     events: Receiver<Event>,
     registry: Registry,
@@ -100,7 +100,7 @@ fn run(change: impl FnOnce(&mut Listener), test: impl FnOnce(&Fixture)) {
     let (sender, events) = sync_channel(100_000);
     let system = actix::System::new();
     let arbiters = [Arbiter::new(), Arbiter::new()];
-    let services = Services {
+    let services = ListenerDependencies {
         attendance: None,
         arbiters: arbiters.iter().map(Arbiter::handle).collect(),
         clock: Clock::system(),
@@ -412,7 +412,7 @@ fn a_component_is_not_read_from_while_as_much_is_under_way_as_may() {
                 panic!("a batch")
             };
             peer.send(&presence);
-            // The answer to what it is sent shows that it lives.
+            // A response shows that the connection is alive.
             fixture.deliver(1).unwrap();
             peer.until("/>");
             assert!(matches!(fixture.next(), Event::Written(_)));
@@ -477,7 +477,7 @@ fn nothing_listens_without_components() {
     let runtime = Runtime::new().unwrap();
     let system = actix::System::new();
     let config = Listener::default();
-    let services = Services {
+    let services = ListenerDependencies {
         attendance: None,
         arbiters: Vec::new(),
         clock: Clock::system(),

@@ -14,41 +14,41 @@ use rookery_stanza::{ParseError, Stanza, StanzaFault, StreamCondition, StreamErr
 use rookery_stream::{Config, Frame, Framing, stream_error};
 use rookery_xml::{Element, StreamNamespaces, read_header};
 
-use self::addressing::Misaddressed;
-use crate::header::{self, ACCEPT, Greeting};
+use self::addressing::AddressingError;
+use crate::header::{self, ACCEPT, PeerHeader};
 use crate::secret::Secret;
 
-/// How many effects one call of [`Stream::receive`] has at most, give or take a few.
-const AT_ONCE: usize = 64;
+/// Approximate limit of the effects from one call of [`Stream::receive`].
+const MAX_EFFECTS_PER_CALL: usize = 64;
 /// The end tag of the server's streams.
 const END: &[u8] = b"</stream:stream>";
 
-/// Which components there are.
-pub(crate) trait Directory: Send + Sync + std::fmt::Debug {
-    /// The secret of the component of this prepared name.
+/// Looks up the configured components.
+pub(crate) trait SecretDirectory: Send + Sync + std::fmt::Debug {
+    /// The secret of the component with this normalised domain.
     fn secret(&self, component: &str) -> Option<Secret>;
 }
 
-/// What a stream wants done. Effects are carried out in their order.
+/// An action for the I/O layer. Effects are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// Write these bytes.
     Send(Bytes),
-    /// The peer has proved to be this component: it has the component's queue from now on.
+    /// The peer has authenticated as this component, and now owns its queue.
     Opened(String),
     /// A stanza of the component, with a sender of its domain and a recipient.
     Stanza(Stanza),
-    /// A stanza that has to be answered with an error; the stream goes on.
+    /// A stanza to answer with an error; the stream continues.
     Fault(Box<StanzaFault>),
-    /// The stream ends: nothing of the component's queue is written any more.
-    Closing(Ending),
-    /// Both sides are through: close the connection.
+    /// The stream is closing: stop writing queued stanzas.
+    Closing(CloseReason),
+    /// Both sides have closed the stream: close the connection.
     Disconnect,
 }
 
 /// Why a stream ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum CloseReason {
     /// The component closed it, or sent a stream error.
     ByPeer,
     /// This error is sent to the component.
@@ -59,23 +59,23 @@ pub(crate) enum Ending {
 #[derive(Debug)]
 pub(crate) struct Stream {
     config: Arc<Config>,
-    directory: Arc<dyn Directory>,
+    directory: Arc<dyn SecretDirectory>,
     framing: Framing,
     state: State,
-    /// Unguessable.
+    /// The stream id, which must be unguessable.
     id: String,
     greeting: Option<Opened>,
-    /// Frames may be left in the buffer, since enough were taken at once.
+    /// Frames may remain in the buffer, because the last call reached its effect limit.
     has_more: bool,
-    /// When the component was last heard of or probed; before it is known, when it connected.
+    /// The time of the last input or keepalive; before the handshake, the time of connection.
     since: Instant,
 }
 
-/// What the component's header said.
+/// The component's header, with the namespaces for parsing its stanzas.
 #[derive(Debug)]
 struct Opened {
-    greeting: Greeting,
-    as_of_client: StreamNamespaces,
+    greeting: PeerHeader,
+    client_namespaces: StreamNamespaces,
 }
 
 /// What the stream waits for.
@@ -83,23 +83,23 @@ struct Opened {
 enum State {
     /// The stream header.
     Header,
-    /// The proof that the peer knows the secret.
+    /// The `<handshake/>`.
     Handshake,
     /// Stanzas.
     Open,
-    /// The end of the component's side, after ours.
+    /// The component's closing tag, until this deadline.
     Closing(Instant),
-    /// Nothing any more.
+    /// Nothing: the stream is closed.
     Closed,
 }
 
 // === impl Stream ===
 
 impl Stream {
-    /// A stream on a connection that was just accepted. Its `id` is known to nobody else.
+    /// Creates the stream for a newly accepted connection. `id` must be unguessable.
     pub(crate) fn new(
         config: Arc<Config>,
-        directory: Arc<dyn Directory>,
+        directory: Arc<dyn SecretDirectory>,
         id: String,
         now: Instant,
     ) -> Self {
@@ -115,8 +115,7 @@ impl Stream {
         }
     }
 
-    /// Takes what the component sent. When [`has_more`](Self::has_more) holds afterwards, it is called again
-    /// before more is read.
+    /// Processes input from the component. While [`has_more`](Self::has_more) is true, call it again before reading.
     pub(crate) fn receive(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<Effect>) {
         if self.state == State::Closed {
             return;
@@ -126,7 +125,7 @@ impl Stream {
         }
         self.framing.push(bytes);
         self.has_more = false;
-        let enough = effects.len().saturating_add(AT_ONCE);
+        let enough = effects.len().saturating_add(MAX_EFFECTS_PER_CALL);
         while self.state != State::Closed {
             if effects.len() >= enough {
                 self.has_more = true;
@@ -155,13 +154,13 @@ impl Stream {
         self.fail(error, now, effects);
     }
 
-    /// Does what is due at [`deadline`](Self::deadline).
+    /// Handles the timer that expires at [`deadline`](Self::deadline).
     pub(crate) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
         match self.state {
-            // RFC 6120 §4.6.1: a space between stanzas finds out whether the connection is alive.
+            // RFC 6120 §4.6.1: a whitespace keepalive detects a dead connection.
             State::Open => {
                 effects.push(Effect::Send(Bytes::from_static(b" ")));
                 self.since = now;
@@ -183,7 +182,7 @@ impl Stream {
         self.since.checked_add(Duration::from_secs(seconds))
     }
 
-    /// Whether [`receive`](Self::receive), of no bytes, may find more in what was received already.
+    /// Whether buffered input may remain, which [`receive`](Self::receive) processes when called with no bytes.
     pub(crate) fn has_more(&self) -> bool {
         self.has_more && self.state != State::Closed
     }
@@ -193,7 +192,7 @@ impl Stream {
         matches!(self.state, State::Closing(_) | State::Closed)
     }
 
-    /// RFC 6120 §13.12: whoever has not proved anything is not listened to for long.
+    /// Whether an unauthenticated peer has exceeded its byte limit (RFC 6120 §13.12).
     fn sent_too_much(&self) -> bool {
         let bytes = self.framing.taken().saturating_add(self.framing.buffered());
         let unproved = matches!(self.state, State::Header | State::Handshake);
@@ -206,7 +205,7 @@ impl Stream {
             (State::Closing(_) | State::Closed, _) | (_, Frame::Whitespace) => {}
             (State::Header, Frame::Header(bytes)) => self.open(&bytes, now, effects),
             (_, Frame::End) => {
-                effects.push(Effect::Closing(Ending::ByPeer));
+                effects.push(Effect::Closing(CloseReason::ByPeer));
                 effects.push(Effect::Send(Bytes::from_static(END)));
                 self.disconnect(effects);
             }
@@ -216,20 +215,20 @@ impl Stream {
         }
     }
 
-    /// The component's header, answered with ours.
+    /// Handles the component's header and answers with ours.
     fn open(&mut self, header: &[u8], now: Instant, effects: &mut Vec<Effect>) {
         let header = match read_header(header, self.framing.limits()) {
             Ok(header) => header,
             Err(refused) => return self.fail(stream_error(refused), now, effects),
         };
-        let greeting = match Greeting::read(header) {
+        let greeting = match PeerHeader::read(header) {
             Ok(greeting) if self.directory.secret(&greeting.component).is_some() => greeting,
             Ok(_) => return self.fail(StreamCondition::HostUnknown.into(), now, effects),
             Err(condition) => return self.fail(condition.into(), now, effects),
         };
         self.greet(Some(&greeting.component), effects);
         self.greeting = Some(Opened {
-            as_of_client: greeting.as_of_client(),
+            client_namespaces: greeting.client_namespaces(),
             greeting,
         });
         self.state = State::Handshake;
@@ -241,7 +240,7 @@ impl Stream {
         effects.push(Effect::Send(out.into()));
     }
 
-    /// The proof. Everything else before it is not authorized (RFC 6120 §4.9.3.12).
+    /// Verifies the handshake. Any other element before it is `not-authorized` (RFC 6120 §4.9.3.12).
     fn handshake(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<Effect>) {
         let Some(Opened { greeting, .. }) = &self.greeting else {
             return;
@@ -268,7 +267,7 @@ impl Stream {
     fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<Effect>) {
         let Some(opened) = &self.greeting else { return };
         let (component, limits) = (&opened.greeting.component, self.framing.limits());
-        let parsed = match Stanza::parse(bytes.clone(), &opened.as_of_client, limits) {
+        let parsed = match Stanza::parse(bytes.clone(), &opened.client_namespaces, limits) {
             Ok(stanza) if !names_content(&stanza) => Ok(stanza),
             Ok(_) | Err(ParseError::InvalidNamespace | ParseError::InvalidFrom) => {
                 self.parse_as_declared(&bytes)
@@ -282,17 +281,17 @@ impl Stream {
                 }
                 match addressing::check(&stanza, component) {
                     Ok(()) => effects.push(Effect::Stanza(stanza)),
-                    Err(Misaddressed::Name) => {
+                    Err(AddressingError::Name) => {
                         effects.push(Effect::Fault(addressing::sender_malformed(stanza)));
                     }
-                    Err(Misaddressed::Stream(fault)) => self.fail(fault.into(), now, effects),
+                    Err(AddressingError::Stream(fault)) => self.fail(fault.into(), now, effects),
                 }
             }
             Err(ParseError::Stanza(fault)) => match addressing::check(&fault.stanza, component) {
-                Err(Misaddressed::Stream(StreamCondition::InvalidFrom)) => {
+                Err(AddressingError::Stream(StreamCondition::InvalidFrom)) => {
                     self.fail(StreamCondition::InvalidFrom.into(), now, effects);
                 }
-                Err(Misaddressed::Name) => {
+                Err(AddressingError::Name) => {
                     effects.push(Effect::Fault(addressing::sender_malformed(fault.stanza)));
                 }
                 _ => effects.push(Effect::Fault(fault)),
@@ -308,7 +307,7 @@ impl Stream {
         }
     }
 
-    /// A stanza that names its content namespace again, or whose sender's address is none: it is written anew.
+    /// The slow path, for a stanza that redeclares the content namespace or has a malformed sender: reserialises it.
     fn parse_as_declared(&self, bytes: &[u8]) -> Result<Stanza, ParseError> {
         let Some(Opened { greeting, .. }) = &self.greeting else {
             return Err(ParseError::InvalidNamespace);
@@ -325,7 +324,7 @@ impl Stream {
         }
     }
 
-    /// A first-level element that is no stanza.
+    /// Handles a top-level element that is not a stanza.
     fn other(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<Effect>) {
         let Some(Opened { greeting, .. }) = &self.greeting else {
             return;
@@ -338,22 +337,21 @@ impl Stream {
         }
     }
 
-    /// RFC 6120 §4.9.1.1: both sides end the stream.
+    /// Handles a stream error from the component: both sides close the stream (RFC 6120 §4.9.1.1).
     fn peer_failed(&mut self, error: &Element, now: Instant, effects: &mut Vec<Effect>) {
         let error = StreamError::parse(error);
         tracing::debug!(stream = self.id, %error, "a component reports an error");
-        effects.push(Effect::Closing(Ending::ByPeer));
+        effects.push(Effect::Closing(CloseReason::ByPeer));
         effects.push(Effect::Send(Bytes::from_static(END)));
         self.await_end(now);
     }
 
-    /// RFC 6120 §4.9.3.24.
+    /// Closes the stream with `unsupported-stanza-type` (RFC 6120 §4.9.3.24).
     fn unsupported(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.fail(StreamCondition::UnsupportedStanzaType.into(), now, effects);
     }
 
-    /// Ends the stream with an error; where the server has not opened its side yet, it does so first
-    /// (RFC 6120 §4.9.1.2).
+    /// Closes the stream with an error, after sending our header if that has not happened yet (RFC 6120 §4.9.1.2).
     fn fail(&mut self, error: StreamError, now: Instant, effects: &mut Vec<Effect>) {
         if self.is_ending() {
             return;
@@ -363,7 +361,7 @@ impl Stream {
         }
         let mut out = error.to_bytes().to_vec();
         out.extend_from_slice(END);
-        effects.push(Effect::Closing(Ending::Error(error)));
+        effects.push(Effect::Closing(CloseReason::Error(error)));
         effects.push(Effect::Send(out.into()));
         self.await_end(now);
     }
@@ -379,7 +377,7 @@ impl Stream {
     }
 }
 
-/// Whether a child of the stanza is in the content namespace by a declaration of its own.
+/// Whether a child of the stanza declares the content namespace explicitly.
 fn names_content(stanza: &Stanza) -> bool {
     let mut names = stanza.names().iter();
     names.any(|name| name.namespace() == ACCEPT)

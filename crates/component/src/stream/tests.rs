@@ -15,7 +15,7 @@ const ID: &str = "3BF96D32";
 #[derive(Debug)]
 struct Plays(Secret);
 
-impl Directory for Plays {
+impl SecretDirectory for Plays {
     fn secret(&self, component: &str) -> Option<Secret> {
         (component == PLAYS).then(|| self.0.clone())
     }
@@ -26,14 +26,14 @@ struct Peer {
     now: Instant,
 }
 
-/// What a stream wanted, as far as tests look at it.
+/// The effects of a stream that the tests check.
 #[derive(Debug, Default)]
 struct Answered {
     sent: String,
     opened: Option<String>,
     stanzas: Vec<Stanza>,
     faults: Vec<StanzaFault>,
-    ending: Option<Ending>,
+    ending: Option<CloseReason>,
     disconnects: bool,
 }
 
@@ -96,7 +96,7 @@ fn answered(effects: Vec<Effect>) -> Answered {
 impl Answered {
     fn condition(&self) -> Option<StreamCondition> {
         match &self.ending {
-            Some(Ending::Error(error)) => Some(error.condition),
+            Some(CloseReason::Error(error)) => Some(error.condition),
             _ => None,
         }
     }
@@ -238,7 +238,7 @@ fn sender_is_of_the_domain_of_the_component_by_s3() {
     }
 }
 
-/// What people call themselves elsewhere, as gateways make addresses of it that do not escape it.
+/// User names from other networks, which gateways may put into JIDs unescaped.
 #[test]
 fn no_name_of_another_network_ends_the_stream_s3() {
     let mut peer = Peer::open();
@@ -319,7 +319,7 @@ fn other_elements_are_unsupported_by_rfc6120_s4_9_3_24() {
 #[test]
 fn both_sides_end_a_stream_by_rfc6120_s4_4() {
     let answered = Peer::open().send("</stream:stream>");
-    assert_eq!(answered.ending, Some(Ending::ByPeer));
+    assert_eq!(answered.ending, Some(CloseReason::ByPeer));
     assert_eq!(answered.sent, "</stream:stream>");
     assert!(answered.disconnects);
 
@@ -327,7 +327,7 @@ fn both_sides_end_a_stream_by_rfc6120_s4_4() {
         "<stream:error><conflict xmlns='urn:ietf:params:xml:ns:xmpp-streams'/></stream:error>";
     let mut peer = Peer::open();
     let answered = peer.send(error);
-    assert_eq!(answered.ending, Some(Ending::ByPeer));
+    assert_eq!(answered.ending, Some(CloseReason::ByPeer));
     assert!(!answered.disconnects);
     assert!(peer.send("</stream:stream>").disconnects);
 }
@@ -413,7 +413,7 @@ fn pieces() -> impl Strategy<Value = Vec<u8>> {
     proptest::collection::vec(piece, 0..12).prop_map(|pieces| pieces.concat())
 }
 
-/// What becomes of bytes that come in parts of at most this size.
+/// The result of feeding the bytes in chunks of at most this size.
 fn heard(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, bool, bool) {
     let mut effects = Vec::new();
     for part in bytes.chunks(part.max(1)) {
