@@ -1,9 +1,9 @@
-//! A relay for files that go from one client to another (XEP-0065 §6): both connect here and name the same stream, and when the one who
-//! sends says so, each gets what the other says.
+//! A SOCKS5 bytestreams proxy for file transfers (XEP-0065 §6). Both clients connect and name the same stream. Once
+//! the sender activates it, the relay copies bytes in both directions.
 //!
-//! * `socks5`: what the clients say first;
-//! * [`Relay`]: who waits for whom;
-//! * [`RelayService`]: what they ask over XMPP.
+//! * `socks5`: the SOCKS5 handshake;
+//! * [`Relay`]: pairs the connections and copies the bytes;
+//! * [`RelayService`]: discovery and activation over XMPP.
 
 mod config;
 mod relay;
@@ -11,5 +11,5 @@ mod service;
 mod socks5;
 
 pub use config::Config;
-pub use relay::{NotThere, Relay};
+pub use relay::{ActivationError, Relay};
 pub use service::RelayService;

@@ -1,4 +1,4 @@
-//! Who waits for whom.
+//! Accepts SOCKS5 connections, pairs them by stream hash, and copies bytes between them.
 
 use std::collections::HashMap;
 use std::io;
@@ -22,70 +22,70 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::Config;
 use crate::socks5;
 
-const ACCEPTING: Accepting = Accepting {
+const LISTENER_OPTIONS: Accepting = Accepting {
     backlog: 1024,
     keepalive: Duration::from_secs(120),
 };
 
-/// How long a client may take to say what it wants.
-const GREETING: Duration = Duration::from_secs(10);
-/// How long one client waits for the other one, and both until the stream is activated.
-const WAITING: Duration = Duration::from_secs(60);
-/// How many connections a network may open in a minute, and how many networks are remembered.
-const PER_MINUTE: u32 = 60;
-const NETWORKS: usize = 10_000;
-/// How long nothing may be said on a stream, by neither side.
-const IDLE: Duration = Duration::from_secs(300);
-/// The most clients that say what they want, and come for nothing, at one time.
-const GREETED: usize = 1024;
-/// How much is relayed at once.
-const PIECE: usize = 32 * 1024;
+/// Timeout for the SOCKS5 handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may wait for its peer and for activation.
+const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(60);
+/// New connections per minute from one network, and the number of networks tracked.
+const CONNECTIONS_PER_MINUTE: u32 = 60;
+const MAX_TRACKED_NETWORKS: usize = 10_000;
+/// A stream is closed after this long without traffic in either direction.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Task slots for connections in the handshake or without a stream, beyond those for `max_streams`.
+const SPARE_TASK_SLOTS: usize = 1024;
+/// Size of the copy buffer.
+const BUFFER_BYTES: usize = 32 * 1024;
 
 /// The relay. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Relay {
-    shared: Arc<Shared>,
+    shared: Arc<RelayState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct RelayState {
     config: Settings<Config>,
-    /// One task for each client that waits, and one for each stream.
+    /// One task for each waiting client, and one for each active stream.
     tasks: TaskScope,
-    /// Those who wait, by the hashes of their streams: the one who gets, and the one who sends.
+    /// Connections that await activation, by stream hash: the target's and the sender's.
     waiting: Mutex<HashMap<String, Vec<TcpStream>>>,
     streams: Gauge,
     bytes: Counter,
 }
 
-/// Not both clients are connected.
+/// A stream cannot be activated, because its two clients are not both connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NotThere;
+pub struct ActivationError;
 
 // === impl Relay ===
 
 impl Relay {
-    /// One that nobody can reach yet.
+    /// Creates a relay that is not listening yet.
     pub fn new(config: Config, runtime: Handle, registry: &Registry) -> Self {
-        let most = config.max_streams.saturating_mul(2).saturating_add(GREETED);
-        let shared = Shared {
+        let most = config.max_streams.saturating_mul(2).saturating_add(SPARE_TASK_SLOTS);
+        let shared = RelayState {
             config: Settings::new(config),
             tasks: TaskScope::new("relay", runtime, most),
             waiting: Mutex::default(),
-            streams: registry.gauge("relay_streams", "How many files are relayed now?"),
-            bytes: registry.counter("relay_bytes_total", "How much is relayed?"),
+            streams: registry.gauge("relay_streams", "File transfers being relayed."),
+            bytes: registry.counter("relay_bytes_total", "Bytes relayed in file transfers."),
         };
         Self {
             shared: Arc::new(shared),
         }
     }
 
-    /// From now on these settings hold: how fast files go that are relayed from now on.
+    /// Applies reloaded settings. The rate limit applies to new transfers.
     pub fn configure(&self, config: Config) {
         self.shared.config.set(config);
     }
 
-    /// Listens until the drain begins: where.
+    /// Listens until the drain begins, and returns the bound addresses.
     ///
     /// # Errors
     /// The first address that cannot be listened on.
@@ -96,66 +96,66 @@ impl Relay {
     ) -> Result<Vec<SocketAddr>, ListenError> {
         let listeners = {
             let _runtime = scope.runtime().enter();
-            ACCEPTING.bind(&self.shared.config.get().address)?
+            LISTENER_OPTIONS.bind(&self.shared.config.get().address)?
         };
         let mut local = Vec::with_capacity(listeners.len());
         for listener in listeners {
             local.extend(listener.local_addr());
-            scope.spawn("relay", self.clone().keep(listener, drain.clone()))?;
+            scope.spawn("relay", self.clone().accept_loop(listener, drain.clone()))?;
         }
         Ok(local)
     }
 
-    async fn keep(self, listener: TcpListener, mut drain: DrainSignal) {
-        let mut limiter = AddressLimiter::new(PER_MINUTE, Duration::from_secs(60), NETWORKS);
+    async fn accept_loop(self, listener: TcpListener, mut drain: DrainSignal) {
+        let mut limiter = AddressLimiter::new(CONNECTIONS_PER_MINUTE, Duration::from_secs(60), MAX_TRACKED_NETWORKS);
         loop {
             let outcome = tokio::select! {
                 outcome = listener.accept() => outcome,
                 () = drain.draining() => return,
             };
             if let Some((socket, peer)) = accepted(outcome, "relay").await {
-                // Nobody says here who he is: an address may not take all places.
+                // Connections are unauthenticated, so one address must not be able to take all slots.
                 if !limiter.admit(peer.ip(), Instant::now()) {
-                    tracing::debug!(%peer, "too many connections to the relay come from there");
+                    tracing::debug!(%peer, "relay connection refused: too many connections from this address");
                     continue;
                 }
                 let serving = self.clone().serve(socket, peer);
                 if let Err(error) = self.shared.tasks.spawn("client", serving) {
-                    tracing::warn!(%peer, %error, "a client of the relay is refused");
+                    tracing::warn!(%peer, %error, "relay connection refused");
                 }
             }
         }
     }
 
-    /// Hears which stream a client wants, and has it wait.
+    /// Performs the handshake, and drops the connection if its stream is not activated in time.
     async fn serve(self, socket: TcpStream, peer: SocketAddr) {
-        let greeted = timeout(GREETING, self.greet(socket)).await;
+        let greeted = timeout(HANDSHAKE_TIMEOUT, self.greet(socket)).await;
         match greeted.map_err(io::Error::from).flatten() {
             Ok(stream) => {
-                sleep(WAITING).await;
-                // Those who were activated are not here any more.
+                sleep(ACTIVATION_TIMEOUT).await;
+                // An activated stream has already been removed.
                 self.shared.waiting.lock().remove(&stream);
             }
-            Err(error) => tracing::debug!(%peer, %error, "a client of the relay is refused"),
+            Err(error) => tracing::debug!(%peer, %error, "relay connection refused"),
         }
     }
 
     async fn greet(&self, mut socket: TcpStream) -> io::Result<String> {
-        let stream = socks5::hear(&mut socket).await?;
-        if let Some(mut refused) = self.have_wait(socket, &stream)? {
+        let stream = socks5::read_request(&mut socket).await?;
+        if let Some(mut refused) = self.register_waiting(socket, &stream)? {
             socks5::refuse(&mut refused, &stream).await?;
-            return Err(io::Error::other("there is no place"));
+            return Err(io::Error::other("max_streams is reached, or the stream already has two clients"));
         }
         Ok(stream)
     }
 
-    /// Tells a client that it waits from now on. Gives it back if there is no place.
-    fn have_wait(&self, socket: TcpStream, stream: &str) -> io::Result<Option<TcpStream>> {
+    /// Accepts a client and registers it as waiting. Returns the socket if there is no slot.
+    fn register_waiting(&self, socket: TcpStream, stream: &str) -> io::Result<Option<TcpStream>> {
         let mut waiting = self.shared.waiting.lock();
-        if !self.has_place(&waiting, stream) {
+        if !self.has_slot(&waiting, stream) {
             return Ok(Some(socket));
         }
-        // Whoever hears that he is accepted may have the stream activated at once: it is there by then.
+        // Reply under the lock: the client may request activation at once, and must be registered by then.
         let accepted = socks5::accepted(stream);
         if socket.try_write(&accepted)? != accepted.len() {
             return Err(io::ErrorKind::WriteZero.into());
@@ -164,8 +164,8 @@ impl Relay {
         Ok(None)
     }
 
-    /// Whether one more client can wait for this stream, which two have.
-    fn has_place(&self, waiting: &HashMap<String, Vec<TcpStream>>, stream: &str) -> bool {
+    /// Whether another client may wait for this stream. A stream has at most two.
+    fn has_slot(&self, waiting: &HashMap<String, Vec<TcpStream>>, stream: &str) -> bool {
         let most = self.shared.config.get().max_streams;
         let active = usize::try_from(self.shared.streams.get()).unwrap_or_default();
         match waiting.get(stream) {
@@ -174,18 +174,18 @@ impl Relay {
         }
     }
 
-    /// Each of the two clients of a stream gets what the other one says from now on (XEP-0065 §6.3.5).
+    /// Starts to copy bytes between the two clients of a stream (XEP-0065 §6.3.5).
     ///
     /// # Errors
-    /// Not both are connected, or the node ends.
-    pub fn activate(&self, stream: &str) -> Result<(), NotThere> {
+    /// The two clients are not both connected, or the node is stopping.
+    pub fn activate(&self, stream: &str) -> Result<(), ActivationError> {
         let sockets = {
             let mut waiting = self.shared.waiting.lock();
             let both = waiting.get(stream).filter(|sockets| sockets.len() == 2);
-            both.ok_or(NotThere)?;
+            both.ok_or(ActivationError)?;
             waiting.remove(stream).unwrap_or_default()
         };
-        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| NotThere)?;
+        let both: [TcpStream; 2] = sockets.try_into().map_err(|_| ActivationError)?;
         let [one, other] = both.map(TcpStream::into_split);
         let relay = self.clone();
         let carrying = async move {
@@ -195,16 +195,16 @@ impl Relay {
             let back = relay.carry(other.0, one.1, &carried);
             let ended = tokio::select! {
                 ended = async { tokio::join!(there, back) } => Some(ended),
-                () = silence(&carried) => None,
+                () = wait_until_idle(&carried) => None,
             };
             relay.shared.streams.add(-1);
             tracing::debug!(?ended, "a file was relayed");
         };
         let carrying = self.shared.tasks.spawn("stream", carrying);
-        carrying.map_err(|_| NotThere)
+        carrying.map_err(|_| ActivationError)
     }
 
-    /// Passes on what one side says, no faster than it may.
+    /// Copies one direction of a stream, within the rate limit.
     async fn carry(
         &self,
         mut from: OwnedReadHalf,
@@ -214,7 +214,7 @@ impl Relay {
         let rate = self.shared.config.get().bytes_per_second;
         let rate = Rate::new(rate, rate);
         let mut bucket = rate.map(|rate| TokenBucket::new(rate, Instant::now()));
-        let mut piece = vec![0; PIECE];
+        let mut piece = vec![0; BUFFER_BYTES];
         loop {
             let read = from.read(&mut piece).await?;
             if read == 0 {
@@ -232,8 +232,8 @@ impl Relay {
     }
 }
 
-/// Returns when nothing is carried any more.
-async fn silence(carried: &AtomicU64) {
+/// Returns once no bytes were copied for a whole idle period.
+async fn wait_until_idle(carried: &AtomicU64) {
     let mut before = None;
     loop {
         let now = carried.load(Ordering::Relaxed);
@@ -241,6 +241,6 @@ async fn silence(carried: &AtomicU64) {
             return;
         }
         before = Some(now);
-        sleep(IDLE).await;
+        sleep(IDLE_TIMEOUT).await;
     }
 }

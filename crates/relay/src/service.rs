@@ -1,4 +1,4 @@
-//! XEP-0065 §4 and §6: the relay as clients find it, a service beside the hosts. They learn where it is, and who sends has it begin.
+//! XEP-0065 §4 and §6: the relay's XMPP service. It tells clients the proxy address and activates streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,21 +11,21 @@ use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use crate::relay::{NotThere, Relay};
+use crate::relay::{ActivationError, Relay};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
 /// The relay as a service. Cheap to clone.
 #[derive(Clone)]
 pub struct RelayService {
-    shared: Arc<Shared>,
+    shared: Arc<ServiceState>,
 }
 
-struct Shared {
+struct ServiceState {
     relay: Relay,
-    /// Where clients reach the relay, by the domains of the service.
+    /// The relay's host and port, by service domain.
     places: BTreeMap<String, (String, u16)>,
-    /// Whose users may use it.
+    /// The hosts whose users may use the relay.
     hosts: BTreeSet<String>,
     running: OnceLock<(Arc<dyn ServiceInlet>, TaskScope)>,
 }
@@ -33,14 +33,14 @@ struct Shared {
 // === impl RelayService ===
 
 impl RelayService {
-    /// A service that does not answer yet: for the users of these hosts, at these domains, each of which says where the relay is.
+    /// Creates the service for the users of `hosts`. `places` maps each service domain to the relay's host and port.
     pub fn new(
         relay: Relay,
         places: impl IntoIterator<Item = (String, (String, u16))>,
         hosts: impl IntoIterator<Item = String>,
     ) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ServiceState {
                 relay,
                 places: places.into_iter().collect(),
                 hosts: hosts.into_iter().collect(),
@@ -54,7 +54,7 @@ impl RelayService {
         &self.shared.relay
     }
 
-    /// The node runs: the service answers from now on.
+    /// Starts to accept stanzas.
     pub fn open(&self, inlet: Arc<dyn ServiceInlet>, scope: TaskScope) {
         if self.shared.running.set((inlet, scope)).is_err() {
             tracing::error!("the relay is open already");
@@ -62,10 +62,10 @@ impl RelayService {
     }
 }
 
-// === impl Shared ===
+// === impl ServiceState ===
 
-impl Shared {
-    /// The payload of the answer to a request.
+impl ServiceState {
+    /// Handles a request, and returns the payload of the response.
     fn answer(
         &self,
         request: &Stanza,
@@ -105,12 +105,12 @@ impl Shared {
         let hash = Sha1::digest(format!("{sid}{from}{target}"));
         match self.relay.activate(&HEXLOWER.encode(&hash)) {
             Ok(()) => Ok(None),
-            Err(NotThere) => Err(Condition::ItemNotFound.into()),
+            Err(ActivationError) => Err(Condition::ItemNotFound.into()),
         }
     }
 }
 
-/// What the service is (§4).
+/// The service's disco#info (§4).
 fn info() -> Element {
     let identity = Element::new("identity", ns::DISCO_INFO)
         .with_attribute("category", "proxy")
@@ -152,7 +152,7 @@ impl Service for RelayService {
         if let Some(passed) = inlet.pass(routed.into_iter().collect())
             && scope.spawn("answer of the relay", passed).is_err()
         {
-            tracing::debug!("the node ends, and a client of the relay has no answer");
+            tracing::debug!("relay response not sent: the node is stopping");
         }
         Ok(())
     }

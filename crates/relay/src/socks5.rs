@@ -1,5 +1,5 @@
-//! RFC 1928: SOCKS Protocol Version 5, as much of it as XEP-0065 §5.3.2 needs: no authentication, and a connection to a "domain" that is
-//! the hash of a stream.
+//! The subset of SOCKS5 (RFC 1928) that XEP-0065 §5.3.2 needs: no authentication, and CONNECT to a "domain" that is
+//! the stream hash.
 
 use std::io;
 
@@ -11,15 +11,15 @@ const NO_METHOD: u8 = 0xff;
 const CONNECT: u8 = 1;
 const DOMAIN: u8 = 3;
 
-/// What a request is answered with (§6).
-const DONE: u8 = 0;
+/// Reply codes (§6).
+const SUCCEEDED: u8 = 0;
 const NOT_ALLOWED: u8 = 2;
 
-/// The characters of a SHA-1 hash.
-const HASH: usize = 40;
+/// Length of a SHA-1 hash in hexadecimal.
+const HASH_LENGTH: usize = 40;
 
-/// Hears which stream a client wants. It is told by [`accepted`] or [`refuse`].
-pub(crate) async fn hear(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<String> {
+/// Reads the handshake and returns the stream hash. The caller replies with [`accepted`] or [`refuse`].
+pub(crate) async fn read_request(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<String> {
     let bad = || io::Error::from(io::ErrorKind::InvalidData);
     let [version, methods] = read(socket).await?;
     if version != VERSION {
@@ -36,7 +36,7 @@ pub(crate) async fn hear(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> 
     let mut name = vec![0; length.into()];
     socket.read_exact(&mut name).await?;
     let _port: [u8; 2] = read(socket).await?;
-    let is_hash = name.len() == HASH && name.iter().all(u8::is_ascii_hexdigit);
+    let is_hash = name.len() == HASH_LENGTH && name.iter().all(u8::is_ascii_hexdigit);
     if (version, command, kind) != (VERSION, CONNECT, DOMAIN) || !is_hash {
         refuse(socket, "").await?;
         return Err(bad());
@@ -50,12 +50,12 @@ async fn read<const N: usize>(socket: &mut (impl AsyncRead + Unpin)) -> io::Resu
     Ok(bytes)
 }
 
-/// What a client hears that waits for the other one from now on: what it has said (XEP-0065 §5.3.2).
+/// The success reply, which echoes the stream hash (XEP-0065 §5.3.2).
 pub(crate) fn accepted(stream: &str) -> Vec<u8> {
-    answer(DONE, stream)
+    answer(SUCCEEDED, stream)
 }
 
-/// There is no place for the client.
+/// Sends the "not allowed" reply.
 pub(crate) async fn refuse(socket: &mut (impl AsyncWrite + Unpin), stream: &str) -> io::Result<()> {
     socket.write_all(&answer(NOT_ALLOWED, stream)).await
 }
