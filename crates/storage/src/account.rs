@@ -1,4 +1,4 @@
-//! The port for entities, and for the credentials of accounts.
+//! Storage trait for entities and account credentials.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -7,16 +7,16 @@ use crate::credentials::Credentials;
 use crate::entity::Entity;
 use crate::error::StoreError;
 
-/// What came of creating an account.
+/// Result of creating an entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Created {
-    /// It is new.
+    /// The entity was created.
     New,
-    /// There is one by that name; nothing was changed.
+    /// The address is already in use; nothing was changed.
     Exists,
 }
 
-/// The entities of all domains.
+/// Stores the accounts, rooms and pubsub services of all domains.
 #[async_trait]
 pub trait AccountStore: Send + Sync {
     /// Creates entities, all in one step; the results are in their order.
@@ -53,8 +53,8 @@ pub trait AccountStore: Send + Sync {
         credentials: Credentials,
     ) -> Result<bool, StoreError>;
 
-    /// Replaces the credentials of an account as long as they are `before`; `false` when they are not, or there
-    /// is no such account.
+    /// Compare-and-swap of an account's credentials; `false` if they differ from `before` or the account does not
+    /// exist.
     async fn replace_credentials(
         &self,
         account: &BareJid,

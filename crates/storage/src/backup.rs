@@ -1,7 +1,7 @@
-//! What a backup needs of a store: all that it has of an account, and a way to put that back as it was.
+//! Export and import traits that a store implements for backups.
 //!
-//! Reading disturbs nobody: an account is read while the server works with it. What is put back belongs to an account that
-//! does not exist yet, so that nobody works with it meanwhile.
+//! Export works while the server is using an account. Import targets only accounts that do not exist yet, so it
+//! cannot conflict with the server.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use crate::error::StoreError;
 use crate::message_log::{Origin, Row, RowId};
 use crate::roster::Roster;
 
-/// Everything that a store has of an account but for its log.
+/// All stored data of an account, except its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountCopy {
     /// The account.
@@ -28,30 +28,30 @@ pub struct AccountCopy {
     pub data: Vec<DatumCopy>,
 }
 
-/// A record with what it can be found by.
+/// A record with its search terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatumCopy {
     /// The record.
     pub datum: Datum,
-    /// Fields and texts, in order.
+    /// Search terms as sorted (field, text) pairs.
     pub terms: Vec<(String, String)>,
 }
 
-/// A row of a log with everything that is kept of it.
+/// A log row with all its stored fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowCopy {
-    /// The row as it is read.
+    /// The row.
     pub row: Row,
-    /// What it is found by in the archive when its sender names it; nothing for a row that is in none.
+    /// Digest of the id that the sender gave the message; `None` if the row is not archived.
     pub origin: Option<Origin>,
 }
 
-/// Some rows of a log.
+/// One page of an exported log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPart {
     /// The rows in order.
     pub rows: Vec<RowCopy>,
-    /// The ids of those that cannot be read, in order.
+    /// Ids of the unreadable rows, in order.
     pub damaged: Vec<RowId>,
 }
 
@@ -69,19 +69,20 @@ pub trait ExportAccounts: Send + Sync {
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError>;
 
-    /// All of an account as of one moment; `None` when there is no such account.
+    /// A consistent snapshot of an account; `None` if it does not exist.
     async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError>;
 }
 
 /// Reads logs for a backup.
 #[async_trait]
 pub trait ExportLogs: Send + Sync {
-    /// The id of the last row that was ever appended to a log, whether or not it is still there. To be asked first.
+    /// The id of the last row ever appended to a log, even if it has been removed. Call this first.
     async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
 
-    /// The next rows after `after` that are in the archive or owed: as many as a page may have
-    /// ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)). None when there are no more. Every row is read that was
-    /// confirmed to whoever appended it before [`Self::log_end`] was asked, and that something keeps still.
+    /// The next page ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)) of archived or owed rows after `after`; empty
+    /// at the end.
+    ///
+    /// The pages include every retained row whose append was acknowledged before the call to [`Self::log_end`].
     async fn log_part(
         &self,
         account: &BareJid,
@@ -89,18 +90,18 @@ pub trait ExportLogs: Send + Sync {
     ) -> Result<LogPart, StoreError>;
 }
 
-/// Puts accounts back.
+/// Restores accounts from a backup.
 #[async_trait]
 pub trait ImportAccounts: Send + Sync {
-    /// Creates an account with everything that it had, all or nothing.
+    /// Atomically creates an account with all its data.
     async fn put_account(&self, account: AccountCopy) -> Result<Created, StoreError>;
 }
 
-/// Puts logs back.
+/// Restores message logs from a backup.
 #[async_trait]
 pub trait ImportLogs: Send + Sync {
-    /// Puts rows into a log with the ids that they had, in order and after those that are there. The log will give no id that
-    /// is not above these, and above `end`. It belongs to no home.
+    /// Appends rows with their original ids, in order. Later ids will be above these and above `end`. The log must
+    /// not have a home.
     async fn put_rows(
         &self,
         account: &BareJid,
@@ -112,7 +113,7 @@ pub trait ImportLogs: Send + Sync {
 // === impl LogPart ===
 
 impl LogPart {
-    /// The last row, from which the next ones are asked for.
+    /// The last id of this page: the cursor for the next one.
     pub fn last(&self) -> Option<RowId> {
         let read = self.rows.last().map(|copy| copy.row.id);
         read.max(self.damaged.last().copied())

@@ -1,4 +1,4 @@
-//! What the nodes that share a store need before they know each other: claims and announcements.
+//! Claims and announcements, which nodes that share a store use before they have found each other.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,13 +11,13 @@ use crate::error::StoreError;
 /// Named values that all nodes see. The first writer decides a claim, the last writer an announcement.
 #[async_trait]
 pub trait ClaimStore: fmt::Debug + Send + Sync {
-    /// Puts the value under the name unless there is one, and answers with what is there now: all who ask get the same.
+    /// Sets the value unless the name has one, and returns the current value. All callers get the same result.
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError>;
 
-    /// What is under the name, if anybody has claimed it.
+    /// The value of a claim, if it is set.
     async fn claimed(&self, name: &str) -> Result<Option<String>, StoreError>;
 
-    /// Takes the value away from the name, if it is there.
+    /// Deletes the claim if it has this value.
     async fn release_claim(&self, name: &str, value: &str) -> Result<(), StoreError>;
 
     /// Sets the announcement of this name. It expires after `lifetime`, by the store's clock.

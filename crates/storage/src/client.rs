@@ -1,15 +1,15 @@
-//! What is kept of a client of an account: one installation, whatever sessions it has.
+//! Stored state of an account's client: one installation, across all its sessions.
 
 use std::fmt;
 
-/// A client that has logged in under a name of its own (XEP-0388 §"Initiation"), with the tokens that it may log
-/// in with (XEP-0484) and what the account's owner is told of it (XEP-0494).
+/// A client that has logged in with its own id (XEP-0388 §"Initiation"), with its login tokens (XEP-0484) and the
+/// details shown to the account's owner (XEP-0494).
 ///
 /// Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// The salt of the password that was the account's when the client last showed that it knows it, or was given
-    /// a token. What the client has of another password is worth nothing any more.
+    /// Salt of the account's password when the client last proved it or got a token. A password change invalidates
+    /// that proof and those tokens.
     pub salt: Vec<u8>,
     /// When it first logged in.
     pub first_seen: u64,
@@ -19,26 +19,26 @@ pub struct Client {
     pub software: Option<String>,
     /// The name of the device, as the client gave it.
     pub device: Option<String>,
-    /// Whether it has shown that it knows the password of that salt.
+    /// Whether the client has authenticated with the password that has this salt.
     pub knows_password: bool,
-    /// The token that it has used.
+    /// The token that the client has used.
     pub current: Option<Token>,
-    /// The token that it was given last and has not used yet.
+    /// The newest token, issued but not used yet.
     pub fresh: Option<Token>,
 }
 
-/// What is kept of a token: not enough to be the client without the server's secret.
+/// Stored form of a login token. It cannot be used to log in without the server's secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
-    /// What the token is made from, together with the server's secret.
+    /// Seed from which the token is derived with the server's secret.
     pub seed: Vec<u8>,
-    /// The mechanism that it is good for, and no other.
+    /// The only SASL mechanism that it is valid for.
     pub mechanism: String,
-    /// When it was given.
+    /// When it was issued.
     pub issued: u64,
-    /// When it is no longer good.
+    /// When it expires.
     pub expires: u64,
-    /// The highest count that the client has used it with, if it counts.
+    /// The highest replay counter that the client has sent with it, if any.
     pub count: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What is stored of a password: SCRAM keys for every hash that is offered (RFC 5802 §3, XEP-0438).
+//! Stored form of a password: SCRAM keys for each offered hash (RFC 5802 §3, XEP-0438).
 
 /// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -11,12 +11,12 @@ pub enum ScramHash {
     Sha512,
 }
 
-/// The keys for one hash: enough to verify a client, not enough to be one.
+/// SCRAM keys for one hash. They can verify a client but not impersonate it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ScramKeys {
     /// The salt.
     pub salt: Vec<u8>,
-    /// How often the hash was iterated.
+    /// The iteration count.
     pub iterations: u32,
     /// `StoredKey` (RFC 5802 §3).
     pub stored_key: Vec<u8>,
@@ -24,8 +24,8 @@ pub struct ScramKeys {
     pub server_key: Vec<u8>,
 }
 
-/// The keys of one account, for all hashes. Those of an account that came from another server may be missing for some,
-/// until its client makes them (XEP-0480).
+/// An account's SCRAM keys for all hashes. An imported account may lack some until its client upgrades them
+/// (XEP-0480).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
     /// SCRAM-SHA-1.
@@ -39,7 +39,7 @@ pub struct Credentials {
 // === impl Credentials ===
 
 impl Credentials {
-    /// The salt by which a password is told from the one before: that of the first keys that there are.
+    /// The salt of the first keys present. It changes with the password, and so identifies it.
     pub fn salt(&self) -> &[u8] {
         let mut all = [&self.sha1, &self.sha256, &self.sha512].into_iter();
         let first = all.find(|keys| !keys.is_missing());
@@ -55,7 +55,7 @@ impl Credentials {
         }
     }
 
-    /// The same with these keys for `hash`.
+    /// Replaces the keys for `hash`.
     #[must_use]
     pub fn with_keys(mut self, hash: ScramHash, keys: ScramKeys) -> Self {
         match hash {
@@ -70,7 +70,7 @@ impl Credentials {
 // === impl ScramKeys ===
 
 impl ScramKeys {
-    /// Whether there are none.
+    /// Whether the account has no keys for this hash.
     pub fn is_missing(&self) -> bool {
         self.stored_key.is_empty()
     }

@@ -1,7 +1,7 @@
 //! Small records that features keep for an account: private XML, a vCard, a block list.
 //!
-//! A feature names its records by a kind of its own; what is in them is its affair. So a feature that keeps
-//! something needs no change in any adapter.
+//! Each feature has its own record kinds, and the store treats their contents as opaque. A new feature therefore
+//! needs no change in any adapter.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -15,25 +15,25 @@ use crate::roster::Roster;
 pub struct Datum {
     /// The kind of record; each belongs to one feature.
     pub kind: String,
-    /// Its name among those of its kind; empty where an account has one of the kind.
+    /// Its name, unique within its kind; empty for kinds with one record per account.
     pub name: String,
     /// Its content: a [`Record`](crate::record::Record) of the feature.
     pub value: Vec<u8>,
 }
 
-/// What a record can be found by, over all accounts of a host.
+/// A search term of a record. Searches cover all accounts of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
     /// The field, such as `nick`.
     pub field: &'static str,
-    /// Its text, folded by the feature so that what shall match is equal.
+    /// Its text, normalised by the feature so that matching is a plain comparison.
     pub text: String,
 }
 
 /// One change to the records of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataWrite {
-    /// Puts a record in the place of the one of its kind and name, if any.
+    /// Inserts a record, or replaces the one with the same kind and name.
     Put {
         /// The kind.
         kind: &'static str,
@@ -41,10 +41,10 @@ pub enum DataWrite {
         name: String,
         /// The content.
         value: Vec<u8>,
-        /// What it can be found by, in place of the earlier ones.
+        /// Its search terms, which replace the previous ones.
         terms: Vec<Term>,
     },
-    /// Removes a record and what it can be found by, if there is one.
+    /// Removes a record and its search terms, if it exists.
     Remove {
         /// The kind.
         kind: &'static str,
@@ -58,22 +58,22 @@ pub enum DataWrite {
     },
 }
 
-/// Changes to the records of one account, made all or none.
+/// Atomic changes to the records of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataUpdate {
-    /// Whose records.
+    /// The owner of the records.
     pub account: BareJid,
     /// The changes in order.
     pub writes: Vec<DataWrite>,
-    /// The most bytes that all records of the account may have afterwards, their names counted; an update
-    /// that makes them fewer is always allowed.
+    /// Quota for all of the account's records, in bytes, including their names. An update that shrinks them is always
+    /// allowed.
     pub limit: u64,
 }
 
-/// What came of an update.
+/// Result of a record update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DataWritten {
-    /// It is durable.
+    /// The update is durable.
     Done,
     /// There is no such account (any more); nothing was changed.
     NoSuchAccount,
@@ -81,7 +81,7 @@ pub enum DataWritten {
     Full,
 }
 
-/// What the home of an account works with while the account is in memory.
+/// The stored state that an account's home keeps in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountState {
     /// Its roster; an empty one if nothing was stored.
@@ -93,16 +93,15 @@ pub struct AccountState {
 /// The records of all accounts.
 #[async_trait]
 pub trait DataStore: Send + Sync {
-    /// What the home of an account works with, all as of one moment: the roster and the records of these
-    /// kinds. `None` when there is no such account.
+    /// Loads a consistent snapshot of the roster and the records of these kinds. `None` if the account does not
+    /// exist.
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
     ) -> Result<Option<AccountState>, StoreError>;
 
-    /// The records of a kind, in the order of their names; with a `name`, the one that has it. None when
-    /// there is no such account.
+    /// Reads the records of a kind, sorted by name, or only the one with `name`. Empty if the account does not exist.
     async fn read_data(
         &self,
         account: &BareJid,
@@ -110,16 +109,17 @@ pub trait DataStore: Send + Sync {
         name: Option<&str>,
     ) -> Result<Vec<Datum>, StoreError>;
 
-    /// Makes the changes. A store that only one node can use ignores the fence.
+    /// Applies an update. A single-node store ignores the fence.
     async fn update_data(
         &self,
         update: DataUpdate,
         fence: Fence,
     ) -> Result<DataWritten, StoreError>;
 
-    /// Up to `limit` records of a kind of the accounts of `host` that each have, for each of `terms`, a
-    /// term of the same field whose text begins with that text; in the order of the accounts' localparts.
-    /// Without terms, all records of the kind that have any term.
+    /// Searches the records of a kind across the accounts of `host`. Returns up to `limit`, sorted by localpart.
+    ///
+    /// A record matches if each of `terms` is a prefix of one of its terms in the same field. With no `terms`, every
+    /// record that has a term matches.
     async fn find_data(
         &self,
         host: &str,

@@ -1,10 +1,10 @@
-//! The things that the store keeps: accounts, rooms and pubsub services.
+//! The kinds of stored entity: accounts, rooms and pubsub services.
 
 use std::fmt;
 
 use crate::credentials::Credentials;
 
-/// Something with an address, records and a message log.
+/// An account, room or pubsub service. Each has an address, records and a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entity {
     /// A user's account.

@@ -1,6 +1,6 @@
-//! Why the store could not do what it was asked.
+//! The error type of all storage traits.
 
-/// A failed operation, in the terms that a caller acts on. The adapter has logged the details.
+/// A failed store operation, classified by how the caller should react. The adapter has logged the details.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// Try again later: the store is full, failing, or out of reach.

@@ -1,7 +1,7 @@
 //! Opens an entity for its home, and fences the homes before it.
 //!
-//! Every write to the port names a [`Fence`]. A home gets its fence by opening the entity. The store refuses the write once a home
-//! with a later epoch has opened the entity, because that home has already read it.
+//! Every write carries a [`Fence`]. A home gets its fence by opening the entity. The store rejects the write once a
+//! home with a later epoch has opened the entity, because that home has already read it.
 
 use std::sync::Arc;
 
@@ -40,10 +40,10 @@ pub enum Opening {
 
 /// Writes one entity under the fence of its home. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Handle(Arc<Inner>);
+pub struct Handle(Arc<HandleInner>);
 
 #[derive(Debug)]
-struct Inner {
+struct HandleInner {
     entities: Entities,
     entity: BareJid,
     kind: Entity,
@@ -82,7 +82,7 @@ impl Entities {
         fence: Fence,
         kinds: &[&'static str],
     ) -> Result<Opening, StoreError> {
-        // Opening a log creates it, and anybody can send to a name that does not exist.
+        // Opening a log creates it, so check first: stanzas can be addressed to any name.
         if fence != Fence::NONE && !self.store.account_exists(entity).await? {
             return Ok(Opening::Missing);
         }
@@ -137,7 +137,7 @@ impl Handle {
             Opening::Missing => (None, None),
             Opening::Fenced { .. } => return Err(StoreError::Fenced),
         };
-        let inner = Inner {
+        let inner = HandleInner {
             entities,
             entity,
             kind,
@@ -155,7 +155,7 @@ impl Handle {
     /// Creates the entity, which was missing when it was opened.
     ///
     /// # Errors
-    /// The store fails, this home is fenced, or somebody else has created the entity since.
+    /// The store fails, this home is fenced, or another writer has created the entity since.
     pub async fn create(&self) -> Result<(), StoreError> {
         let tail = self.renew_fence().await?;
         self.0.writer.lock().continue_after(tail.last);

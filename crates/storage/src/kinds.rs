@@ -1,6 +1,7 @@
 //! The list of all kinds of records, which ties a new kind to the tests of backup, deletion and upgrade.
 //!
-//! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data` fails until
+//! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data`
+//! fails until
 //! its fixture has a record of each listed kind.
 
 /// Every kind of record that the server stores.

@@ -1,8 +1,8 @@
-//! Storage ports: one trait for each kind of data, the records behind them, an adapter in memory for
-//! tests, and the suite that every adapter passes.
+//! Storage traits ("ports"), one per kind of data, with their record types, an in-memory adapter for tests, and the
+//! conformance suite for adapters.
 //!
-//! An answer of `Ok` to a write means that the write is durable, as the adapter's configuration
-//! defines it. A failed write has no effect or the whole effect, never a part.
+//! A write that returns `Ok` is durable, as the adapter's configuration defines it. A failed write takes effect
+//! completely or not at all.
 
 mod account;
 pub mod backup;
@@ -35,12 +35,12 @@ pub use entity::Entity;
 pub use error::StoreError;
 pub use handle::{Entities, Fence, Handle, Opening};
 pub use measured::Measured;
-pub use removal::Belongings;
+pub use removal::ExternalAccountData;
 pub use roster::{
     Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Subscription, Tombstone,
 };
 
-/// Everything that one store keeps: what the parts of the server are given.
+/// All storage traits for accounts, rosters and records, as one trait object.
 pub trait Store: AccountStore + RosterStore + DataStore + fmt::Debug {}
 
 impl<T: AccountStore + RosterStore + DataStore + fmt::Debug> Store for T {}

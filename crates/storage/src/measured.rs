@@ -22,7 +22,7 @@ use crate::{
 
 type Result<T> = std::result::Result<T, StoreError>;
 
-/// An adapter with metrics. It implements the ports that the adapter does.
+/// Wraps an adapter with metrics, and implements the same storage traits.
 #[derive(Debug)]
 pub struct Measured<S: ?Sized, Backend: Label> {
     inner: Arc<S>,
@@ -42,11 +42,11 @@ impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
             timeout,
             operations: registry.counters3(
                 "store_operations_total",
-                "What is the store asked, and does it work?",
+                "Store operations, by type and result.",
             ),
             duration: registry.histograms2(
                 "store_operation_duration_seconds",
-                "Which operation of the store is slow?",
+                "Duration of store operations.",
             ),
         }
     }

@@ -3,7 +3,7 @@
 use rookery_telemetry::{Family, Gauge, GaugeFamily, Label, Registry, label};
 
 label! {
-    /// What the store was asked to do.
+    /// A store operation.
     pub(crate) enum Operation("operation") {
         /// Create accounts.
         CreateAccounts = "create_accounts",
@@ -13,7 +13,7 @@ label! {
         SetCredentials = "set_credentials",
         /// Delete an account.
         DeleteAccount = "delete_account",
-        /// Look whether there is an account.
+        /// Check whether an account exists.
         AccountExists = "account_exists",
         /// List accounts.
         ListAccounts = "list_accounts",
@@ -31,7 +31,7 @@ label! {
         OpenLog = "open_log",
         /// Append to message logs.
         AppendLog = "append_log",
-        /// Note that rows of a message log are not owed any more.
+        /// Mark rows of a message log as delivered.
         ConfirmLog = "confirm_log",
         /// Read from a message log.
         ReadLog = "read_log",
@@ -44,7 +44,7 @@ label! {
 
 label! {
     /// The queues of an adapter.
-    pub enum Threads("queue") {
+    pub enum QueueKind("queue") {
         /// Writes.
         Writer = "writer",
         /// Reads.
@@ -76,18 +76,18 @@ pub struct Gauges<Backend: Label> {
     /// Its size.
     pub bytes: GaugeFamily<Backend>,
     /// The length of its queues.
-    pub waiting: Family<Gauge, (Backend, Threads)>,
+    pub waiting: Family<Gauge, (Backend, QueueKind)>,
 }
 
 impl<Backend: Label> Gauges<Backend> {
-    /// Registers them.
+    /// Registers the gauges.
     pub fn register(registry: &Registry) -> Self {
         Self {
-            up: registry.gauges("store_up", "Is the store reachable and writable?"),
-            bytes: registry.gauges("store_bytes", "How large is the store?"),
+            up: registry.gauges("store_up", "1 if the store is reachable and writable, otherwise 0."),
+            bytes: registry.gauges("store_bytes", "Size of the store in bytes."),
             waiting: registry.family(
                 "store_queue_operations",
-                "How many operations wait for a thread of the store?",
+                "Operations queued for the store.",
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! The records that features keep for an account, and what a requester is told when that does not work.
+//! Access to an account's records with a quota, and the stanza errors for its failures.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use rookery_xml::{Element, Limits, StreamNamespaces};
 use crate::record::{Record, RecordError};
 use crate::{DataUpdate, DataWrite, DataWritten, Datum, Fence, Store, StoreError};
 
-/// Reads and writes the records of accounts, none of which may have more bytes than an account is allowed.
+/// Reads and writes the records of accounts, and enforces the per-account quota.
 #[derive(Clone, Debug)]
 pub struct AccountRecords {
     store: Arc<dyn Store>,
     bytes_per_account: u64,
 }
 
-/// A record that is an element as a client sent it.
+/// A record that holds an XML element as the client sent it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct StoredElement(pub Element);
 
@@ -27,11 +27,11 @@ struct StoredElementMessage {
     xml: Vec<u8>,
 }
 
-/// How many records are asked for at the same time.
-const AT_ONCE: usize = 16;
+/// Number of records read concurrently.
+const CONCURRENT_READS: usize = 16;
 
-/// What was stored has passed the limits of a stream once; only recursion is bounded again.
-const STORED: Limits = Limits {
+/// Parser limits for stored XML. It has already passed the stream limits, so only depth is bounded.
+const STORED_XML_LIMITS: Limits = Limits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
     max_attributes: usize::MAX,
@@ -42,7 +42,7 @@ const STORED: Limits = Limits {
 // === impl AccountRecords ===
 
 impl AccountRecords {
-    /// Those in a store, where an account may have so many bytes of them.
+    /// Wraps a store with a quota in bytes per account.
     pub fn new(store: Arc<dyn Store>, bytes_per_account: u64) -> Self {
         Self {
             store,
@@ -62,7 +62,7 @@ impl AccountRecords {
     /// The records of a kind; with a `name`, the one that has it.
     ///
     /// # Errors
-    /// What a requester is told when the store fails.
+    /// The stanza error for the requester if the store fails.
     pub async fn read(
         &self,
         account: &BareJid,
@@ -87,11 +87,11 @@ impl AccountRecords {
         for name in names {
             reads.push(self.store.read_data(account, kind, Some(name)));
         }
-        let found: Vec<Vec<Datum>> = stream::iter(reads).buffered(AT_ONCE).try_collect().await?;
+        let found: Vec<Vec<Datum>> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// These changes, for whoever has them made.
+    /// Builds an update with the account's quota, without applying it.
     pub fn update(&self, account: &BareJid, writes: Vec<DataWrite>) -> DataUpdate {
         DataUpdate {
             account: account.clone(),
@@ -100,10 +100,10 @@ impl AccountRecords {
         }
     }
 
-    /// Makes the changes, all or none; afterwards they are durable.
+    /// Applies the changes atomically and durably.
     ///
     /// # Errors
-    /// What a requester is told when there is no such account, no room, or the store fails.
+    /// The stanza error for the requester if the account is missing or over quota, or the store fails.
     pub async fn write(
         &self,
         account: BareJid,
@@ -115,7 +115,7 @@ impl AccountRecords {
     }
 }
 
-/// What a requester is told about the result of a write.
+/// Converts the result of a write to the result for the requester.
 ///
 /// # Errors
 /// The entity does not exist, or is full.
@@ -130,7 +130,7 @@ pub fn answer(written: DataWritten) -> Result<(), StanzaError> {
     }
 }
 
-/// What a requester is told when the store fails.
+/// Converts a store error to the stanza error for the requester.
 pub fn refusal(error: &StoreError) -> StanzaError {
     match error {
         StoreError::Unavailable(_) | StoreError::Rejected(_) | StoreError::Fenced => {
@@ -153,8 +153,8 @@ impl Record for StoredElement {
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let StoredElementMessage { xml } = StoredElementMessage::decode(body)?;
-        Element::parse(&xml, &StreamNamespaces::default(), &STORED)
+        Element::parse(&xml, &StreamNamespaces::default(), &STORED_XML_LIMITS)
             .map(Self)
-            .map_err(|_| RecordError::Field("it is not an element"))
+            .map_err(|_| RecordError::Field("it is not a valid XML element"))
     }
 }

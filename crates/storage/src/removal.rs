@@ -1,4 +1,4 @@
-//! Accounts that are removed, and what others have stored about them.
+//! Cleanup after an account is deleted: its external data, and other entities' references to it.
 
 use async_trait::async_trait;
 use rookery_stanza::{BareJid, PresenceType, Stanza};
@@ -7,18 +7,18 @@ use crate::data::Term;
 use crate::error::StoreError;
 use crate::{RosterItem, Subscription};
 
-/// What accounts have outside of the store, such as files.
+/// Account data that is kept outside the store, such as uploaded files.
 #[async_trait]
-pub trait Belongings: Send + Sync {
-    /// Removes all that an account has.
+pub trait ExternalAccountData: Send + Sync {
+    /// Removes all of an account's data.
     async fn forget(&self, account: &BareJid) -> Result<(), StoreError>;
 }
 
-/// The kind of record that tells an account or a room that the account after which it is named is removed. Its home forgets
-/// that account, and removes the record.
+/// Record kind that notifies an account or room that the account in the record's name was deleted. The home drops its
+/// references to that account and removes the record.
 pub const REMOVED: &str = "removed_contact";
 
-/// By this the records about an account are found that others have.
+/// The search term that finds other entities' records about an account.
 pub fn about(account: &BareJid) -> Term {
     Term {
         field: "jid",
@@ -26,7 +26,8 @@ pub fn about(account: &BareJid) -> Term {
     }
 }
 
-/// What ends the subscriptions and requests between an account that is removed and one of its contacts (RFC 6121 §2.5.2).
+/// The presence stanzas that cancel subscriptions and requests between a deleted account and a contact (RFC 6121
+/// §2.5.2).
 pub fn farewells(account: &BareJid, item: &RosterItem) -> impl Iterator<Item = Stanza> + use<> {
     use Subscription::{Both, From, To};
     let (account, contact) = (account.to_jid(), item.jid.to_jid());

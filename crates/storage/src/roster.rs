@@ -9,33 +9,33 @@ use crate::error::StoreError;
 /// Who receives whose presence (RFC 6121 §2.1.2.5).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Subscription {
-    /// Nobody.
+    /// Neither receives the other's presence.
     #[default]
     None,
-    /// The user receives the contact's.
+    /// The user receives the contact's presence.
     To,
-    /// The contact receives the user's.
+    /// The contact receives the user's presence.
     From,
-    /// Both.
+    /// Each receives the other's presence.
     Both,
 }
 
-/// One contact, or a request of somebody who is no contact yet.
+/// A contact, or a subscription request from a JID that is not a contact yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterItem {
     /// The contact.
     pub jid: BareJid,
     /// The name that the user gave it, if any (RFC 6121 §2.1.2.4).
     pub name: Option<String>,
-    /// The groups that it is in, without repeats.
+    /// Its groups, without duplicates.
     pub groups: Vec<String>,
     /// The state of the subscription.
     pub subscription: Subscription,
-    /// The user has asked to subscribe and waits: `ask='subscribe'` (pending out).
+    /// The user's subscription request is pending: `ask='subscribe'` (pending out).
     pub pending_out: bool,
-    /// The user has approved a request that is still to come (RFC 6121 §3.4).
+    /// The user has pre-approved a subscription request (RFC 6121 §3.4).
     pub approved: bool,
-    /// The contact has asked and waits (pending in): its request, as a whole `<presence/>`.
+    /// The contact's pending subscription request, as a whole `<presence/>` (pending in).
     pub pending_in: Option<Vec<u8>>,
     /// Whether the item is part of the roster that clients see; an item that is only a request is not
     /// (RFC 6121 §3.1.3).
@@ -58,7 +58,7 @@ pub struct Tombstone {
 pub struct Roster {
     /// Rises with each change that clients can see.
     pub version: u64,
-    /// Changes since a version below this one cannot be told any more.
+    /// The oldest version from which incremental changes can still be sent.
     pub floor: u64,
     /// Contacts and requests, in the order of their JIDs.
     pub items: Vec<RosterItem>,
@@ -69,7 +69,7 @@ pub struct Roster {
 /// One change to a roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RosterWrite {
-    /// Puts an item in the place of the one with its JID, if any, and of its tombstone.
+    /// Inserts an item, replacing any item or tombstone with its JID.
     Put(RosterItem),
     /// Removes an item and leaves no tombstone, since no client saw it.
     Forget(BareJid),
@@ -77,10 +77,10 @@ pub enum RosterWrite {
     Remove(Tombstone),
 }
 
-/// Changes to one roster, made all or none.
+/// Atomic changes to one roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterUpdate {
-    /// Whose roster.
+    /// The owner of the roster.
     pub account: BareJid,
     /// The version after the changes.
     pub version: u64,
@@ -93,6 +93,6 @@ pub struct RosterUpdate {
 /// The rosters of all accounts.
 #[async_trait]
 pub trait RosterStore: Send + Sync {
-    /// Makes the changes. `false` when there is no such account (any more); nothing was changed then.
+    /// Applies an update. Returns `false`, and changes nothing, if the account does not exist.
     async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError>;
 }

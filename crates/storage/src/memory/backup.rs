@@ -1,9 +1,9 @@
-//! Accounts in memory, read for a backup and put back.
+//! Backup export and import for the in-memory store.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use super::{Account, Filed, Key, MemoryStore, datum};
+use super::{Account, StoredRecord, Key, MemoryStore, datum};
 use crate::account::{AccountStore, Created};
 use crate::backup::{AccountCopy, DatumCopy, ExportAccounts, ImportAccounts};
 use crate::data::Term;
@@ -65,7 +65,7 @@ impl ImportAccounts for MemoryStore {
         account.items = items.map(|item| (item.jid.clone(), item)).collect();
         let gone = roster.tombstones.into_iter();
         account.tombstones = gone.map(|gone| (gone.jid, gone.removed)).collect();
-        // Names of kinds and fields are those of features, which the process has anyway; a test has few others.
+        // Leak kind and field names to get `&'static str`. Tests use only a few.
         account.data = copy
             .data
             .into_iter()
@@ -74,7 +74,7 @@ impl ImportAccounts for MemoryStore {
                     field: field.leak(),
                     text,
                 };
-                let filed = Filed {
+                let filed = StoredRecord {
                     value: datum.value,
                     terms: terms.into_iter().map(term).collect(),
                 };

@@ -19,7 +19,7 @@ use crate::entity::Entity;
 use crate::error::StoreError;
 use crate::roster::{Roster, RosterItem, RosterStore, RosterUpdate, RosterWrite, Tombstone};
 
-/// A store in memory. It can be told to fail, so that what follows from a failure can be tested.
+/// In-memory store for tests, with failure injection.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     state: Mutex<State>,
@@ -34,7 +34,7 @@ struct State {
     announcements: BTreeMap<String, (String, Instant)>,
 }
 
-/// An account's place: by host, then by localpart.
+/// Sort key of an account: host, then localpart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key {
     host: String,
@@ -53,11 +53,11 @@ struct Account {
 }
 
 /// The records of an account, by kind and name.
-type Records = BTreeMap<(&'static str, String), Filed>;
+type Records = BTreeMap<(&'static str, String), StoredRecord>;
 
-/// A record, with what it can be found by.
+/// A record's value and search terms.
 #[derive(Clone, Debug)]
-struct Filed {
+struct StoredRecord {
     value: Vec<u8>,
     terms: Vec<Term>,
 }
@@ -280,8 +280,7 @@ impl DataStore for MemoryStore {
     }
 }
 
-/// A record as it is handed out.
-fn datum(((kind, name), record): (&(&'static str, String), &Filed)) -> Datum {
+fn datum(((kind, name), record): (&(&'static str, String), &StoredRecord)) -> Datum {
     Datum {
         kind: (*kind).to_owned(),
         name: name.clone(),
@@ -289,9 +288,9 @@ fn datum(((kind, name), record): (&(&'static str, String), &Filed)) -> Datum {
     }
 }
 
-// === impl Filed ===
+// === impl StoredRecord ===
 
-impl Filed {
+impl StoredRecord {
     fn has_all(&self, wanted: &[Term]) -> bool {
         let has = |wanted: &Term| {
             let mut terms = self.terms.iter();
@@ -375,7 +374,7 @@ impl Account {
                     value,
                     terms,
                 } => {
-                    data.insert((kind, name), Filed { value, terms });
+                    data.insert((kind, name), StoredRecord { value, terms });
                 }
                 DataWrite::Remove { kind, name } => {
                     data.remove(&(kind, name));
@@ -392,9 +391,9 @@ impl Account {
     }
 }
 
-/// Bytes of all records, their names counted.
+/// Total size of the records, including their names.
 fn size(data: &Records) -> u64 {
-    let bytes = |((_, name), record): (&(&str, String), &Filed)| name.len() + record.value.len();
+    let bytes = |((_, name), record): (&(&str, String), &StoredRecord)| name.len() + record.value.len();
     data.iter().map(bytes).map(|bytes| bytes as u64).sum()
 }
 

@@ -1,10 +1,9 @@
-//! The message log: one ordered log for each account, which is its archive (XEP-0313), its offline messages
-//! (XEP-0160), and what a lost session had not confirmed (XEP-0198).
+//! The message log: one ordered log per account that holds its archive (XEP-0313), its offline messages (XEP-0160)
+//! and the unacknowledged messages of lost sessions (XEP-0198).
 //!
-//! A row is kept because it is in the archive, because it is owed, or for both reasons. It stops being owed when
-//! somebody whom it was routed to confirms it: what an account has been delivered is everything below its first owed row,
-//! and whatever is not owed above. A row that is kept for no reason any more is not read again; its ingress id is
-//! remembered for an hour after the append.
+//! A row is retained while it is archived, owed (not yet delivered), or both. It stops being owed when a resource
+//! that it was routed to confirms it. A row that is neither is no longer readable, but its ingress id is remembered
+//! for an hour after the append, to detect duplicates.
 
 mod memory;
 mod query;
@@ -14,7 +13,7 @@ mod writer;
 
 pub use memory::MemoryLog;
 pub use query::{
-    Batch, End, Filter, Page, PageQuery, Paged, Retention, RowSet, Scan, Span, Trimmed,
+    Batch, End, Filter, Page, PageQuery, PageResult, Retention, RowSet, Scan, Span, Trimmed,
 };
 pub use reads::LogReads;
 pub use rookery_stanza::{IngressId, NotARowId, RowId};
@@ -30,17 +29,17 @@ use rookery_stanza::BareJid;
 use crate::error::StoreError;
 
 /// How long an ingress id is remembered after the append, in milliseconds.
-pub const REMEMBERED: u64 = 60 * 60 * 1000;
+pub const DEDUP_WINDOW_MS: u64 = 60 * 60 * 1000;
 
-/// A page ends with the row with which its payloads come to as many bytes as this, even if more rows were asked for: it
-/// has at least one row, and takes no more memory than this and one payload.
+/// Payload bytes at which a page ends, even if more rows were requested. A page has at least one row, and exceeds
+/// this by at most one payload.
 pub const PAGE_BYTES: usize = 1 << 20;
 
-/// How many rows with one correspondent are looked through for a message that one of them is about; who takes back an
-/// older message leaves it in the archive.
-pub const ORIGINS: usize = 10_000;
+/// Number of a correspondent's newest rows that are searched for a referenced message. Retracting an older message
+/// leaves it in the archive.
+pub const MAX_ORIGIN_SCAN: usize = 10_000;
 
-/// What came of opening a log.
+/// Result of opening a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opened {
     /// The caller is the account's home from now on.
@@ -61,23 +60,25 @@ pub struct Tail {
     pub owed: u64,
 }
 
-/// The logs of all entities: the port that an adapter implements.
+/// The storage trait for the message logs of all entities.
 ///
 /// An adapter stores and scans. [`LogWriter`] generates the ids, and [`LogReads`] turns scans into pages.
 ///
-/// A log is created by its first row or when it is opened, whether or not its entity exists. Appends to one log take effect in the
-/// order in which their futures are first polled. A read sees every append that was answered before it began.
+/// A log is created by its first row or when it is opened, whether or not its entity exists. Appends to one log take
+/// effect in the order in which their futures are first polled. A read sees every append that completed before it
+/// began.
 #[async_trait]
 pub trait MessageLog: Send + Sync + fmt::Debug {
-    /// Makes the caller the home of the account: from now on only appends of this epoch are taken. The answer is
-    /// durable, and as of the moment when the epoch changed. A log that was never opened has the epoch 0.
+    /// Makes the caller the account's home: from now on only appends with this epoch are accepted. The change is
+    /// durable, and the result reflects the moment of the change. A log that was never opened has epoch 0.
     async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError>;
 
-    /// The end of the log of an account. Asked at every login: nothing is written, and a log that does not exist costs
-    /// next to nothing.
+    /// Reads the end of an account's log. Called at every login, so it writes nothing and must be cheap for a missing
+    /// log.
     async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError>;
 
-    /// Appends rows in order, and returns one result for each when all are durable. Waits while the adapter's queue is full.
+    /// Appends rows in order, and returns one result for each when all are durable. Waits while the adapter's queue
+    /// is full.
     ///
     /// After an error any of the rows may have been appended. Their ingress ids identify them when they are sent again.
     async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError>;
@@ -87,8 +88,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Makes rows not owed. Seen at once and made durable a little later: a crash may undo it, so that a message is
-    /// delivered again. Ids that are unknown or not owed are passed over.
+    /// Marks rows as delivered. Visible at once but durable only later, so a crash may cause a redelivery. Ignores
+    /// ids that are unknown or not owed.
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError>;
 
     /// The first rows of a scan, at most `limit`.
@@ -102,9 +103,10 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Batch, StoreError>;
 
-    /// The rows with the first of these ids, in their order; `None` for one that is not in `set`.
+    /// Reads rows by id, in the given order; `None` for an id that is not in `set`.
     ///
-    /// It answers at least the first id, and must stop soon after the payloads reach `bytes`.
+    /// It may cover only a prefix of `ids`, but at least the first, and must stop soon after the payloads reach
+    /// `bytes`.
     async fn get(
         &self,
         account: &BareJid,
@@ -113,7 +115,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Vec<Option<Row>>, StoreError>;
 
-    /// How many bytes the messages have that are owed, to within a few hundred for each. Costs as much as there are.
+    /// Total size of the owed messages, accurate to a few hundred bytes each. The cost is linear in their number.
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError>;
 
     /// How many rows of the archive match, counted up to `limit`.
@@ -127,8 +129,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
     /// The first and the last row of the archive, if it has any.
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError>;
 
-    /// Puts another payload in the place of that of a row in the archive, or one that is owed: a tombstone. Whether
-    /// there is such a row. The bytes of the earlier payload are given up with the place that they lie in.
+    /// Replaces the payload of an archived or owed row, such as with a tombstone. Returns whether the row exists. The
+    /// old bytes remain on disk until their space is reclaimed.
     async fn replace(
         &self,
         account: &BareJid,
@@ -136,8 +138,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         payload: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// One step of retention: takes up to `limit` rows out of the archive, gives up owed ones that are too old, and
-    /// forgets those that nothing keeps.
+    /// Runs one step of retention: unarchives up to `limit` rows, drops expired owed rows, and deletes rows that are
+    /// neither archived nor owed.
     async fn trim(
         &self,
         account: &BareJid,

@@ -1,4 +1,4 @@
-//! Questions to an archive, and their answers.
+//! Types for archive queries, their results, and retention.
 
 use rookery_stanza::{BareJid, Jid};
 
@@ -9,14 +9,14 @@ use super::{Origin, Row, RowId};
 pub struct Filter {
     /// Only rows exchanged with this address; a bare one matches all of its resources (XEP-0313 §4.1.1).
     pub with: Option<Jid>,
-    /// Only rows whose messages were received at this time or later, in milliseconds since 1970-01-01T00:00:00Z (XEP-0313
-    /// §4.1.2). Readers see that time; the one in an id is later when the clock was set back.
+    /// Only messages received at or after this time, in milliseconds since the Unix epoch (XEP-0313 §4.1.2). This is
+    /// the time that clients see; the time in an id is later if the clock was set back.
     pub start: Option<u64>,
     /// Only rows whose messages were received at this time or earlier, in the same unit.
     pub end: Option<u64>,
 }
 
-/// At which end of what matches a page lies.
+/// The end of the matching rows at which a page starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum End {
     /// The oldest rows.
@@ -54,7 +54,8 @@ pub enum Scan {
         /// The end that comes first.
         end: End,
     },
-    /// Rows of the archive with this origin, newest first, among the [`ORIGINS`](super::ORIGINS) newest with a correspondent.
+    /// Rows of the archive with this origin, newest first, among the [`MAX_ORIGIN_SCAN`](super::ORIGINS) newest with
+    /// a correspondent.
     /// This scan cannot be continued, so it must not end early.
     Origin {
         /// The correspondent.
@@ -73,7 +74,7 @@ pub struct Batch {
     pub is_last: bool,
 }
 
-/// A question for a page of an archive.
+/// A request for one page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageQuery {
     /// Which rows match.
@@ -82,27 +83,27 @@ pub struct PageQuery {
     pub after: Option<RowId>,
     /// Only rows before this one, which has to be in the archive.
     pub before: Option<RowId>,
-    /// Which of those.
+    /// The end at which the page starts.
     pub end: End,
-    /// How many at most.
+    /// Maximum number of rows.
     pub limit: usize,
 }
 
-/// What came of asking for a page.
+/// Result of a page request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Paged {
+pub enum PageResult {
     /// The page.
     Page(Page),
-    /// This row, which the page was to begin or to end at, is not in the archive.
+    /// This cursor (`after` or `before`) is not in the archive.
     NoSuchRow(RowId),
 }
 
 /// A page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The rows, oldest first, whichever end they lie at.
+    /// The rows, oldest first, whatever the paging direction.
     pub rows: Vec<Row>,
-    /// Whether none that match are left at the other end.
+    /// Whether no matching rows remain in the paging direction.
     pub complete: bool,
 }
 
@@ -115,25 +116,25 @@ pub struct Span {
     pub last: RowId,
 }
 
-/// What an account's log may keep.
+/// Retention limits for an account's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The time now, in milliseconds since 1970-01-01T00:00:00Z.
     pub now: u64,
-    /// How old a row of the archive may become, in milliseconds.
+    /// Maximum age of an archived row, in milliseconds.
     pub age: u64,
-    /// How many rows the archive may have.
+    /// Maximum number of archived rows.
     pub rows: usize,
-    /// How long a row may be owed, in milliseconds.
+    /// Maximum age of an owed row, in milliseconds.
     pub owed: u64,
 }
 
-/// What a step of retention has done.
+/// Result of one retention step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trimmed {
     /// Rows that have left the archive.
     pub removed: usize,
-    /// Rows that were owed for too long and are lost: not in the archive either.
+    /// Owed rows that expired and were not archived, so they are lost.
     pub lost: usize,
     /// Whether there is more to do.
     pub more: bool,
@@ -152,43 +153,43 @@ impl Retention {
         }
     }
 
-    /// Rows of the archive that are below this order are too old.
+    /// Archived rows below this order have expired.
     pub fn oldest_archived(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(self.age))
     }
 
-    /// Rows that are owed and below this order are too old.
+    /// Owed rows below this order have expired.
     pub fn oldest_owed(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(self.owed))
     }
 
-    /// Rows that nothing keeps and that are below this order need not be remembered.
+    /// Rows below this order are no longer needed for deduplication.
     pub fn oldest_remembered(&self) -> u64 {
-        RowId::order_at(self.now.saturating_sub(super::REMEMBERED))
+        RowId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
     }
 }
 
 // === impl Filter ===
 
 impl Filter {
-    /// Whether a row matches by the time at which its message was received.
+    /// Whether a receive time is within the filter's bounds.
     pub fn contains(&self, received: u64) -> bool {
         self.start.is_none_or(|start| start <= received)
             && self.end.is_none_or(|end| received <= end)
     }
 
-    /// The lowest order that a row that matches can have.
+    /// The lowest order that a matching row can have.
     pub fn first_order(&self) -> u64 {
         self.start.map_or(0, RowId::order_at)
     }
 
-    /// The lowest order above all rows that match and whose ids say when their messages were received; at most 2^63 - 1.
+    /// Exclusive upper bound of the orders of matching rows, if ids have their receive times. At most 2^63 - 1.
     pub fn end_order(&self) -> u64 {
         let above = |end: u64| RowId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)
     }
 
-    /// Whether a row exchanged with this address matches by that.
+    /// Whether a correspondent matches the filter's `with`.
     pub fn matches(&self, with: &Jid) -> bool {
         self.with.as_ref().is_none_or(|wanted| {
             if wanted.is_full() {

@@ -5,18 +5,18 @@ use futures_util::future::try_join;
 use rookery_stanza::BareJid;
 
 use super::{
-    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, Paged, Row, RowId, RowSet,
+    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, PageResult, Row, RowId, RowSet,
     Scan,
 };
 use crate::error::StoreError;
 
-/// The reads that the server makes. Every [`MessageLog`] has them.
+/// Paged reads, implemented for every [`MessageLog`].
 ///
 /// A page ends at its row limit, or with the row that brings its payloads to [`PAGE_BYTES`].
 #[async_trait]
 pub trait LogReads: MessageLog {
     /// A page of the archive.
-    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<Paged, StoreError> {
+    async fn page(&self, account: &BareJid, query: PageQuery) -> Result<PageResult, StoreError> {
         let PageQuery {
             filter,
             after,
@@ -34,13 +34,13 @@ pub trait LogReads: MessageLog {
         let missing = first_missing(self, account, cursors);
         let (missing, page) = try_join(missing, scan_page(self, account, scan, limit)).await?;
         if let Some(cursor) = missing {
-            return Ok(Paged::NoSuchRow(cursor));
+            return Ok(PageResult::NoSuchRow(cursor));
         }
         let (mut rows, complete) = (page.rows, page.is_last);
         if end == End::Newest {
             rows.reverse();
         }
-        Ok(Paged::Page(Page { rows, complete }))
+        Ok(PageResult::Page(Page { rows, complete }))
     }
 
     /// A page of the owed rows after `after`, oldest first.
@@ -74,7 +74,8 @@ pub trait LogReads: MessageLog {
         }
     }
 
-    /// The archived rows with these ids, in their order; `None` for a missing one. The result ends early when a page is full.
+    /// The archived rows with these ids, in their order; `None` for a missing one. The result ends early when a page
+    /// is full.
     async fn rows(
         &self,
         account: &BareJid,
@@ -92,7 +93,8 @@ pub trait LogReads: MessageLog {
         get_page(self, account, RowSet::Owed, &ids).await
     }
 
-    /// Up to `limit` archived rows whose messages have this origin, newest first. Digests collide, so check the `id` of each.
+    /// Up to `limit` archived rows whose messages have this origin, newest first. Digests collide, so check the `id`
+    /// of each.
     async fn by_origin(
         &self,
         account: &BareJid,
@@ -161,7 +163,7 @@ async fn get_page<L: MessageLog + ?Sized>(
     {
         let batch = log.get(account, set, rest, PAGE_BYTES - bytes).await?;
         if batch.is_empty() {
-            let why = "the adapter answered none of the ids";
+            let why = "the store returned no result for any requested id";
             return Err(StoreError::Corrupt(why.to_owned()));
         }
         for row in batch {

@@ -1,21 +1,21 @@
-//! What is appended to the logs, and what is read back.
+//! Row types of the message log.
 
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
 use super::{IngressId, RowId};
 
-/// A digest of the `id` that its sender gave a message, by which it is found when it is taken back (XEP-0424 §4). The
-/// ids of different messages may have the same digest.
+/// Digest of the `id` that the sender gave a message, used to find it for retraction (XEP-0424 §4). Digests can
+/// collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Origin(u32);
 
-/// Why a row is kept.
+/// Why a row is retained: for the archive, for delivery, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// It is in the archive, and not owed to anybody (any more).
+    /// Archived, and not awaiting delivery.
     Archive,
-    /// It is owed: one of the resources that it was routed to has to confirm it. None are named when there was none.
+    /// Owed: one of these resources must confirm it. The list is empty if no resource was available.
     Delivery(Vec<String>),
     /// It is in the archive and owed.
     Both(Vec<String>),
@@ -41,14 +41,15 @@ pub struct NewMessage {
 // === impl NewMessage ===
 
 impl NewMessage {
-    /// Whether this is the message of an earlier row with the same ingress id. Another one may say the same.
+    /// Whether this message duplicates an earlier row with the same ingress id. Equal content alone does not make it
+    /// one.
     pub fn is_repeat_of(&self, earlier: RowId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_repeat_after(since)
     }
 }
 
-/// A message with its place in a log, as a [`LogWriter`](super::LogWriter) makes it.
+/// A message with its row id and epoch, as assigned by a [`LogWriter`](super::LogWriter).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRow {
     /// The owner of the log.
@@ -61,14 +62,14 @@ pub struct NewRow {
     pub message: NewMessage,
 }
 
-/// What came of appending a row.
+/// Result of appending a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
     /// It is durable, and has this id.
     At(RowId),
-    /// The account's log has had this message within the last hour: the id of that row. Nothing was appended.
+    /// Duplicate of this row from the last hour. Nothing was appended.
     Repeat(RowId),
-    /// The home that asks is not the account's home: the log was opened with another epoch. Nothing was appended.
+    /// The caller is no longer the home: the log was opened with another epoch. Nothing was appended.
     Fenced {
         /// The epoch of the log.
         epoch: u64,
@@ -80,42 +81,42 @@ pub enum Appended {
     },
 }
 
-/// A row as it is read, without its payload.
+/// A row's metadata, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     /// Its id.
     pub id: RowId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// With whom it was exchanged.
+    /// The correspondent.
     pub with: Jid,
     /// Why it is kept.
     pub purpose: Purpose,
-    /// How many bytes its payload has.
+    /// Size of the payload in bytes.
     pub bytes: usize,
 }
 
-/// A row as it is read.
+/// A message read from a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
     /// Its id.
     pub id: RowId,
-    /// What a repeat is recognised by.
+    /// Identifies duplicates.
     pub ingress: IngressId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// With whom it was exchanged.
+    /// The correspondent.
     pub with: Jid,
     /// Why it is kept.
     pub purpose: Purpose,
-    /// The message, or what took its place.
+    /// The stanza, or the tombstone that replaced it.
     pub payload: Bytes,
 }
 
 // === impl Origin ===
 
 impl Origin {
-    /// The digest of an `id`: FNV-1a, which stays what it is, for it is kept.
+    /// Hashes an `id` with FNV-1a. The function must never change, because digests are stored.
     pub fn of(id: &str) -> Self {
         let digest = id.bytes().fold(0x811c_9dc5, |digest: u32, byte| {
             (digest ^ u32::from(byte)).wrapping_mul(0x0100_0193)
@@ -123,12 +124,12 @@ impl Origin {
         Self(digest)
     }
 
-    /// The digest of these bits, as a store has kept them.
+    /// Restores a digest from its stored value.
     pub fn from_bits(bits: u32) -> Self {
         Self(bits)
     }
 
-    /// Its bits.
+    /// The value to store.
     pub fn bits(self) -> u32 {
         self.0
     }
@@ -137,7 +138,7 @@ impl Origin {
 // === impl Row ===
 
 impl Row {
-    /// What is left without the payload.
+    /// Drops the payload.
     pub fn into_header(self) -> Header {
         Header {
             id: self.id,
@@ -152,8 +153,7 @@ impl Row {
 // === impl Purpose ===
 
 impl Purpose {
-    /// What a row is kept for that is in the archive, is owed to those it was routed to, or both; nothing when it is
-    /// neither.
+    /// Combines the archived flag with the resources that an owed row was routed to; `None` if neither applies.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {
         match (archived, routed) {
             (true, None) => Some(Self::Archive),

@@ -20,17 +20,17 @@ impl LogWriter {
         Self { epoch, last }
     }
 
-    /// The epoch that its rows name; 0 without a cluster.
+    /// The epoch of its rows; 0 without a cluster.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Names another epoch from now on.
+    /// Sets the epoch of later rows.
     pub fn set_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
     }
 
-    /// Takes note of the end of the log, after it was read again.
+    /// Advances past `last`, after the end of the log was read again.
     pub fn continue_after(&mut self, last: Option<RowId>) {
         self.last = self.last.max(last);
     }

@@ -27,7 +27,8 @@ struct CredentialsMessage {
     sha256: Option<KeysMessage>,
     #[prost(message, optional, tag = "3")]
     sha512: Option<KeysMessage>,
-    /// Written only where there are no keys, so that the record of an account stays byte for byte what earlier versions wrote.
+    /// Written only where there are no keys, so that the record of an account stays byte for byte what earlier
+    /// versions wrote.
     #[prost(enumeration = "Kind", tag = "4")]
     kind: i32,
 }
@@ -60,9 +61,9 @@ impl CredentialsMessage {
     }
 
     fn into_credentials(self) -> Result<Credentials, RecordError> {
-        // Keys that are missing are not written.
+        // Missing keys are never written, so empty ones indicate corruption.
         let read = |keys: Option<KeysMessage>| match keys.map(ScramKeys::from) {
-            Some(keys) if keys.is_missing() => Err(RecordError::Field("keys are not whole")),
+            Some(keys) if keys.is_missing() => Err(RecordError::Field("the SCRAM keys are incomplete")),
             keys => Ok(keys.unwrap_or_default()),
         };
         Ok(Credentials {

@@ -1,4 +1,4 @@
-//! Records as they lie in a store: protobuf in an enclosing message that carries a version.
+//! Stored form of records: a protobuf message inside an envelope that carries a version.
 //!
 //! A new field does not raise the version: an older server skips it, and keeps working beside a newer
 //! one. The version rises only when an older server must not read the record at all.
@@ -15,7 +15,7 @@ use crate::error::StoreError;
 
 /// A value that is stored as one record.
 pub trait Record: Sized {
-    /// What it is, for people who read an error.
+    /// Name of the record type in error messages.
     const NAME: &'static str;
     /// The newest version of its protobuf message that this server reads, and the one that it writes.
     const VERSION: u32;
@@ -26,9 +26,9 @@ pub trait Record: Sized {
     /// Reads the value from its protobuf message.
     fn decode_body(body: &[u8]) -> Result<Self, RecordError>;
 
-    /// The whole record.
+    /// Encodes the value with its envelope.
     fn to_record(&self) -> Vec<u8> {
-        Enclosing {
+        Envelope {
             version: Self::VERSION,
             body: self.encode_body(),
         }
@@ -44,13 +44,13 @@ pub trait Record: Sized {
 /// Why a record cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Bytes that are no protobuf message of this kind.
+    /// The bytes are not a valid protobuf message of this type.
     #[error("damaged: {0}")]
     Damaged(#[from] DecodeError),
-    /// A field has a value, or lacks one, so that the record makes no sense.
+    /// A field is missing or invalid.
     #[error("damaged: {0}")]
     Field(&'static str),
-    /// A server wrote it that knows more.
+    /// A newer server version wrote the record.
     #[error(
         "it has version {found} and this server reads up to {known}: a newer rookery wrote it, use that"
     )]
@@ -62,9 +62,9 @@ pub enum RecordError {
     },
 }
 
-/// The message around every record.
+/// The versioned envelope of every record.
 #[derive(Clone, PartialEq, Message)]
-struct Enclosing {
+struct Envelope {
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(bytes = "vec", tag = "2")]
@@ -72,7 +72,7 @@ struct Enclosing {
 }
 
 fn read<R: Record>(record: &[u8]) -> Result<R, RecordError> {
-    let Enclosing { version, body } = Enclosing::decode(record)?;
+    let Envelope { version, body } = Envelope::decode(record)?;
     if version == 0 {
         return Err(RecordError::Field("it has no version"));
     }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use prost::Message;
 use rookery_stanza::BareJid;
 
-use super::{Enclosing, Record};
+use super::{Envelope, Record};
 use crate::client::{Client, Token};
 use crate::credentials::{Credentials, ScramKeys};
 use crate::error::StoreError;
@@ -89,7 +89,7 @@ fn golden_bytes_are_written_and_read() {
 
 #[test]
 fn a_record_of_a_newer_version_says_what_to_do() {
-    let newer = Enclosing {
+    let newer = Envelope {
         version: 2,
         body: vec![0xff],
     }
@@ -105,13 +105,13 @@ fn a_record_of_a_newer_version_says_what_to_do() {
 fn a_field_that_is_not_known_yet_is_skipped() {
     let mut body = client().encode_body();
     body.extend_from_slice(b"\x7a\x03new");
-    let record = Enclosing { version: 1, body }.encode_to_vec();
+    let record = Envelope { version: 1, body }.encode_to_vec();
     assert_eq!(Client::from_record(&record), Ok(client()));
 }
 
 #[test]
 fn a_record_without_a_version_is_damaged() {
-    let record = Enclosing {
+    let record = Envelope {
         version: 0,
         body: client().encode_body(),
     }

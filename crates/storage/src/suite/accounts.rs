@@ -1,4 +1,4 @@
-//! The rules for accounts.
+//! Conformance tests for accounts.
 
 use super::{account, credentials, jid, roster};
 use crate::account::Created;
@@ -32,7 +32,7 @@ pub async fn an_account_that_exists_is_left_alone(store: &impl Store) -> Result<
     Ok(())
 }
 
-/// The answers are in the order of the accounts, and the first of two by one name wins.
+/// Results are in request order, and the first of two accounts with the same name wins.
 pub async fn answers_to_creation_are_in_order(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = jid("juliet@capulet.example");
@@ -48,7 +48,7 @@ pub async fn answers_to_creation_are_in_order(store: &impl Store) -> Result<(), 
     Ok(())
 }
 
-/// Credentials are replaced as a whole; nobody comes into being by it.
+/// Credentials are replaced as a whole, and setting them never creates an account.
 pub async fn credentials_are_replaced_only_where_there_is_an_account(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -61,7 +61,7 @@ pub async fn credentials_are_replaced_only_where_there_is_an_account(
     Ok(())
 }
 
-/// Credentials that somebody else has replaced meanwhile stay.
+/// Compare-and-swap fails if another writer has changed the credentials.
 pub async fn credentials_are_not_replaced_once_they_are_others(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -169,7 +169,7 @@ pub async fn accounts_are_listed_by_host_in_pages(store: &impl Store) -> Result<
     Ok(())
 }
 
-/// Characters that mean something to a query language mean nothing in a name.
+/// Wildcard characters of query languages are literal in account names.
 pub async fn names_that_look_like_patterns_are_only_names(
     store: &impl Store,
 ) -> Result<(), StoreError> {

@@ -1,4 +1,4 @@
-//! The rules for what a backup reads and puts back.
+//! Conformance tests for backup export and import.
 
 use rookery_stanza::{BareJid, Jid};
 
@@ -23,22 +23,23 @@ const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// A store with what a backup needs of it.
+/// A store with its backup traits.
 #[derive(Clone, Copy)]
 pub struct Parts<'a> {
     /// Accounts, as the server sees them.
     pub store: &'a dyn Store,
     /// Logs, as the server sees them.
     pub log: &'a dyn MessageLog,
-    /// Reads both for a backup.
+    /// The export traits.
     pub from: (&'a dyn ExportAccounts, &'a dyn ExportLogs),
-    /// Puts both back.
+    /// The import traits.
     pub into: (&'a dyn ImportAccounts, &'a dyn ImportLogs),
 }
 
 /// Makes one `#[tokio::test]` for each rule of backups.
 ///
-/// The argument is an async closure that makes an empty store: something with a method `parts` that gives its [`Parts`].
+/// The argument is an async closure that makes an empty store: something with a method `parts` that gives its
+/// [`Parts`].
 #[macro_export]
 macro_rules! backup_suite {
     ($make:expr) => {
@@ -90,7 +91,7 @@ async fn add(log: &dyn MessageLog, message: Draft) -> Result<RowId, StoreError> 
     }
 }
 
-/// All that a backup reads of Romeo's log.
+/// Exports all of Romeo's log.
 async fn read_log(parts: Parts<'_>) -> Result<Vec<RowCopy>, StoreError> {
     parts.from.1.log_end(&romeo()).await?;
     let mut rows: Vec<RowCopy> = Vec::new();
@@ -118,7 +119,7 @@ async fn copy_log(from: Parts<'_>, into: Parts<'_>) -> Result<(), StoreError> {
     into.into.1.put_rows(&romeo(), Vec::new(), end).await
 }
 
-/// An account that has something of everything.
+/// Creates an account with every kind of data.
 async fn furnish(store: &dyn Store) -> Result<(), StoreError> {
     store
         .create_accounts(vec![(romeo(), credentials(3))])
@@ -180,7 +181,7 @@ async fn read_account(parts: Parts<'_>) -> Result<AccountCopy, StoreError> {
     copy.ok_or_else(|| StoreError::Corrupt("no account".to_owned()))
 }
 
-/// Credentials, roster and records, and all that these are found by.
+/// Credentials, roster, records and search terms survive a restore.
 pub async fn an_account_is_put_back_as_it_was(
     from: Parts<'_>,
     into: Parts<'_>,
@@ -206,7 +207,7 @@ pub async fn an_account_is_put_back_as_it_was(
         .find_data("montague.example", "vcard", vec![nick], 10)
         .await?;
     assert_eq!(found.len(), 1);
-    // What its records take counts as if it had been written here.
+    // Restored records count towards the quota.
     let full = DataUpdate {
         account: romeo(),
         writes: vec![DataWrite::Put {
@@ -224,7 +225,7 @@ pub async fn an_account_is_put_back_as_it_was(
     Ok(())
 }
 
-/// Nothing of it changes.
+/// A restore leaves an existing account unchanged.
 pub async fn an_account_that_exists_is_not_put_back(
     from: Parts<'_>,
     into: Parts<'_>,
@@ -241,7 +242,7 @@ pub async fn an_account_that_exists_is_not_put_back(
     Ok(())
 }
 
-/// Ids, stamps, flags, what took the place of a payload, and what rows are found by.
+/// Ids, timestamps, flags, replaced payloads and search keys survive a restore.
 pub async fn a_log_is_put_back_as_it_was(
     from: Parts<'_>,
     into: Parts<'_>,
@@ -286,7 +287,7 @@ pub async fn a_log_is_put_back_as_it_was(
         },
         ..everything.clone()
     };
-    // By the time of a message, which its id may be ahead of.
+    // Query by receive time, which may be earlier than the time in the id.
     let mut early = everything.clone();
     early.filter.end = Some(START - 1);
     for query in [everything, with, early] {
@@ -305,7 +306,7 @@ pub async fn a_log_is_put_back_as_it_was(
     Ok(())
 }
 
-/// Its ids rise, also above those of rows that are gone, and any home can open it.
+/// A restored log continues above all earlier ids, including removed ones, and any home can open it.
 pub async fn a_log_that_was_put_back_goes_on(
     from: Parts<'_>,
     into: Parts<'_>,
@@ -333,7 +334,7 @@ pub async fn a_log_that_was_put_back_goes_on(
     Ok(())
 }
 
-/// However large messages are.
+/// Export pages are bounded in bytes, however large the messages are.
 pub async fn logs_are_read_in_parts_of_bounded_size(
     from: Parts<'_>,
     into: Parts<'_>,
@@ -359,7 +360,7 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
     Ok(())
 }
 
-/// Page by page; no host without accounts.
+/// Export lists all accounts page by page, and no host without accounts.
 pub async fn all_hosts_and_accounts_are_found(
     from: Parts<'_>,
     into: Parts<'_>,

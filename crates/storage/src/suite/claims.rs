@@ -1,11 +1,11 @@
-//! The rules for claims and announcements.
+//! Conformance tests for claims and announcements.
 
 use std::time::Duration;
 
 use crate::claims::ClaimStore;
 use crate::error::StoreError;
 
-/// All get the value of whoever came first.
+/// All callers get the first caller's value.
 pub async fn whoever_comes_first_decides_for_all(
     store: &impl ClaimStore,
 ) -> Result<(), StoreError> {
@@ -18,7 +18,7 @@ pub async fn whoever_comes_first_decides_for_all(
     Ok(())
 }
 
-/// A name is free again once its value is released, and no other name is; a value that is not there is not missed.
+/// Releasing a claim frees only that name. Releasing another value does nothing.
 pub async fn a_released_claim_is_free(store: &impl ClaimStore) -> Result<(), StoreError> {
     store.release_claim("cluster", "verona").await?;
     store.claim("cluster", "verona").await?;

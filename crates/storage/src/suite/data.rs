@@ -1,4 +1,4 @@
-//! The rules for records of features.
+//! Conformance tests for the records of features.
 
 use rookery_stanza::BareJid;
 
@@ -19,7 +19,7 @@ fn put(kind: &'static str, name: &str, value: &[u8]) -> DataWrite {
     }
 }
 
-/// A record that is found by these terms.
+/// A write of a record with these search terms.
 fn put_found(name: &str, terms: &[(&'static str, &str)]) -> DataWrite {
     let term = |(field, text): &(&'static str, &str)| Term {
         field,
@@ -62,7 +62,7 @@ async fn update(
     store.update_data(update, Fence::NONE).await
 }
 
-/// Makes changes that there is room for.
+/// Applies writes that are within the quota.
 async fn change(
     store: &impl DataStore,
     account: &BareJid,
@@ -139,7 +139,7 @@ pub async fn there_are_no_records_without_an_account(store: &impl Store) -> Resu
     Ok(())
 }
 
-/// The limit counts what the account has afterwards, names included; too much of it changes nothing.
+/// The quota applies to the resulting size, including names. An update that exceeds it changes nothing.
 pub async fn an_update_beyond_the_limit_changes_nothing(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -156,7 +156,7 @@ pub async fn an_update_beyond_the_limit_changes_nothing(
     Ok(())
 }
 
-/// Who is above a limit that was lowered may still take away.
+/// An account above a lowered quota can still shrink its records.
 pub async fn an_update_that_makes_room_is_always_made(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -186,7 +186,7 @@ pub async fn writes_to_records_are_made_in_order(store: &impl Store) -> Result<(
     Ok(())
 }
 
-/// Nobody sees or changes the records of others.
+/// Accounts cannot see or change each other's records.
 pub async fn records_are_apart(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
@@ -239,7 +239,7 @@ pub async fn records_are_found_by_the_beginnings_of_their_terms(
     Ok(())
 }
 
-/// Terms go with their record, and with their account.
+/// Search terms are removed with their record and with their account.
 pub async fn what_is_gone_is_found_no_more(store: &impl Store) -> Result<(), StoreError> {
     let count = || async {
         let found = store.find_data("montague.example", CARD, Vec::new(), 9);

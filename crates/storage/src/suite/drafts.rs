@@ -44,7 +44,8 @@ impl Draft {
 /// Lets a test append to any log.
 #[async_trait]
 pub trait AppendDrafts: MessageLog {
-    /// Appends drafts without reading the log first. One whose id turns out to be too low is sent again with a higher one.
+    /// Appends drafts without reading the log first. One whose id turns out to be too low is sent again with a higher
+    /// one.
     async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<Appended>, StoreError> {
         let mut writers: BTreeMap<BareJid, LogWriter> = BTreeMap::new();
         let row = |draft: &Draft| {

@@ -1,4 +1,4 @@
-//! The suite that every adapter passes: one function for each rule, and a macro that makes the tests.
+//! The conformance suite for adapters: one function per rule, and a macro that generates the tests.
 
 pub mod accounts;
 pub mod backup;
@@ -71,7 +71,7 @@ macro_rules! store_suite {
     )+};
 }
 
-/// The address that a text is known to be.
+/// Parses a JID that is known to be valid.
 #[expect(clippy::expect_used, reason = "the suite chooses its addresses itself")]
 fn jid(text: &str) -> BareJid {
     BareJid::parse(text).expect("the suite names valid addresses")

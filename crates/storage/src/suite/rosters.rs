@@ -1,4 +1,4 @@
-//! The rules for rosters.
+//! Conformance tests for rosters.
 
 use rookery_stanza::BareJid;
 
@@ -131,7 +131,7 @@ pub async fn an_item_takes_the_place_of_the_one_before(
     Ok(())
 }
 
-/// A contact that clients saw is remembered when it goes, in the order in which contacts went.
+/// Removed contacts leave tombstones, in the order of removal.
 pub async fn a_removed_item_leaves_a_tombstone(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
@@ -155,7 +155,7 @@ pub async fn a_removed_item_leaves_a_tombstone(store: &impl Store) -> Result<(),
     Ok(())
 }
 
-/// A request that no client saw goes without a trace; forgetting what is not there is no failure.
+/// Forgetting an item leaves no tombstone, and succeeds if the item is missing.
 pub async fn a_forgotten_item_leaves_no_tombstone(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     update(store, &romeo, 0, vec![put("juliet@capulet.example", 0)]).await?;
@@ -181,7 +181,7 @@ pub async fn a_contact_that_comes_back_takes_its_tombstone_away(
     Ok(())
 }
 
-/// Tombstones below the floor go, those at it stay, and those that were just made are no exception.
+/// Tombstones below the floor are dropped, even new ones. Those at the floor stay.
 pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let removals = (1..=4)
@@ -252,7 +252,7 @@ pub async fn items_are_in_the_order_of_their_jids(store: &impl Store) -> Result<
     Ok(())
 }
 
-/// A roster is one account's.
+/// The rosters of different accounts are independent.
 pub async fn rosters_are_apart(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;

@@ -1,4 +1,4 @@
-//! Logs in memory, read for a backup and put back.
+//! Backup export and import for the in-memory log.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -8,8 +8,8 @@ use crate::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
 use crate::error::StoreError;
 use crate::message_log::{MessageLog, PAGE_BYTES, RowId};
 
-/// How many rows are read at once: few, so that tests read several times.
-const ROWS: usize = 10;
+/// Rows per page. Small, so that tests need several pages.
+const ROWS_PER_PAGE: usize = 10;
 
 #[async_trait]
 impl ExportLogs for MemoryLog {
@@ -37,7 +37,7 @@ impl ExportLogs for MemoryLog {
                 before < PAGE_BYTES
             };
             LogPart {
-                rows: copies.take(ROWS).take_while(within).collect(),
+                rows: copies.take(ROWS_PER_PAGE).take_while(within).collect(),
                 damaged: Vec::new(),
             }
         })

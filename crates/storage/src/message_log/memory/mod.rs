@@ -1,4 +1,4 @@
-//! Message logs in memory: the model that the suite is written against. They forget everything when dropped.
+//! In-memory message log: the reference model for the conformance suite.
 
 mod backup;
 
@@ -10,12 +10,12 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    Appended, Batch, End, Filter, IngressId, MessageLog, NewRow, ORIGINS, Opened, Origin, Purpose,
-    REMEMBERED, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
+    Appended, Batch, End, Filter, IngressId, MessageLog, NewRow, MAX_ORIGIN_SCAN, Opened, Origin, Purpose,
+    DEDUP_WINDOW_MS, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
 };
 use crate::error::StoreError;
 
-/// The logs of all accounts in memory. They can be told to fail, so that what follows from a failure can be tested.
+/// In-memory message logs for tests, with failure injection.
 #[derive(Debug, Default)]
 pub struct MemoryLog {
     state: Mutex<State>,
@@ -35,7 +35,7 @@ struct Log {
     rows: BTreeMap<RowId, MemoryRow>,
 }
 
-/// A row, which nothing keeps any more when it has no purpose.
+/// A row with its current flags. If neither is set, it remains only for deduplication.
 #[derive(Clone, Debug)]
 struct MemoryRow {
     row: Row,
@@ -45,7 +45,7 @@ struct MemoryRow {
 }
 
 /// Rows that one read returns at most. Few, so that every test exercises the paging above the port.
-const BATCH: usize = 40;
+const MAX_ROWS_PER_READ: usize = 40;
 
 /// The first of the rows, until their payloads reach `bytes`.
 fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: usize) -> Batch {
@@ -61,7 +61,7 @@ fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: us
 // === impl MemoryLog ===
 
 impl MemoryLog {
-    /// No logs.
+    /// Creates an empty set of logs.
     pub fn new() -> Self {
         Self::default()
     }
@@ -79,7 +79,7 @@ impl MemoryLog {
         }
     }
 
-    /// Asks the log of an account, or an empty one.
+    /// Runs a query on an account's log, or on an empty one if it has none.
     fn ask<T>(&self, account: &BareJid, ask: impl FnOnce(&Log) -> T) -> Result<T, StoreError> {
         let state = self.state()?;
         Ok(match state.logs.get(account) {
@@ -147,7 +147,7 @@ impl MessageLog for MemoryLog {
         };
         self.ask(account, |log| {
             let read = |id| log.rows.get(id).filter(is_in_set)?.read();
-            ids.iter().take(BATCH).map(read).collect()
+            ids.iter().take(MAX_ROWS_PER_READ).map(read).collect()
         })
     }
 
@@ -275,7 +275,7 @@ impl Log {
 
     fn remembered(&self, ingress: IngressId, now: u64) -> Option<RowId> {
         let now = self.last.map_or(now, |last| now.max(last.time()));
-        let oldest = RowId::order_at(now.saturating_sub(REMEMBERED));
+        let oldest = RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS));
         let rows = self.rows.values().map(|kept| &kept.row);
         rows.filter(|row| row.ingress == ingress && row.id.order() >= oldest)
             .map(|row| row.id)
@@ -297,7 +297,7 @@ impl Log {
 
     fn scan(&self, scan: Scan, limit: usize, bytes: usize) -> Batch {
         match scan {
-            Scan::Owed { after } => batch(self.owed(after), limit.min(BATCH), bytes),
+            Scan::Owed { after } => batch(self.owed(after), limit.min(MAX_ROWS_PER_READ), bytes),
             Scan::Archive {
                 filter,
                 after,
@@ -309,8 +309,8 @@ impl Log {
                     after < Some(id) && before.is_none_or(|before| id < before)
                 });
                 match end {
-                    End::Oldest => batch(between, limit.min(BATCH), bytes),
-                    End::Newest => batch(between.rev(), limit.min(BATCH), bytes),
+                    End::Oldest => batch(between, limit.min(MAX_ROWS_PER_READ), bytes),
+                    End::Newest => batch(between.rev(), limit.min(MAX_ROWS_PER_READ), bytes),
                 }
             }
             Scan::Origin { with, origin } => {
@@ -318,7 +318,7 @@ impl Log {
                     with: Some(with.into()),
                     ..Filter::default()
                 };
-                let newest = self.matching(&filter).rev().take(ORIGINS);
+                let newest = self.matching(&filter).rev().take(MAX_ORIGIN_SCAN);
                 batch(newest.filter(|it| it.origin == Some(origin)), limit, bytes)
             }
         }
@@ -357,7 +357,7 @@ impl Log {
 // === impl MemoryRow ===
 
 impl MemoryRow {
-    /// The row as it is read; nothing when nothing keeps it.
+    /// Converts to a `Row`; `None` if it is neither archived nor owed.
     fn read(&self) -> Option<Row> {
         let routed = self.row.purpose.routed().filter(|_| self.owed);
         let purpose = Purpose::of(self.archived, routed.map(<[String]>::to_vec))?;

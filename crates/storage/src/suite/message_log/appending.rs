@@ -1,4 +1,4 @@
-//! Rules for appending: ids, repeats, fences.
+//! Conformance tests for appending: ids, duplicates and fencing.
 
 use bytes::Bytes;
 
@@ -51,7 +51,7 @@ pub async fn ids_rise_under_a_clock_that_goes_back(
     Ok(())
 }
 
-/// What comes a second time within an hour is answered with the first row.
+/// A duplicate within an hour returns the id of the first row.
 pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -63,7 +63,7 @@ pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
         assert_eq!(answer, [Appended::Repeat(*id)], "message {mark}");
     }
     assert_eq!(archive(log).await?, ids);
-    // Within one batch, too; and what comes after a gap is no repeat.
+    // Also within one batch. A message that fills a gap in the counts is not a duplicate.
     let (new, gap) = (message(4), message(3));
     let answers = log.append_drafts(vec![new.clone(), new, gap]).await?;
     let [
@@ -78,7 +78,7 @@ pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
     Ok(())
 }
 
-/// Also when it has been delivered meanwhile and was for no archive.
+/// A duplicate is detected even if the first row was delivered and not archived.
 pub async fn an_ingress_id_is_remembered_although_its_row_is_kept_no_more(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -105,7 +105,7 @@ pub async fn an_ingress_id_is_forgotten_after_an_hour(
     Ok(())
 }
 
-/// Sender and recipient have a row each for the same message, whoever appends first.
+/// Sender and recipient each get a row for the same message, in either order.
 pub async fn an_ingress_id_counts_for_one_log_only(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -144,7 +144,7 @@ pub async fn rows_of_one_request_go_to_several_logs(
     Ok(())
 }
 
-/// So a caller knows whose row each answer is.
+/// Results are in the order of the rows.
 pub async fn answers_to_appending_are_in_the_order_of_the_rows(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -169,7 +169,7 @@ pub async fn answers_to_appending_are_in_the_order_of_the_rows(
     Ok(())
 }
 
-/// A home that has been followed by another cannot append any more.
+/// A superseded home cannot append.
 pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(0)).await?;
     open(log, 5).await?;
@@ -197,7 +197,7 @@ pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<()
     Ok(())
 }
 
-/// The last id and how much is owed.
+/// Opening a log returns the last id and the number of owed rows.
 pub async fn a_new_home_is_told_the_end_of_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -211,7 +211,7 @@ pub async fn a_new_home_is_told_the_end_of_the_log(
     Ok(())
 }
 
-/// Also of a log that was never written, and although the last row is not kept any more.
+/// The tail is available for an unwritten log, and after the last row was removed.
 pub async fn the_end_of_a_log_is_told_to_whoever_asks(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -237,7 +237,7 @@ pub async fn the_end_of_a_log_is_told_to_whoever_asks(
     Ok(())
 }
 
-/// Its purpose is ignored.
+/// A duplicate's purpose is ignored.
 pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(1)).await?;
     let answer = log.append_drafts(vec![kept(message(1), &owed())]).await?;
@@ -273,7 +273,7 @@ pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
     Ok(())
 }
 
-/// What one log has is not in another.
+/// The logs of different accounts are independent.
 pub async fn logs_are_apart(log: &impl MessageLog) -> Result<(), StoreError> {
     let ids: Vec<RowId> = fill(log, 3).await?;
     assert_eq!(log.span(&juliet()).await?, None);

@@ -1,10 +1,10 @@
-//! Rules for rows that are owed.
+//! Conformance tests for owed (undelivered) rows.
 
 use super::{add, all_owed, archive, exchanged, fill, ids, kept, message, owed, romeo, row};
 use crate::error::StoreError;
 use crate::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
 
-/// Owed rows are those that wait, from the oldest on.
+/// Owed rows are read oldest first, in pages.
 pub async fn owed_rows_are_read_in_order_and_in_pages(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -27,8 +27,8 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
     Ok(())
 }
 
-/// Whoever gets fewer rows than it asked for, and fewer bytes than a page may have, has all: what is counted is what the
-/// payloads have, and not what the store keeps beside them, or has kept in their place.
+/// A page below both the row and the byte limit is the last. Only current payloads count towards the byte limit, not
+/// metadata or replaced payloads.
 pub async fn a_page_of_what_is_owed_with_room_left_is_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -48,7 +48,7 @@ pub async fn a_page_of_what_is_owed_with_room_left_is_the_last(
     Ok(())
 }
 
-/// In any order, and at once.
+/// Confirmations take effect at once, in any order.
 pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), StoreError> {
     let mut waiting: Vec<RowId> = Vec::new();
     for mark in 0..10 {
@@ -66,7 +66,7 @@ pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), St
     Ok(())
 }
 
-/// It stays where it is, and is read as what it is now.
+/// A confirmed row stays in the archive, with its new purpose.
 pub async fn confirming_takes_nothing_from_the_archive(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -100,7 +100,7 @@ async fn fill_after(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
     ])
 }
 
-/// So that there is a limit to it.
+/// The size of the owed rows is available, so that a quota can be enforced.
 pub async fn what_is_owed_has_a_size(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.owed_bytes(&romeo()).await?, 0);
     let mut large = kept(message(0), &owed());
@@ -116,7 +116,7 @@ pub async fn what_is_owed_has_a_size(log: &impl MessageLog) -> Result<(), StoreE
     Ok(())
 }
 
-/// For a client that looks at what waits before it fetches anything (XEP-0013 §2.3).
+/// Offline message headers can be listed without their payloads (XEP-0013 §2.3).
 pub async fn owed_rows_are_listed_without_their_payloads(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -139,7 +139,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
     Ok(())
 }
 
-/// Whether or not they are in the archive as well (XEP-0013 §2.4).
+/// Owed rows are found by id, whether or not they are archived (XEP-0013 §2.4).
 pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let (waiting, both) = (
         kept(message(0), &owed()),
@@ -157,7 +157,7 @@ pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(
     Ok(())
 }
 
-/// Not known, not owed, or confirmed before.
+/// Confirming an unknown, unowed or already confirmed id changes nothing.
 pub async fn confirmations_of_other_ids_change_nothing(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {

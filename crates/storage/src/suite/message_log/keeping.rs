@@ -1,4 +1,4 @@
-//! Rules for what is replaced, what goes, and what stays.
+//! Conformance tests for replacement, retention and erasure.
 
 use super::{
     HOUR, START, add, all_owed, archive, fill, juliet, kept, message, open, owed, romeo, row,
@@ -37,7 +37,7 @@ pub async fn a_tombstone_takes_the_place_of_a_payload(
     Ok(())
 }
 
-/// Those that are older than they may become.
+/// Rows older than the age limit leave the archive.
 pub async fn rows_leave_the_archive_by_age(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     let retention = Retention {
@@ -57,7 +57,7 @@ pub async fn rows_leave_the_archive_by_age(log: &impl MessageLog) -> Result<(), 
     Ok(())
 }
 
-/// The newest stay.
+/// Above the row limit, the oldest rows leave the archive.
 pub async fn rows_leave_the_archive_by_number(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     add(log, kept(message(6), &owed())).await?;
@@ -77,7 +77,7 @@ pub async fn rows_leave_the_archive_by_number(log: &impl MessageLog) -> Result<(
     Ok(())
 }
 
-/// Retention of the archive takes nothing from anybody who has not had it.
+/// Archive retention does not drop undelivered messages.
 pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -100,7 +100,7 @@ pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
     Ok(())
 }
 
-/// What was owed for too long is lost, and whoever asked for it is told how much.
+/// Expired owed rows are dropped and counted as lost.
 pub async fn an_owed_row_is_given_up_only_by_count(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -121,7 +121,8 @@ pub async fn an_owed_row_is_given_up_only_by_count(
     Ok(())
 }
 
-/// It is not owed any more, and neither lost then nor when it leaves the archive; one that leaves both at once is.
+/// An expired owed row that is still archived does not count as lost, then or later. One that leaves both sets at
+/// once does.
 pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -149,7 +150,7 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     Ok(())
 }
 
-/// No step is longer than it is told, and each says whether there is more.
+/// Each step respects its limit and reports whether more remains.
 pub async fn retention_goes_in_steps(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
     let retention = Retention {
@@ -184,7 +185,7 @@ pub async fn ids_rise_although_all_rows_are_gone(log: &impl MessageLog) -> Resul
     Ok(())
 }
 
-/// Rows, what is owed, the epoch, and what was remembered.
+/// Erasing removes archived and owed rows, the epoch and the deduplication state.
 pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
     add(log, kept(message(3), &owed())).await?;
@@ -203,7 +204,7 @@ pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreErr
     Ok(())
 }
 
-/// In the order of the localparts.
+/// Logs are listed in the order of their localparts.
 pub async fn logs_are_listed_by_host_in_pages(log: &impl MessageLog) -> Result<(), StoreError> {
     let names = ["b@a.example", "a@a.example", "a@b.example", "c@a.example"];
     for (mark, name) in (0..).zip(names) {

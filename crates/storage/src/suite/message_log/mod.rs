@@ -1,4 +1,4 @@
-//! The rules for message logs: one function for each, and a macro that makes the tests.
+//! Conformance tests for message logs: one function per rule, and a macro that generates the tests.
 
 mod appending;
 mod delivering;
@@ -15,7 +15,7 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery, Paged,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery, PageResult,
     Purpose, Row, RowId,
 };
 use crate::suite::{AppendDrafts as _, Draft};
@@ -90,7 +90,7 @@ const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// The address that a text is known to be.
+/// Parses a JID that is known to be valid.
 #[expect(clippy::expect_used, reason = "the suite chooses its addresses itself")]
 fn jid(text: &str) -> Jid {
     Jid::parse(text).expect("the suite names valid addresses")
@@ -125,19 +125,19 @@ fn payload(mark: u64) -> Bytes {
     format!("<message><body>{mark}</body></message>").into()
 }
 
-/// Keeps the rows of a message for another reason.
+/// Sets the purpose of a draft.
 fn kept(mut message: Draft, purpose: &Purpose) -> Draft {
     message.purpose = purpose.clone();
     message
 }
 
-/// Exchanges a message with somebody else.
+/// Sets the correspondent of a draft.
 fn exchanged(mut message: Draft, with: &str) -> Draft {
     message.with = jid(with);
     message
 }
 
-/// Owed to whoever comes.
+/// Owed, but not routed to any resource.
 fn owed() -> Purpose {
     Purpose::Delivery(Vec::new())
 }
@@ -175,8 +175,8 @@ async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<RowId>, StoreErro
 /// A page of Romeo's archive.
 async fn page(log: &impl MessageLog, query: PageQuery) -> Result<Page, StoreError> {
     match log.page(&romeo(), query).await? {
-        Paged::Page(page) => Ok(page),
-        Paged::NoSuchRow(id) => Err(StoreError::Corrupt(format!("no row {id}"))),
+        PageResult::Page(page) => Ok(page),
+        PageResult::NoSuchRow(id) => Err(StoreError::Corrupt(format!("no row {id}"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Rules for reading an archive.
+//! Conformance tests for archive queries.
 
 use rookery_stanza::Jid;
 
@@ -8,12 +8,12 @@ use super::{
 };
 use crate::error::StoreError;
 use crate::message_log::{
-    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, Paged, Purpose, RowId,
+    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, PageResult, Purpose, RowId,
     Span,
 };
 use crate::suite::{AppendDrafts as _, Draft};
 
-/// Page by page from either end; what is seen is everything, once.
+/// Paging from either end returns every row exactly once.
 pub async fn pages_lead_through_the_archive_both_ways(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -47,8 +47,7 @@ pub async fn pages_lead_through_the_archive_both_ways(
     Ok(())
 }
 
-/// However many rows are asked for, their payloads come to little more than a page may have; and to say so is to say
-/// that there are more.
+/// A page stops near the byte limit, whatever the row limit, and is then marked incomplete.
 pub async fn a_page_of_large_messages_has_fewer_rows(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -96,7 +95,7 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
     Ok(())
 }
 
-/// Between two rows; and a page of nothing tells whether there is anything (RSM, XEP-0059 §2.7).
+/// A page stays between its cursors, and an empty page reports whether rows exist (RSM, XEP-0059 §2.7).
 pub async fn a_page_ends_at_its_limits(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     let [first, second, third, fourth, .., last] = all.as_slice() else {
@@ -123,7 +122,7 @@ pub async fn a_page_ends_at_its_limits(log: &impl MessageLog) -> Result<(), Stor
     Ok(())
 }
 
-/// `item-not-found` to the client (XEP-0313 §4.1.3, §4.4).
+/// An unknown cursor is rejected, which the client sees as `item-not-found` (XEP-0313 §4.1.3, §4.4).
 pub async fn a_page_beside_a_row_that_is_not_there_is_refused(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -142,13 +141,13 @@ pub async fn a_page_beside_a_row_that_is_not_there_is_refused(
             },
         ];
         for query in queries {
-            assert_eq!(log.page(&romeo(), query).await?, Paged::NoSuchRow(id));
+            assert_eq!(log.page(&romeo(), query).await?, PageResult::NoSuchRow(id));
         }
     }
     Ok(())
 }
 
-/// Whoever guesses when a row was appended has not guessed its id.
+/// Guessing a row's timestamp is not enough to guess its id.
 pub async fn an_id_is_known_only_whole(log: &impl MessageLog) -> Result<(), StoreError> {
     let id = add(log, message(0)).await?;
     let guessed = RowId::from_halves(id.order(), id.salt() ^ 1);
@@ -157,7 +156,7 @@ pub async fn an_id_is_known_only_whole(log: &impl MessageLog) -> Result<(), Stor
         after: Some(guessed),
         ..PageQuery::default()
     };
-    assert_eq!(log.page(&romeo(), after).await?, Paged::NoSuchRow(guessed));
+    assert_eq!(log.page(&romeo(), after).await?, PageResult::NoSuchRow(guessed));
     assert!(!log.replace(&romeo(), guessed, "gone".into()).await?);
     Ok(())
 }
@@ -217,7 +216,7 @@ fn by(with: Option<Jid>, start: Option<u64>, end: Option<u64>) -> Filter {
     Filter { with, start, end }
 }
 
-/// Both ends are part of the time that is asked for (XEP-0313 §4.1.2).
+/// Both time bounds are inclusive (XEP-0313 §4.1.2).
 pub async fn rows_are_found_by_time(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 10).await?;
     let between =
@@ -237,7 +236,8 @@ pub async fn rows_are_found_by_time(log: &impl MessageLog) -> Result<(), StoreEr
     Ok(())
 }
 
-/// The time of a message is what results show (XEP-0313 §4.1.2). Ids say another when the clock was set back, for they rise.
+/// Time filters use the receive time that results show (XEP-0313 §4.1.2), not the time in the id, which is later if
+/// the clock was set back.
 pub async fn rows_are_found_by_the_time_that_readers_see(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -300,7 +300,7 @@ pub async fn rows_are_found_by_the_time_that_readers_see(
     Ok(())
 }
 
-/// An exact number while it is small.
+/// Counts are exact up to the limit.
 pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
     add(log, kept(message(10), &owed())).await?;
@@ -316,7 +316,7 @@ pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(),
     Ok(())
 }
 
-/// In the order in which they are asked for (XEP-0313 §4.1.3).
+/// Rows are returned in the order of the requested ids (XEP-0313 §4.1.3).
 pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 3).await?;
     let nobody = RowId::next(None, 0, 0);
@@ -330,7 +330,7 @@ pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), St
     Ok(())
 }
 
-/// Rows that are only owed are no part of it.
+/// The archive's span excludes rows that are only owed.
 pub async fn an_archive_has_two_ends(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.span(&romeo()).await?, None);
     add(log, kept(message(100), &owed())).await?;
@@ -349,8 +349,8 @@ pub async fn an_archive_has_two_ends(log: &impl MessageLog) -> Result<(), StoreE
     Ok(())
 }
 
-/// What a message takes back it names by the `id` that its sender gave it (XEP-0424 §4): newest first, since a sender may
-/// use an id again.
+/// A retraction names its target by the sender's `id` (XEP-0424 §4). Results are newest first, because a sender may
+/// reuse an id.
 pub async fn rows_are_found_by_what_their_sender_called_them(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
