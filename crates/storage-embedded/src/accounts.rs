@@ -14,7 +14,7 @@ pub(crate) fn local(account: &BareJid) -> &str {
     account.local().unwrap_or_default()
 }
 
-/// A number of rows as SQLite counts.
+/// Converts a count to SQLite's integer type, saturating.
 pub(crate) fn count(limit: usize) -> i64 {
     i64::try_from(limit).unwrap_or(i64::MAX)
 }
@@ -81,7 +81,7 @@ impl AccountStore for EmbeddedStore {
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError> {
         let account = account.clone();
         self.write(move |connection| {
-            // Everything else that is the account's goes with it: ON DELETE CASCADE.
+            // ON DELETE CASCADE removes the account's other rows.
             let sql = "DELETE FROM accounts WHERE host = ?1 AND local = ?2";
             let mut statement = connection.prepare_cached(sql)?;
             Ok(statement.execute([account.domain(), local(&account)])? > 0)
@@ -156,7 +156,7 @@ pub(crate) fn list(
         let local: String = row.get(0)?;
         let local = Some(local.as_str()).filter(|local| !local.is_empty());
         let account = BareJid::from_parts(local, host)
-            .map_err(|error| StoreError::Corrupt(format!("an account's name: {error}")))?;
+            .map_err(|error| StoreError::Corrupt(format!("invalid account JID: {error}")))?;
         accounts.push(account);
     }
     Ok(accounts)

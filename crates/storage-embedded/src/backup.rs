@@ -1,7 +1,7 @@
-//! What a backup reads of a store while a server works with it, or while none does; and accounts that are put back.
+//! Backup export from the store's files, with or without a running server, and import of accounts.
 //!
-//! Whoever makes a backup is a process of its own, which opens the files beside the server: SQLite lets others read while
-//! it writes, and the log is only appended to. The server does nothing for it, and waits for nothing.
+//! The backup runs in its own process and opens the files directly. This is safe because SQLite allows readers during
+//! writes and the log is append-only. The server takes no part and never waits for a backup.
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,7 @@ use crate::roster;
 use crate::schema::{self, FoundSchema};
 use crate::store::EmbeddedStore;
 
-/// The store and its message log, as another process than the server reads them. It blocks: it is for commands.
+/// Read-only access to the store and its message log from another process. Blocking; meant for CLI commands.
 #[derive(Debug)]
 pub struct EmbeddedFiles {
     store: Mutex<Connection>,
@@ -35,31 +35,31 @@ pub struct EmbeddedFiles {
 /// Why the files cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// They cannot be opened.
+    /// The files cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// There is no store.
     #[error("there is no store at {}", .0.display())]
     Missing(PathBuf),
-    /// What an earlier version has left is not all in its place yet.
+    /// The store has not been migrated from an earlier version yet.
     #[error(
-        "an earlier version was the last to use the store {}: start the server once, which brings it up to date; until then, copy its directory while no server runs",
+        "the store {} was last used by an earlier version: start the server once to migrate it; until then, back it up by copying its directory while the server is stopped",
         .0.display()
     )]
     Earlier(PathBuf),
     /// The log cannot be read up to its end.
-    #[error("the message log: {0}")]
+    #[error("cannot read the message log: {0}")]
     Log(#[from] StoreError),
 }
 
 // === impl EmbeddedFiles ===
 
 impl EmbeddedFiles {
-    /// Opens the store at `store` and the message log in the folder `messages`. Everything that was confirmed before is
-    /// there for whoever reads.
+    /// Opens the store at `store` and the message log in the directory `messages`. Reads see every write that was
+    /// acknowledged before this call.
     ///
     /// # Errors
-    /// When they are not there, are of another version, or cannot be read.
+    /// If the files are missing, have another version, or cannot be read.
     pub fn open(store: &Path, messages: &Path) -> Result<Self, FilesError> {
         if !store.exists() {
             return Err(FilesError::Missing(store.to_owned()));
@@ -92,7 +92,7 @@ impl EmbeddedFiles {
         })
     }
 
-    /// Reads from one state of the store.
+    /// Runs `work` on a consistent snapshot of the store.
     fn read<T>(
         &self,
         work: impl FnOnce(&Connection) -> Result<T, Failure>,
@@ -107,14 +107,14 @@ impl EmbeddedFiles {
     }
 }
 
-/// Whether messages are still where an earlier version has kept them (`earlier_messages.rs`).
+/// Whether the legacy offline message table still has rows (`legacy_messages.rs`).
 fn has_earlier_messages(connection: &Connection) -> rusqlite::Result<bool> {
     let table = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     let message = "SELECT 1 FROM offline_messages";
     Ok(connection.prepare(table)?.exists([])? && connection.prepare(message)?.exists([])?)
 }
 
-/// Opens a file of SQLite for reading, beside the process that writes it: what that has not moved into the file is its affair.
+/// Opens a SQLite file read-only while another process writes it. Leaves checkpoints to that process.
 pub(crate) fn open_beside(path: &Path) -> Result<Connection, OpenError> {
     let connection = open::open_reader(path)?;
     let keep = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
@@ -178,7 +178,7 @@ impl ExportLogs for EmbeddedFiles {
 }
 
 fn corrupt(error: &dyn std::error::Error) -> StoreError {
-    StoreError::Corrupt(format!("an account's name: {error}"))
+    StoreError::Corrupt(format!("invalid account JID: {error}"))
 }
 
 fn read_account(

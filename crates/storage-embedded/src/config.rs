@@ -1,34 +1,33 @@
-//! What can be set about the embedded store.
+//! Settings of the embedded store.
 
 use std::num::NonZeroUsize;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[store.embedded]`: one file in `data_dir`, written with full durability.
+/// `[store.embedded]`: one SQLite file in `data_dir`, synced on every commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// How many threads read, each with a connection of its own.
+    /// Number of reader threads, each with its own connection.
     pub readers: NonZeroUsize,
-    /// How many operations may wait for the writer, and as many for the readers; one more is refused,
-    /// and the client is told to try again later.
+    /// Maximum queued operations for the writer, and separately for the readers. Further operations are rejected, and
+    /// the client gets a temporary error.
     pub queue: NonZeroUsize,
-    /// How many operations the writer puts into one transaction at most.
+    /// Maximum operations per write transaction.
     pub batch: NonZeroUsize,
-    /// How durable a confirmed write is. Not a setting of the configuration file: always synced there.
+    /// Durability of acknowledged writes. For tests only: a server always syncs.
     #[serde(skip)]
     pub durability: Durability,
 }
 
-/// What a confirmed write survives.
+/// Which failures an acknowledged write survives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// The loss of power: every transaction is synced to the disk before its operations are confirmed.
+    /// Survives a power loss: each transaction is synced before its operations are acknowledged.
     #[default]
     Synced,
-    /// The end of the process only. It exists to show that the test of a power loss notices a missing
-    /// sync.
+    /// Survives only a process crash. Exists to prove that the power-loss test detects a missing sync.
     Unsynced,
 }
 

@@ -1,4 +1,4 @@
-//! Records of features in SQL, and what the home of an account works with.
+//! `DataStore` in SQL: the records of features, and the state that an account's home loads.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -90,7 +90,7 @@ fn read(
         .collect()
 }
 
-/// Reads an account from one state of the store.
+/// Reads an account from a consistent snapshot.
 fn load(
     connection: &Connection,
     account: &BareJid,
@@ -127,7 +127,7 @@ fn load(
     Ok(Some(AccountState { roster, data }))
 }
 
-/// Makes all changes or, when they do not fit, none.
+/// Applies all writes, or none if they would exceed the account's quota.
 fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataWritten> {
     let account = &update.account;
     let sql = "SELECT id, data_bytes FROM accounts WHERE host = ?1 AND local = ?2";
@@ -216,7 +216,7 @@ fn deleted_bytes(connection: &Connection, sql: &str, values: impl Params) -> rus
         .sum()
 }
 
-/// Finds records by the beginnings of their terms, through the key of the table of terms.
+/// Finds records by term prefix, using the primary key of `data_terms`.
 fn find(
     connection: &Connection,
     host: &str,
@@ -236,7 +236,7 @@ fn find(
             at + 2,
             at + 3
         ));
-        // Everything that begins with a text sorts from the text itself to before this.
+        // Exclusive upper bound of all strings with this prefix.
         let end = format!("{text}{}", char::MAX);
         values.extend([
             Value::from((*field).to_owned()),
@@ -263,7 +263,7 @@ fn find(
     while let Some(row) = rows.next()? {
         let local: String = row.get(3)?;
         let jid = BareJid::from_parts(Some(&*local).filter(|it| !it.is_empty()), host)
-            .map_err(|error| StoreError::Corrupt(format!("an account: {error}")))?;
+            .map_err(|error| StoreError::Corrupt(format!("invalid account JID: {error}")))?;
         found.push((jid, datum(row)?));
     }
     Ok(found)
@@ -299,7 +299,8 @@ mod tests {
         }
     }
 
-    /// The instructions of SQLite for each operation, in a store with `size` accounts, the first of which has `size` records.
+    /// The instructions of SQLite for each operation, in a store with `size` accounts, the first of which has `size`
+    /// records.
     fn costs(size: usize) -> Vec<(&'static str, u64)> {
         let mut connection = Connection::open_in_memory().unwrap();
         connection

@@ -1,9 +1,9 @@
-//! What a failure means to the caller: try again later, or a record that cannot be read.
+//! Mapping of SQLite failures to `StoreError`: temporary, or corrupt data.
 
 use rookery_storage::StoreError;
 use rusqlite::ErrorCode;
 
-/// Why an operation failed inside.
+/// Internal error of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// SQLite failed.
@@ -17,7 +17,7 @@ pub(crate) enum Failure {
 // === impl Failure ===
 
 impl Failure {
-    /// The failure in the terms of the port.
+    /// Converts to the error type of the storage traits.
     pub(crate) fn to_store_error(&self) -> StoreError {
         let error = match self {
             Self::Record(error) => return error.clone(),

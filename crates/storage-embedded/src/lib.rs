@@ -1,21 +1,20 @@
 //! The embedded store: SQLite with one group-committing writer and separate readers.
 //!
 //! * `open.rs` opens, checks and migrates the file; `lock.rs` keeps a second process out;
-//! * `queue.rs` is the bounded way to the threads: `writer.rs` puts whatever waits into one transaction
-//!   and answers after its sync, `readers.rs` reads beside it from the last committed state;
-//! * `accounts.rs`, `roster.rs` and `data.rs` are the ports, one statement after the other;
-//! * `log` is the message log, which has files of its own; `earlier_messages.rs` moves there what was kept elsewhere
-//!   before;
-//! * `backup.rs` reads all of it beside the server, and puts it back;
-//! * `failure.rs` says what a failure of SQLite means to a caller.
+//! * `queue.rs` is the bounded job queue; `writer.rs` commits all queued writes in one transaction and replies after
+//!   the sync; `readers.rs` reads the last committed state concurrently;
+//! * `accounts.rs`, `roster.rs` and `data.rs` implement the storage traits;
+//! * `log` is the message log, which has its own files; `legacy_messages.rs` migrates old offline messages into it;
+//! * `backup.rs` exports and imports;
+//! * `failure.rs` maps SQLite errors to `StoreError`.
 //!
-//! This crate does not know what a stanza means, or who may read what.
+//! This crate does not interpret stanzas or check permissions.
 
 mod accounts;
 mod backup;
 mod config;
 mod data;
-mod earlier_messages;
+mod legacy_messages;
 mod failure;
 mod lock;
 mod log;

@@ -1,6 +1,6 @@
-//! One process at a time: a lock file beside the store that names who holds it.
+//! Lock file that limits a store to one process and holds that process's id.
 //!
-//! The lock is the kernel's and ends with the process, however that ends; the file itself may stay.
+//! The kernel releases the lock when the process exits for any reason. The file itself may remain.
 
 use std::fs::{File, TryLockError};
 use std::io::{self, Seek, Write};
@@ -43,14 +43,13 @@ impl StoreLock {
     }
 }
 
-/// Where the lock of a store lies.
 fn lock_path(store: &Path) -> PathBuf {
     let mut path = store.as_os_str().to_owned();
     path.push(".lock");
     path.into()
 }
 
-/// Writes this process's id into the file. That the disk is full is no reason not to hold the lock.
+/// Writes this process's id into the lock file. A full disk does not prevent taking the lock.
 fn sign(file: &mut File) -> io::Result<()> {
     let signed = file
         .set_len(0)

@@ -1,4 +1,4 @@
-//! Opening the file: is it ours, is it whole, is its schema known; and only then use it.
+//! Opening the SQLite file: checks its application id, integrity and schema version before use.
 
 use std::fs::File;
 use std::io;
@@ -14,16 +14,16 @@ use crate::lock::{LockError, StoreLock};
 use crate::schema::{self, FoundSchema};
 use crate::store::log_path;
 
-/// A file up to this size is checked page by page when it is opened: a matter of about a second. A
-/// larger one shows its damage where it is read.
-const CHECKED_BYTES: u64 = 256 << 20;
-/// How long a connection waits for a lock inside the file; short ones occur when the log is restarted.
-const BUSY: Duration = Duration::from_secs(5);
+/// Largest file that is checked page by page on open, which takes about a second. Damage in a larger file shows when
+/// it is read.
+const MAX_CHECKED_BYTES: u64 = 256 << 20;
+/// SQLite busy timeout. Short lock waits occur when the write-ahead log restarts.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The writer's page cache, in KiB.
 const WRITER_CACHE: i64 = 16 << 10;
-/// The page cache of each reader, in KiB: what leads to the rows. The system keeps the file's pages for all of them.
+/// Page cache per reader, in KiB: enough for interior pages. The OS caches the file for all readers.
 const READER_CACHE: i64 = 64;
-/// The log is cut to this many bytes when it is restarted.
+/// The write-ahead log is truncated to this size when it restarts.
 const LOG_BYTES: i64 = 32 << 20;
 /// Prepared statements that a connection keeps.
 const STATEMENTS: usize = 64;
@@ -31,9 +31,9 @@ const STATEMENTS: usize = 64;
 /// Why a store was not opened. Each message says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process works on it.
+    /// Another process has the store open.
     #[error(
-        "the store {} is in use by {}: stop that process, or give it the work through its admin socket",
+        "the store {} is in use by {}: stop that process, or run the command through its admin socket",
         path.display(),
         process.map_or_else(|| "another process".to_owned(), |id| format!("process {id}"))
     )]
@@ -45,16 +45,16 @@ pub enum OpenError {
     },
     /// The file or its directory does not exist or cannot be written.
     #[error(
-        "the store {} cannot be written: {reason}; its directory must exist, be writable for this user, and have room",
+        "the store {} cannot be written: {reason}; its directory must exist, be writable for this user, and have free space",
         path.display()
     )]
     NotWritable {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         reason: String,
     },
-    /// It is not a store of this server.
+    /// The file is not a Rookery store.
     #[error(
         "{} is not a store of rookery: move the file away, or set data_dir to another directory",
         path.display()
@@ -63,7 +63,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// It is damaged.
+    /// The file is corrupt.
     #[error(
         "the store {} is damaged ({finding}): keep a copy of it and of its -wal file, and restore a backup",
         path.display()
@@ -74,9 +74,9 @@ pub enum OpenError {
         /// The first thing that is wrong.
         finding: String,
     },
-    /// A newer server used it.
+    /// A newer server version wrote the store.
     #[error(
-        "the store {} has schema version {found}, and this rookery knows versions up to {known}: run the newer rookery that last used it, or restore a backup from before",
+        "the store {} has schema version {found}, and this rookery knows versions up to {known}: run the newer rookery that last used it, or restore a backup from before the upgrade",
         path.display()
     )]
     Newer {
@@ -88,13 +88,13 @@ pub enum OpenError {
         known: usize,
     },
     /// SQLite failed in another way.
-    #[error("the store {} could not be opened, {doing}: {source}", path.display())]
+    #[error("the store {} could not be opened while {doing}: {source}", path.display())]
     Sqlite {
         /// The file.
         path: PathBuf,
-        /// What was being done.
+        /// The step that failed.
         doing: String,
-        /// How it failed.
+        /// The SQLite error.
         source: rusqlite::Error,
     },
     /// A thread of the store could not be started.
@@ -140,27 +140,27 @@ pub(crate) fn open_writer(
             });
         }
     };
-    // What is there of SQLite's log is of a process that was killed, or of a copy that was made while one worked.
+    // A non-empty write-ahead log means that the process was killed, or that the files were copied while in use.
     let log = std::fs::metadata(log_path(path));
     let how = if log.is_ok_and(|log| log.len() > 0) {
-        Thoroughness::Contents
+        CheckDepth::Contents
     } else {
-        Thoroughness::Pages
+        CheckDepth::Pages
     };
     check(path, &connection, how)?;
     make_durable(&connection, config.durability)
-        .map_err(|error| failed("preparing its log", error))?;
+        .map_err(|error| failed("enabling its write-ahead log", error))?;
     schema::migrate(&mut connection, version)
-        .map_err(|(step, error)| failed(&format!("bringing it to schema version {step}"), error))?;
-    // What an earlier process has left in the log may not be on the disk, if a sync has failed for it. It moves into the file
-    // before anything is built on it.
+        .map_err(|(step, error)| failed(&format!("migrating it to schema version {step}"), error))?;
+    // A write-ahead log left by an earlier process may not be on disk if a sync failed. Checkpoint it before writing
+    // anything that depends on it.
     let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     match emptied {
-        // What is there can be read.
+        // Reads still work.
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull) => {
             tracing::warn!("the disk is full");
         }
-        other => other.map_err(|error| failed("emptying its log", error))?,
+        other => other.map_err(|error| failed("checkpointing its write-ahead log", error))?,
     }
     Ok((lock, connection))
 }
@@ -177,12 +177,12 @@ pub(crate) fn open_reader(path: &Path) -> Result<Connection, OpenError> {
         .map_err(|error| OpenError::from_sqlite(path, "opening it for reading", error))
 }
 
-/// What every connection needs.
+/// Applies the settings common to all connections.
 fn set_up(connection: &Connection) -> rusqlite::Result<()> {
     connection.set_prepared_statement_cache_capacity(STATEMENTS);
-    // A plan does not depend on the values that are bound: no statement is prepared again for them.
+    // Make query plans independent of bound values, so that statements are never re-prepared.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
-    connection.busy_timeout(BUSY)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
     connection.pragma_update(None, "temp_store", "MEMORY")
 }
 
@@ -191,47 +191,47 @@ fn make_durable(connection: &Connection, durability: Durability) -> rusqlite::Re
     let mode: String =
         connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
-        let reason = format!("the file system has no room for a write-ahead log (mode {mode})");
+        let reason = format!("cannot enable the write-ahead log on this file system (journal mode {mode})");
         let code = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CANTOPEN);
         return Err(rusqlite::Error::SqliteFailure(code, Some(reason)));
     }
     connection.pragma_update(None, "synchronous", durability.pragma())?;
     connection.pragma_update(None, "foreign_keys", true)?;
-    // Of an account that is deleted, nothing is left in the file.
+    // Leave no trace of deleted accounts in the file.
     connection.pragma_update(None, "secure_delete", true)?;
     connection.pragma_update(None, "cache_size", -WRITER_CACHE)?;
     connection.pragma_update(None, "journal_size_limit", LOG_BYTES)
 }
 
-/// How thoroughly a file is looked through.
+/// Depth of an integrity check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Thoroughness {
-    /// Each page is one.
+pub(crate) enum CheckDepth {
+    /// Checks that each page is well formed.
     Pages,
-    /// Besides, the tables and their indexes say the same; takes four times as long.
+    /// Also checks that tables and indexes agree. Takes four times as long.
     Contents,
 }
 
-/// Looks for damage, unless the file is too large for that. Whether it was looked through.
+/// Checks for corruption, unless the file is too large. Returns whether the check ran.
 pub(crate) fn check(
     path: &Path,
     connection: &Connection,
-    how: Thoroughness,
+    how: CheckDepth,
 ) -> Result<bool, OpenError> {
     let bytes = std::fs::metadata(path).map_or(0, |metadata| metadata.len());
-    if bytes > CHECKED_BYTES {
+    if bytes > MAX_CHECKED_BYTES {
         tracing::info!(
             path = %path.display(),
             bytes,
-            "the file is too large to be checked whole at the start"
+            "skipping the startup integrity check: the file is too large"
         );
         return Ok(false);
     }
     let sql = match how {
-        Thoroughness::Pages => "PRAGMA quick_check(1)",
-        Thoroughness::Contents => "PRAGMA integrity_check(1)",
+        CheckDepth::Pages => "PRAGMA quick_check(1)",
+        CheckDepth::Contents => "PRAGMA integrity_check(1)",
     };
-    // Every page is read once, so that none is worth keeping.
+    // Each page is read once, so a large cache is useless.
     let finding: String = connection
         .pragma_update(None, "cache_size", -READER_CACHE)
         .and_then(|()| connection.query_row(sql, [], |row| row.get(0)))

@@ -1,4 +1,4 @@
-//! The bounded way to the threads of the store, who sleep until there is work.
+//! Bounded, blocking job queue that feeds the store's threads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,22 +8,22 @@ use parking_lot::{Condvar, Mutex};
 use rookery_storage::StoreError;
 use rookery_telemetry::Gauge;
 
-/// The end that callers put their work into. The queue closes when it is dropped.
+/// The sending end of a job queue. Dropping it closes the queue.
 #[derive(Debug)]
 pub(crate) struct Queue<Job> {
     name: &'static str,
     limit: usize,
-    shared: Arc<Shared<Job>>,
-    /// How much waits; whoever takes something out says so.
+    shared: Arc<SharedQueue<Job>>,
+    /// Queue length. Consumers decrement it.
     waiting: Gauge,
 }
 
-/// The end that work comes out of. Threads may share it by cloning it: one of those that wait takes the next job.
+/// The receiving end of a job queue. Clone it to share the queue between threads.
 #[derive(Debug)]
-pub(crate) struct Jobs<Job>(Arc<Shared<Job>>);
+pub(crate) struct JobReceiver<Job>(Arc<SharedQueue<Job>>);
 
 #[derive(Debug)]
-struct Shared<Job> {
+struct SharedQueue<Job> {
     state: Mutex<State<Job>>,
     /// There is a job, or the queue was closed.
     changed: Condvar,
@@ -33,29 +33,29 @@ struct Shared<Job> {
 struct State<Job> {
     jobs: VecDeque<Job>,
     is_open: bool,
-    /// How many [`Jobs`] there are; without one, nobody would do what is put in.
+    /// Number of receivers. The queue closes when the last one is dropped.
     takers: usize,
 }
 
-/// What came out in time.
+/// Result of waiting for a job with a timeout.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Next<Job> {
+pub(crate) enum NextJob<Job> {
     /// A job.
     Job(Job),
-    /// Nothing, yet.
-    Nothing,
+    /// The timeout passed.
+    TimedOut,
     /// The queue is closed and empty.
-    End,
+    Closed,
 }
 
-/// Why work was not taken.
+/// Why the queue rejected a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// As much waits already as may wait.
+pub(crate) enum SubmitError {
+    /// The queue is full.
     Full {
-        /// Which queue it is.
+        /// Name of the queue.
         queue: &'static str,
-        /// How much may wait.
+        /// Capacity of the queue.
         limit: usize,
     },
     /// The store is closed.
@@ -65,14 +65,14 @@ pub(crate) enum Refused {
 // === impl Queue ===
 
 impl<Job> Queue<Job> {
-    /// A queue in which at most `limit` jobs wait, and the end that they come out of.
-    pub(crate) fn new(name: &'static str, limit: usize, waiting: Gauge) -> (Self, Jobs<Job>) {
+    /// Creates a queue for at most `limit` jobs, and its receiver.
+    pub(crate) fn new(name: &'static str, limit: usize, waiting: Gauge) -> (Self, JobReceiver<Job>) {
         let state = Mutex::new(State {
             jobs: VecDeque::new(),
             is_open: true,
             takers: 1,
         });
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedQueue {
             state,
             changed: Condvar::new(),
         });
@@ -82,30 +82,30 @@ impl<Job> Queue<Job> {
             shared: Arc::clone(&shared),
             waiting,
         };
-        (queue, Jobs(shared))
+        (queue, JobReceiver(shared))
     }
 
-    /// Puts work in, if there is room.
-    pub(crate) fn submit(&self, job: Job) -> Result<(), Refused> {
+    /// Queues a job, unless the queue is full or closed.
+    pub(crate) fn submit(&self, job: Job) -> Result<(), SubmitError> {
         let mut state = self.shared.state.lock();
         if !state.is_open {
-            return Err(Refused::Closed);
+            return Err(SubmitError::Closed);
         }
         if state.jobs.len() >= self.limit {
-            return Err(Refused::Full {
+            return Err(SubmitError::Full {
                 queue: self.name,
                 limit: self.limit,
             });
         }
         self.waiting.add(1);
         state.jobs.push_back(job);
-        // Whoever is woken needs the lock.
+        // Unlock first: the woken thread needs the lock.
         drop(state);
         self.shared.changed.notify_one();
         Ok(())
     }
 
-    /// Takes no more work; what is in the queue is still done, then its threads end.
+    /// Rejects new jobs. The threads finish the queued ones and then exit.
     pub(crate) fn close(&self) {
         self.shared.state.lock().is_open = false;
         self.shared.changed.notify_all();
@@ -118,9 +118,9 @@ impl<Job> Drop for Queue<Job> {
     }
 }
 
-// === impl Jobs ===
+// === impl JobReceiver ===
 
-impl<Job> Jobs<Job> {
+impl<Job> JobReceiver<Job> {
     /// Sleeps until there is a job; `None` when the queue is closed and empty.
     pub(crate) fn next(&self) -> Option<Job> {
         let mut state = self.0.state.lock();
@@ -131,16 +131,16 @@ impl<Job> Jobs<Job> {
     }
 
     /// Sleeps until there is a job, at most this long.
-    pub(crate) fn next_within(&self, patience: Duration) -> Next<Job> {
+    pub(crate) fn next_within(&self, timeout: Duration) -> NextJob<Job> {
         let mut state = self.0.state.lock();
         let is_quiet = |state: &mut State<Job>| state.is_quiet();
         self.0
             .changed
-            .wait_while_for(&mut state, is_quiet, patience);
+            .wait_while_for(&mut state, is_quiet, timeout);
         match state.jobs.pop_front() {
-            Some(job) => Next::Job(job),
-            None if state.is_open => Next::Nothing,
-            None => Next::End,
+            Some(job) => NextJob::Job(job),
+            None if state.is_open => NextJob::TimedOut,
+            None => NextJob::Closed,
         }
     }
 
@@ -150,14 +150,14 @@ impl<Job> Jobs<Job> {
     }
 }
 
-impl<Job> Clone for Jobs<Job> {
+impl<Job> Clone for JobReceiver<Job> {
     fn clone(&self) -> Self {
         self.0.state.lock().takers += 1;
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<Job> Drop for Jobs<Job> {
+impl<Job> Drop for JobReceiver<Job> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.takers -= 1;
@@ -166,7 +166,7 @@ impl<Job> Drop for Jobs<Job> {
         }
         state.is_open = false;
         let undone = std::mem::take(&mut state.jobs);
-        // Its callers are told by its end.
+        // Dropping the jobs notifies their callers.
         drop(state);
         drop(undone);
     }
@@ -175,7 +175,7 @@ impl<Job> Drop for Jobs<Job> {
 // === impl State ===
 
 impl<Job> State<Job> {
-    /// Whether there is nothing to do but to wait.
+    /// Whether the queue is open and empty.
     fn is_quiet(&self) -> bool {
         self.is_open && self.jobs.is_empty()
     }
@@ -183,13 +183,13 @@ impl<Job> State<Job> {
 
 // === impl StoreError ===
 
-impl From<Refused> for StoreError {
-    fn from(refused: Refused) -> Self {
+impl From<SubmitError> for StoreError {
+    fn from(refused: SubmitError) -> Self {
         Self::Rejected(match refused {
-            Refused::Full { queue, limit } => {
-                format!("busy, {limit} operations wait for the {queue} already")
+            SubmitError::Full { queue, limit } => {
+                format!("busy, {limit} operations are already queued for the {queue}")
             }
-            Refused::Closed => "closed, the server is going down".to_owned(),
+            SubmitError::Closed => "closed, the server is shutting down".to_owned(),
         })
     }
 }
@@ -202,13 +202,13 @@ mod tests {
 
     use super::*;
 
-    fn queue(limit: usize) -> (Queue<u32>, Jobs<u32>, Gauge) {
+    fn queue(limit: usize) -> (Queue<u32>, JobReceiver<u32>, Gauge) {
         let waiting = Registry::new().gauge("store_queue_operations", "How many?");
         let (queue, jobs) = Queue::new("writer", limit, waiting.clone());
         (queue, jobs, waiting)
     }
 
-    fn all(jobs: &Jobs<u32>) -> Vec<u32> {
+    fn all(jobs: &JobReceiver<u32>) -> Vec<u32> {
         std::iter::from_fn(|| jobs.next()).collect()
     }
 
@@ -219,16 +219,16 @@ mod tests {
         assert_eq!(queue.submit(2), Ok(()));
         assert_eq!(
             queue.submit(3),
-            Err(Refused::Full {
+            Err(SubmitError::Full {
                 queue: "writer",
                 limit: 2
             })
         );
         assert_eq!(waiting.get(), 2);
         queue.close();
-        assert_eq!(queue.submit(4), Err(Refused::Closed));
+        assert_eq!(queue.submit(4), Err(SubmitError::Closed));
         assert_eq!(all(&jobs), [1, 2]);
-        assert_eq!(jobs.next_within(Duration::from_secs(60)), Next::End);
+        assert_eq!(jobs.next_within(Duration::from_secs(60)), NextJob::Closed);
     }
 
     #[test]
@@ -253,10 +253,10 @@ mod tests {
     #[test]
     fn nobody_is_waited_for_longer_than_patience_lasts() {
         let (queue, jobs, _) = queue(1);
-        assert_eq!(jobs.next_within(Duration::from_millis(1)), Next::Nothing);
+        assert_eq!(jobs.next_within(Duration::from_millis(1)), NextJob::TimedOut);
         assert_eq!(jobs.next_now(), None);
         queue.submit(1).unwrap();
-        assert_eq!(jobs.next_within(Duration::from_secs(60)), Next::Job(1));
+        assert_eq!(jobs.next_within(Duration::from_secs(60)), NextJob::Job(1));
     }
 
     #[test]
@@ -269,6 +269,6 @@ mod tests {
         assert_eq!(Arc::strong_count(&job), 2, "somebody is left");
         drop(jobs);
         assert_eq!(Arc::strong_count(&job), 1);
-        assert_eq!(queue.submit(job), Err(Refused::Closed));
+        assert_eq!(queue.submit(job), Err(SubmitError::Closed));
     }
 }

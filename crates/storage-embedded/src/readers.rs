@@ -1,4 +1,4 @@
-//! The readers: threads with a connection each, which see what was committed when they start to read.
+//! Reader threads. Each has its own connection, and a read sees what was committed when it started.
 
 use rookery_storage::StoreError;
 use rookery_telemetry::Gauge;
@@ -6,21 +6,21 @@ use rusqlite::Connection;
 use tokio::sync::oneshot;
 
 use crate::failure::Failure;
-use crate::queue::Jobs;
+use crate::queue::JobReceiver;
 
-/// One read; it answers its caller itself.
+/// A queued read, which sends its own reply.
 pub(crate) type Read = Box<dyn FnOnce(&Connection) + Send>;
 
-/// What the thread of a reader owns.
+/// State of a reader thread.
 pub(crate) struct Reader {
     pub(crate) connection: Connection,
-    /// The queue that all readers share: who is idle takes the next read.
-    pub(crate) jobs: Jobs<Read>,
-    /// How many wait in it.
+    /// The queue shared by all readers.
+    pub(crate) jobs: JobReceiver<Read>,
+    /// Queue length.
     pub(crate) waiting: Gauge,
 }
 
-/// Makes a read and the end at which its answer arrives.
+/// Wraps `work` as a job, and returns it with the receiver of its result.
 pub(crate) fn read<T: Send + 'static>(
     work: impl FnOnce(&Connection) -> Result<T, Failure> + Send + 'static,
 ) -> (Read, oneshot::Receiver<Result<T, StoreError>>) {
@@ -33,7 +33,7 @@ pub(crate) fn read<T: Send + 'static>(
             tracing::error!(error = %failure, "the store cannot read");
             failure.to_store_error()
         });
-        // A caller that went meanwhile wants no answer.
+        // The caller may have dropped the receiver.
         drop(caller.send(result));
     };
     (Box::new(read), answer)

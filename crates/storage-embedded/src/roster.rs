@@ -12,13 +12,13 @@ use crate::accounts::local;
 use crate::failure::Failure;
 use crate::store::EmbeddedStore;
 
-/// A version as a column. The bits are kept, and so is the order of all versions that there can be.
+/// Converts a roster version to a column value. Keeps the bits, and the order of all versions that can occur.
 fn column(version: u64) -> i64 {
     version.cast_signed()
 }
 
-/// A write with its record made already, since it may be done more than once.
-enum Step {
+/// A roster write with its record already encoded, because it may be retried.
+enum EncodedWrite {
     Put { jid: BareJid, record: Vec<u8> },
     Forget(BareJid),
     Remove(Tombstone),
@@ -33,7 +33,7 @@ impl RosterStore for EmbeddedStore {
             floor,
             writes,
         } = update;
-        let steps: Vec<Step> = writes.into_iter().map(Step::of).collect();
+        let steps: Vec<EncodedWrite> = writes.into_iter().map(EncodedWrite::of).collect();
         self.write(move |connection| {
             let Some(id) = set_version(connection, &account, version, floor)? else {
                 return Ok(false);
@@ -106,7 +106,7 @@ fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failur
     while let Some(row) = rows.next()? {
         let (jid, removed): (String, i64) = (row.get(0)?, row.get(1)?);
         let jid = BareJid::parse(&jid)
-            .map_err(|error| StoreError::Corrupt(format!("a removed contact: {error}")))?;
+            .map_err(|error| StoreError::Corrupt(format!("invalid roster tombstone: {error}")))?;
         tombstones.push(Tombstone {
             jid,
             removed: removed.cast_unsigned(),
@@ -115,9 +115,9 @@ fn tombstones(connection: &Connection, id: i64) -> Result<Vec<Tombstone>, Failur
     Ok(tombstones)
 }
 
-// === impl Step ===
+// === impl EncodedWrite ===
 
-impl Step {
+impl EncodedWrite {
     fn of(write: RosterWrite) -> Self {
         match write {
             RosterWrite::Put(item) => Self::Put {

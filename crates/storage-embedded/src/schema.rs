@@ -1,8 +1,8 @@
-//! The versions of the schema, and the way from each to the next.
+//! Schema versions and migrations.
 
 use rusqlite::{Connection, TransactionBehavior};
 
-/// What marks a file as a store of ours: "Rook" in ASCII.
+/// SQLite application id of the store: "Rook" in ASCII.
 pub(crate) const APPLICATION_ID: i32 = 0x526f_6f6b;
 
 /// The script at position `n` leads from version `n` to version `n + 1`. Never change one: add the next.
@@ -16,7 +16,7 @@ const MIGRATIONS: [&str; 4] = [
 /// The version that this server reads and writes.
 pub(crate) const VERSION: usize = MIGRATIONS.len();
 
-/// What a file's header says about it.
+/// The kind of database that a file contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FoundSchema {
     /// Nothing was ever stored in it.
@@ -27,7 +27,7 @@ pub(crate) enum FoundSchema {
     Foreign,
 }
 
-/// Reads what the file is.
+/// Reads the application id and schema version.
 pub(crate) fn find(connection: &Connection) -> rusqlite::Result<FoundSchema> {
     let number = |pragma| connection.pragma_query_value(None, pragma, |row| row.get::<_, i32>(0));
     let (application, version) = (number("application_id")?, number("user_version")?);
@@ -40,7 +40,7 @@ pub(crate) fn find(connection: &Connection) -> rusqlite::Result<FoundSchema> {
     })
 }
 
-/// Leads the schema from `version` to the newest one, each step in a transaction of its own.
+/// Migrates from `version` to the newest schema, one transaction per step.
 pub(crate) fn migrate(
     connection: &mut Connection,
     version: usize,
@@ -50,7 +50,7 @@ pub(crate) fn migrate(
         if version > 0 {
             tracing::info!(
                 version = step,
-                "the schema of the store was brought up to date"
+                "migrated the store schema"
             );
         }
     }

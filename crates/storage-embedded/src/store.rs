@@ -1,4 +1,4 @@
-//! The store as its users see it: open, ask, close.
+//! The public handle of the embedded store: open, health and close.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_storage::metrics::{Gauges, Threads};
+use rookery_storage::metrics::{Gauges, QueueKind};
 use rookery_telemetry::{Registry, label};
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use crate::config::Config;
 use crate::failure::Failure;
 use crate::open::{self, OpenError};
-use crate::queue::{Queue, Refused};
+use crate::queue::{Queue, SubmitError};
 use crate::readers::{self, Read, Reader};
 use crate::writer::{self, Health, Write, Writer};
 
@@ -29,8 +29,7 @@ label! {
 
 /// The embedded store: one SQLite file, written by one thread and read by several.
 ///
-/// An answer of `Ok` to a write comes after the sync of the transaction that it was part of. When a
-/// caller drops its future, the write is done all the same.
+/// A write returns `Ok` after its transaction is synced. Dropping the future does not cancel the write.
 pub struct EmbeddedStore {
     path: PathBuf,
     writes: Queue<Box<dyn Write>>,
@@ -40,7 +39,7 @@ pub struct EmbeddedStore {
     writer: Mutex<Option<Thread>>,
 }
 
-/// A thread that says when it is about to end.
+/// A thread whose exit can be awaited.
 pub(crate) struct Thread {
     handle: JoinHandle<()>,
     ended: oneshot::Receiver<()>,
@@ -49,8 +48,8 @@ pub(crate) struct Thread {
 // === impl EmbeddedStore ===
 
 impl EmbeddedStore {
-    /// Opens the store at `path`, or makes it: its directory must exist. Takes the lock on it, checks
-    /// it, and brings its schema up to date. Blocks, for about a second when the file is large.
+    /// Opens or creates the store at `path`, whose directory must exist. Locks, checks and migrates it. Blocks, for
+    /// about a second if the file is large.
     pub fn open(path: &Path, config: &Config, registry: &Registry) -> Result<Arc<Self>, OpenError> {
         let (lock, connection) = open::open_writer(path, config)?;
         let mut connections = Vec::with_capacity(config.readers.get());
@@ -60,7 +59,7 @@ impl EmbeddedStore {
         let metrics = Gauges::register(registry);
         let health = Health::new(metrics.clone());
         let waiting = |threads| metrics.waiting.of(Backend::Embedded, threads).clone();
-        let waiting_writes = waiting(Threads::Writer);
+        let waiting_writes = waiting(QueueKind::Writer);
         let (writes, jobs) = Queue::new("writer", config.queue.get(), waiting_writes);
         let writer = Writer {
             connection,
@@ -70,7 +69,7 @@ impl EmbeddedStore {
             files: [path.to_owned(), log_path(path)],
             lock,
         };
-        let waiting_reads = waiting(Threads::Readers);
+        let waiting_reads = waiting(QueueKind::Readers);
         let (reads, jobs) = Queue::new("readers", config.queue.get(), waiting_reads.clone());
         let mut readers = Vec::with_capacity(connections.len());
         for connection in connections {
@@ -92,20 +91,19 @@ impl EmbeddedStore {
         }))
     }
 
-    /// Whether the last write succeeded: what a readiness probe asks.
+    /// Checks that the last write succeeded, for the readiness probe.
     pub fn health(&self) -> Result<(), StoreError> {
         self.health.check()
     }
 
-    /// Takes no more work, does what waits, and gives the file up. Closing again changes nothing.
+    /// Rejects further work, drains the queues and closes the file. Idempotent.
     pub async fn close(&self) {
         self.reads.close();
         let readers = std::mem::take(&mut *self.readers.lock());
         for reader in readers {
             reader.end().await;
         }
-        // The last connection that closes moves the log into the file, and only the writer can: it ends when
-        // the readers have.
+        // The last connection to close checkpoints the write-ahead log, and only the writer can. So it stops last.
         self.writes.close();
         let writer = self.writer.lock().take();
         if let Some(writer) = writer {
@@ -113,24 +111,24 @@ impl EmbeddedStore {
         }
     }
 
-    /// Has the writer do something, and waits until it is durable.
+    /// Runs `work` on the writer thread and waits until it is durable.
     pub(crate) async fn write<T: Send + 'static>(
         &self,
         work: impl FnMut(&Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (write, answer) = writer::write(work);
         self.writes.submit(write)?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
-    /// Has a reader do something.
+    /// Runs `work` on a reader thread.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (read, answer) = readers::read(work);
         self.reads.submit(read)?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 }
 
@@ -142,7 +140,7 @@ impl fmt::Debug for EmbeddedStore {
     }
 }
 
-/// Where the write-ahead log lies.
+/// Path of SQLite's write-ahead log.
 pub(crate) fn log_path(path: &Path) -> PathBuf {
     let mut log = path.as_os_str().to_owned();
     log.push("-wal");
@@ -169,7 +167,7 @@ impl Thread {
 
     /// Waits without blocking until the thread has done its work.
     pub(crate) async fn end(self) {
-        // An error is what is awaited: the sender is dropped at the end.
+        // The expected result is an error: the thread drops the sender when it exits.
         drop(self.ended.await);
         if self.handle.join().is_err() {
             tracing::error!("a thread of the store panicked");

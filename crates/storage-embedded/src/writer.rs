@@ -1,4 +1,4 @@
-//! The writer: whatever waits goes into one transaction, and is answered after its sync.
+//! Writer thread: commits all queued writes in one transaction and replies after the sync.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,47 +6,47 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_storage::StoreError;
-use rookery_storage::metrics::{Gauges, Threads};
+use rookery_storage::metrics::{Gauges, QueueKind};
 use rusqlite::{Connection, TransactionBehavior};
 use tokio::sync::oneshot;
 
 use crate::failure::Failure;
 use crate::lock::StoreLock;
-use crate::queue::{Jobs, Next};
+use crate::queue::{JobReceiver, NextJob};
 use crate::store::Backend;
 
-/// How often a store that failed is tried again when nobody asks it for anything.
-const PROBE: Duration = Duration::from_secs(1);
+/// How often an idle writer retries after a failure.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that a probe writes: as many as an ordinary operation, so that it fails where that would.
 const PROBE_BYTES: i64 = 16 << 10;
 
-/// What the store was found to be at its last write.
+/// Result of the store's last write.
 #[derive(Debug)]
 pub(crate) struct Health {
     failure: Mutex<Option<StoreError>>,
     metrics: Gauges<Backend>,
 }
 
-/// One write. It may be done several times, until a transaction that it is part of is committed.
+/// A queued write. It may run several times, until a transaction that contains it commits.
 pub(crate) trait Write: Send {
-    /// Does it inside of a transaction.
+    /// Runs the write inside a transaction.
     fn attempt(&mut self, connection: &Connection) -> Result<(), Failure>;
 
-    /// Tells the caller what came of it.
+    /// Sends the result to the caller.
     fn answer(self: Box<Self>, committed: Result<(), StoreError>);
 }
 
 /// A write with its result and the caller that waits for it.
-struct Pending<T, Work> {
+struct PendingWrite<T, Work> {
     work: Work,
     result: Option<T>,
     caller: oneshot::Sender<Result<T, StoreError>>,
 }
 
-/// What the writer's thread owns. Fields are dropped in their order: the lock goes last.
+/// State of the writer thread. Fields drop in declaration order, so the lock is released last.
 pub(crate) struct Writer {
     pub(crate) connection: Connection,
-    pub(crate) jobs: Jobs<Box<dyn Write>>,
+    pub(crate) jobs: JobReceiver<Box<dyn Write>>,
     /// How many writes go into one transaction at most.
     pub(crate) batch: usize,
     pub(crate) health: Arc<Health>,
@@ -54,13 +54,13 @@ pub(crate) struct Writer {
     pub(crate) lock: StoreLock,
 }
 
-/// Makes a write and the end at which its answer arrives.
+/// Wraps `work` as a job, and returns it with the receiver of its result.
 pub(crate) fn write<T: Send + 'static>(
     work: impl FnMut(&Connection) -> rusqlite::Result<T> + Send + 'static,
 ) -> (Box<dyn Write>, oneshot::Receiver<Result<T, StoreError>>) {
     let (caller, answer) = oneshot::channel();
     (
-        Box::new(Pending {
+        Box::new(PendingWrite {
             work,
             result: None,
             caller,
@@ -69,15 +69,15 @@ pub(crate) fn write<T: Send + 'static>(
     )
 }
 
-/// Says that nothing can be written any more, however the writer ends.
-struct End(Arc<Health>);
+/// Marks the store as down on drop, including after a panic.
+struct WriterExitGuard(Arc<Health>);
 
 // === impl Writer ===
 
 impl Writer {
     /// Works until the queue is closed and empty.
     pub(crate) fn run(mut self) {
-        let _end = End(Arc::clone(&self.health));
+        let _end = WriterExitGuard(Arc::clone(&self.health));
         let mut batch = Vec::with_capacity(self.batch);
         while let Some(first) = self.next() {
             batch.push(first);
@@ -91,27 +91,26 @@ impl Writer {
             connection, lock, ..
         } = self;
         if let Err((_, error)) = connection.close() {
-            tracing::warn!(%error, "the store's log stays for the next start");
+            tracing::warn!(%error, "cannot close the store cleanly; its write-ahead log will be replayed at the next start");
         }
         drop(lock);
     }
 
-    /// Waits for work; a store that failed is tried again meanwhile.
+    /// Waits for a job, and probes a failed store while idle.
     fn next(&mut self) -> Option<Box<dyn Write>> {
         loop {
             if self.health.check().is_ok() {
                 return self.jobs.next();
             }
-            match self.jobs.next_within(PROBE) {
-                Next::Job(job) => return Some(job),
-                Next::End => return None,
-                Next::Nothing => self.probe(),
+            match self.jobs.next_within(PROBE_INTERVAL) {
+                NextJob::Job(job) => return Some(job),
+                NextJob::Closed => return None,
+                NextJob::TimedOut => self.probe(),
             }
         }
     }
 
-    /// Commits a batch. Should it fail, each write is tried by itself: what can be written is, and a
-    /// failure is the answer to exactly those that are not.
+    /// Commits a batch. If that fails, retries each write alone, so that only the failing writes get an error.
     fn commit(&mut self, batch: &mut Vec<Box<dyn Write>>) {
         let result = self.transaction(batch);
         match result {
@@ -138,11 +137,11 @@ impl Writer {
         result
     }
 
-    /// So many do not wait any more.
+    /// Decrements the queue length gauge.
     fn taken(&self, count: usize) {
         let waiting = &self.health.metrics.waiting;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
-        waiting.of(Backend::Embedded, Threads::Writer).add(-count);
+        waiting.of(Backend::Embedded, QueueKind::Writer).add(-count);
     }
 
     fn probe(&mut self) {
@@ -175,9 +174,9 @@ fn attempt(connection: &mut Connection, writes: &mut [Box<dyn Write>]) -> Result
     Ok(transaction.commit()?)
 }
 
-// === impl Pending ===
+// === impl PendingWrite ===
 
-impl<T: Send, Work> Write for Pending<T, Work>
+impl<T: Send, Work> Write for PendingWrite<T, Work>
 where
     Work: FnMut(&Connection) -> rusqlite::Result<T> + Send,
 {
@@ -187,19 +186,19 @@ where
     }
 
     fn answer(self: Box<Self>, committed: Result<(), StoreError>) {
-        let never_done = || StoreError::Unavailable("the write was never done".to_owned());
+        let never_done = || StoreError::Unavailable("the write was not executed".to_owned());
         let Self { result, caller, .. } = *self;
         let result = committed.and_then(|()| result.ok_or_else(never_done));
-        // A caller that is gone wants no answer.
+        // The caller may have dropped the receiver.
         drop(caller.send(result));
     }
 }
 
-// === impl End ===
+// === impl WriterExitGuard ===
 
-impl Drop for End {
+impl Drop for WriterExitGuard {
     fn drop(&mut self) {
-        let ended = StoreError::Unavailable("its writer has ended".to_owned());
+        let ended = StoreError::Unavailable("the writer thread has stopped".to_owned());
         *self.0.failure.lock() = Some(ended);
         self.0.metrics.up.of(Backend::Embedded).set(0);
     }

@@ -4,7 +4,7 @@
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, Page, PageQuery, Paged, Row,
+    Filter, LogReads as _, MessageLog, Page, PageQuery, PageResult, Row,
 };
 use rookery_storage::{AccountStore, DataStore};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig, check_log};
@@ -22,8 +22,8 @@ async fn archive(log: &EmbeddedLog, name: &str, filter: Filter) -> Vec<Row> {
         ..PageQuery::default()
     };
     match log.page(&account(name), query).await.unwrap() {
-        Paged::Page(Page { rows, .. }) => rows,
-        Paged::NoSuchRow(id) => panic!("no row {id}"),
+        PageResult::Page(Page { rows, .. }) => rows,
+        PageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }
 

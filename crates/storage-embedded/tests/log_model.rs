@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
     Appended, End, Filter, Header, IngressId, LogReads as _, MemoryLog, MessageLog, Origin, Page,
-    PageQuery, Paged, Purpose, Retention, Row, RowId,
+    PageQuery, PageResult, Purpose, Retention, Row, RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
@@ -354,11 +354,11 @@ impl Both {
                 .await
                 .unwrap();
             match (ours, theirs) {
-                (Paged::Page(ours), Paged::Page(theirs)) => {
+                (PageResult::Page(ours), PageResult::Page(theirs)) => {
                     let seen = |page: &Page| (page.complete, all_seen(&page.rows));
                     assert_eq!(seen(&ours), seen(&theirs));
                 }
-                (Paged::NoSuchRow(_), Paged::NoSuchRow(_)) => {}
+                (PageResult::NoSuchRow(_), PageResult::NoSuchRow(_)) => {}
                 (ours, theirs) => panic!("{ours:?} and {theirs:?}"),
             }
         }

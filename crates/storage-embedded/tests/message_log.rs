@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, Paged,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
     Purpose, Retention, Row, RowId, Tail,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
@@ -135,8 +135,8 @@ async fn archive(log: &EmbeddedLog) -> Vec<Row> {
         ..PageQuery::default()
     };
     match log.page(&romeo(), query).await.unwrap() {
-        Paged::Page(Page { rows, .. }) => rows,
-        Paged::NoSuchRow(id) => panic!("no row {id}"),
+        PageResult::Page(Page { rows, .. }) => rows,
+        PageResult::NoSuchRow(id) => panic!("no row {id}"),
     }
 }
 

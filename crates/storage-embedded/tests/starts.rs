@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, Paged, Purpose, Retention,
+    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, PageResult, Purpose, Retention,
     RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
@@ -74,7 +74,7 @@ async fn all(log: &EmbeddedLog) -> Vec<u64> {
             limit: 10_000,
             ..PageQuery::default()
         };
-        let Paged::Page(Page { rows, .. }) = log.page(&account(number), query).await.unwrap()
+        let PageResult::Page(Page { rows, .. }) = log.page(&account(number), query).await.unwrap()
         else {
             panic!("a page that begins nowhere");
         };

@@ -188,7 +188,7 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
         refused.len() >= 8,
         "one at work, one in the queue: {written:?}"
     );
-    let words = "the store is unavailable: busy, 1 operations wait for the writer already";
+    let words = "the store is unavailable: busy, 1 operations are already queued for the writer";
     assert!(
         refused.iter().all(|error| error.to_string() == words),
         "{refused:?}"

@@ -27,7 +27,7 @@ use rookery_telemetry::Registry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use measured::{Beside, Measured, closed, disk, millis, steady};
+use measured::{Throttle, Measured, closed, disk, millis, steady};
 use traffic::{ACCOUNTS, Traffic, account};
 
 fn main() {
@@ -139,7 +139,7 @@ async fn steadily(time: Duration) {
         let log = open_counting(folder.path(), &registry);
         let traffic = Traffic::new();
         let (appending, confirming) = (Arc::clone(&log), Arc::clone(&log));
-        let beside = Beside::start();
+        let beside = Throttle::start();
         let run = steady(
             rate,
             time,

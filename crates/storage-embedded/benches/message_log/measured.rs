@@ -182,12 +182,12 @@ pub(crate) async fn disk(time: Duration) -> Measured {
 }
 
 /// Asks the disk now and then what it needs itself, while something else is measured.
-pub(crate) struct Beside {
+pub(crate) struct Throttle {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Histogram<u64>>,
 }
 
-impl Beside {
+impl Throttle {
     pub(crate) fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stop);

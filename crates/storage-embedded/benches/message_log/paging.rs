@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, Paged, Purpose, RowId,
+    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, PageResult, Purpose, RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::EmbeddedLog;
@@ -114,8 +114,8 @@ async fn measure_page(log: &EmbeddedLog, what: &str, query: PageQuery) {
         let page = log.page(&account(0), query.clone()).await.expect("a page");
         delays.saturating_record(micros(asked));
         found = match page {
-            Paged::Page(page) => page.rows.len(),
-            Paged::NoSuchRow(_) => 0,
+            PageResult::Page(page) => page.rows.len(),
+            PageResult::NoSuchRow(_) => 0,
         };
     }
     println!(

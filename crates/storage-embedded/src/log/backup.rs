@@ -1,4 +1,4 @@
-//! Logs as a backup reads them, beside the process that writes; and rows that are put back.
+//! Export of message logs while the server runs, and import of rows.
 
 use std::io;
 use std::path::Path;
@@ -23,24 +23,24 @@ use super::tail::{End, Tail};
 use super::view::{self, View};
 use super::{EmbeddedLog, INDEX, failure};
 use crate::failure::Failure;
-use crate::queue::Refused;
+use crate::queue::SubmitError;
 
-/// How many rows are read at once at most.
-const ROWS: usize = 1000;
-/// From how many changes on those are given up that the index contains by now.
-const MANY: usize = 1 << 14;
-/// How often is looked again whether something that cannot be read is only being written.
-const TRIES: usize = 50;
-const PAUSE: Duration = Duration::from_millis(10);
+/// Maximum rows per read.
+const ROWS_PER_READ: usize = 1000;
+/// Number of buffered changes at which those that are now indexed are dropped.
+const MAX_BUFFERED_CHANGES: usize = 1 << 14;
+/// Retries of a failed read, which may only have raced with the server's writes.
+const MAX_ATTEMPTS: usize = 50;
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// The message logs in a folder, as another process reads them: the index, and what follows it in the segments.
+/// Read-only view of the log from another process: the index, plus the unindexed records in the segments.
 #[derive(Debug)]
 pub(crate) struct LogFiles {
     connection: Connection,
     segments: Arc<Segments>,
-    /// What has happened since the index was written, up to `read`.
+    /// Changes that the index does not contain, up to `read`.
     tail: Arc<Tail>,
-    /// From where on it is known, and up to where; nothing as long as there is no log.
+    /// Start and end of the range that `tail` covers; `None` while there is no log.
     read: Option<(Position, Position)>,
 }
 
@@ -59,8 +59,8 @@ impl LogFiles {
         Ok(files)
     }
 
-    /// Fails when there is damage that acknowledged messages lie behind. Where a server writes, the log goes on from what
-    /// seemed to be its end.
+    /// Fails if acknowledged messages follow a damaged record. With a running server, apparent damage may be a write
+    /// in progress, so retry to see whether the log advances.
     fn check_end(&mut self) -> Result<(), StoreError> {
         self.follow()?;
         let Some((_, end)) = self.read else {
@@ -69,17 +69,17 @@ impl LogFiles {
         let Err(damage) = self.segments.check_end(end) else {
             return Ok(());
         };
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             self.follow()?;
             if self.read.is_some_and(|(_, now)| now.place > end.place) {
                 return Ok(());
             }
-            std::thread::park_timeout(PAUSE);
+            std::thread::park_timeout(RETRY_DELAY);
         }
         Err(failure::of_journal(damage))
     }
 
-    /// Reads what has been appended since.
+    /// Reads the records appended since the last call.
     fn follow(&mut self) -> Result<(), StoreError> {
         loop {
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
@@ -88,7 +88,7 @@ impl LogFiles {
             };
             let end = self.read_on(from)?;
             self.read = Some((begin, end));
-            // What the index contains may have been overwritten before it was read here, and looks like the end then.
+            // Indexed records may have been overwritten before we read them, which looks like the end of the log.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -96,15 +96,15 @@ impl LogFiles {
         }
     }
 
-    /// From where on changes are known, and from where to read on: where the last reading has ended, or where the index ends
-    /// if that is further on, or if it saves much.
+    /// Returns the start of the buffered range and the position to read from. That is the end of the last read, or
+    /// the index position if it is later or skipping to it frees many changes.
     fn begin(
         &mut self,
         indexed: Option<Position>,
     ) -> Result<Option<(Position, Position)>, StoreError> {
         if let Some((begin, end)) = self.read {
             let is_behind = indexed.is_some_and(|indexed| {
-                let saves = self.tail.len() >= MANY && indexed.place > begin.place;
+                let saves = self.tail.len() >= MAX_BUFFERED_CHANGES && indexed.place > begin.place;
                 indexed.place > end.place || saves
             });
             if !is_behind {
@@ -124,7 +124,7 @@ impl LogFiles {
         Ok(first.map(|first| (first, first)))
     }
 
-    /// Takes note of the records from a position on. Where they end.
+    /// Buffers the records from a position on, and returns where they end.
     fn read_on(&self, from: Position) -> Result<Position, StoreError> {
         let mut records = self.segments.records(from);
         while let Some(record) = records.next().map_err(failure::of_journal)? {
@@ -157,8 +157,8 @@ impl LogFiles {
     ) -> Result<LogPart, StoreError> {
         let read = || self.look(account, |view| self.part(view, account, after));
         let mut part = read();
-        for _ in 0..TRIES {
-            if !part.as_ref().is_err_and(is_of_a_segment_that_is_gone) {
+        for _ in 0..MAX_ATTEMPTS {
+            if !part.as_ref().is_err_and(is_segment_removed) {
                 break;
             }
             part = read();
@@ -174,7 +174,7 @@ impl LogFiles {
         view::look(&self.connection, &self.tail, account.as_str(), work)
     }
 
-    /// Rows that are in the archive or owed, until they are enough for a page.
+    /// Reads one page of archived or owed rows.
     fn part(
         &self,
         view: &View<'_>,
@@ -183,15 +183,15 @@ impl LogFiles {
     ) -> Result<LogPart, ReadError> {
         let archive = PageQuery {
             after,
-            limit: ROWS,
+            limit: ROWS_PER_READ,
             ..PageQuery::default()
         };
         let mut found = view.page(&archive)?;
-        found.extend(view.owed(after, ROWS)?);
+        found.extend(view.owed(after, ROWS_PER_READ)?);
         found.sort_unstable_by_key(|found| found.id);
         found.dedup_by_key(|found| found.id);
         let (mut part, mut bytes) = (LogPart::default(), 0);
-        for found in found.into_iter().take(ROWS) {
+        for found in found.into_iter().take(ROWS_PER_READ) {
             match self.row(account, found) {
                 Ok(copy) => {
                     bytes += copy.row.payload.len();
@@ -222,8 +222,8 @@ impl LogFiles {
     }
 }
 
-/// Whether the index says by now where the rows of the segment are.
-fn is_of_a_segment_that_is_gone(error: &ReadError) -> bool {
+/// Whether the segment was removed by compaction, so that a retry finds the rows elsewhere.
+fn is_segment_removed(error: &ReadError) -> bool {
     matches!(error, ReadError::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
 }
 
@@ -241,13 +241,13 @@ impl EmbeddedLog {
             let bytes = entry.payload.len();
             let event = Event::Message(entry);
             let job = Job::Keep { event, caller };
-            self.entrance.enter(job, bytes).await?;
+            self.write_queue.enter(job, bytes).await?;
             answers.push(answer);
         }
         for answer in answers {
             answer
                 .await
-                .unwrap_or_else(|_| Err(Refused::Closed.into()))?;
+                .unwrap_or_else(|_| Err(SubmitError::Closed.into()))?;
         }
         Ok(())
     }
@@ -269,7 +269,7 @@ impl ImportLogs for EmbeddedLog {
         if self.tail(account).await?.last >= Some(end) {
             return Ok(());
         }
-        // A row that nothing keeps says how far the log had come.
+        // A row that is neither archived nor owed preserves the log's last id.
         let row = RowEntry {
             account: account.as_str().to_owned(),
             order: end.order(),

@@ -1,4 +1,4 @@
-//! What can be set about the message log.
+//! Settings of the message log.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::time::Duration;
@@ -8,54 +8,53 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::Durability;
 
-/// `[store.log]`: the message log, files in `data_dir` that are only appended to, and an index of them.
+/// `[store.log]`: the message log, which consists of append-only files in `data_dir` and an index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
-    /// How many threads read, each with a connection of its own to the index; up to 64.
+    /// Number of reader threads, each with its own index connection. At most 64.
     pub readers: NonZeroUsize,
-    /// How many operations may wait for the writer, and as many for the readers. When as many wait, messages wait
-    /// in front, and their senders are not read from; who reads is told to try again later. One account has at most a
-    /// sixteenth of this.
+    /// Maximum queued operations for the writer, and separately for the readers. At the limit, messages wait and the
+    /// node stops reading from their senders; reads get a temporary error.
     pub queue: NonZeroUsize,
-    /// How many bytes of messages may wait for the writer, from 64 KiB on. One account has at most a sixteenth of this.
+    /// Maximum bytes of messages queued for the writer. At least 64 KiB.
     pub queue_bytes: NonZeroU32,
-    /// How many operations are written and synced at once at most.
+    /// Maximum operations per write and sync.
     pub batch: NonZeroUsize,
-    /// How many bytes are written and synced at once, roughly at most; up to 64 MiB.
+    /// Approximate maximum bytes per write and sync. At most 64 MiB.
     pub batch_bytes: NonZeroUsize,
-    /// How large a file of the log becomes, from 64 KiB to 1 GiB. Its room is given back when retention has
-    /// removed most of what is in it.
+    /// Size of a log segment file, from 64 KiB to 1 GiB. Its disk space is reclaimed when retention has removed most
+    /// of its messages.
     pub segment_bytes: NonZeroU32,
-    /// How long the index may stay behind the log, in seconds, up to 60. The longer, the less is written to the disk,
-    /// and the more is kept in memory and read at the start after a crash.
+    /// How long the index may lag behind the log, in seconds, up to 60. A longer delay means fewer disk writes, but
+    /// more memory and more to replay after a crash.
     pub index_delay_seconds: u32,
-    /// How often segments are looked for that can be given up. Not a setting of the configuration file.
+    /// Interval between checks for removable segments. Not available in the configuration file.
     #[serde(skip)]
     pub clearing: Duration,
-    /// How many pages of the index are changed, moved and synced at a time, roughly: what is appended meanwhile waits for the
-    /// same disk. Not a setting of the configuration file.
+    /// Approximate number of index pages per checkpoint. Appends share the disk and wait meanwhile. Not available in
+    /// the configuration file.
     #[serde(skip)]
     pub checkpoint_pages: usize,
-    /// How durable a confirmed append is. Not a setting of the configuration file: always synced there.
+    /// Durability of acknowledged appends. For tests only: a server always syncs.
     #[serde(skip)]
     pub durability: Durability,
 }
 
-/// A value that is not allowed.
+/// An invalid setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
 pub struct LogConfigError {
-    /// The key.
+    /// Name of the setting.
     pub key: &'static str,
-    /// What is allowed.
+    /// The allowed values.
     pub allowed: &'static str,
 }
 
 // === impl LogConfig ===
 
 impl LogConfig {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// The first value that is out of bounds.

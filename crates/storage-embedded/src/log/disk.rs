@@ -1,4 +1,4 @@
-//! The files of the log behind a trait, so that tests can put a disk under it that loses its power.
+//! File access behind traits, so that tests can substitute a disk that loses power.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -7,56 +7,56 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A folder of numbered segments.
+/// A directory of numbered segment files.
 pub(crate) trait Disk: Send + Sync + fmt::Debug {
-    /// The numbers of the segments that are there, in order.
+    /// Lists the segment numbers in ascending order.
     fn list(&self) -> io::Result<Vec<u32>>;
 
-    /// Makes a segment, or empties it if it is there. That it exists is durable with the answer.
+    /// Creates or truncates a segment. Its directory entry is durable on return.
     fn create(&self, number: u32) -> io::Result<Arc<dyn Segment>>;
 
-    /// Makes a file that is no segment yet, or empties it if it is there.
+    /// Creates or truncates the spare file, which has no segment number yet.
     fn spare(&self) -> io::Result<Arc<dyn Segment>>;
 
-    /// Makes it the segment of a number that there is no other of. That it is one is durable with the answer.
+    /// Renames the spare file to an unused segment number. The rename is durable on return.
     fn adopt(&self, number: u32) -> io::Result<()>;
 
     /// Makes the names of all segments durable.
     fn settle(&self) -> io::Result<()>;
 
-    /// Opens a segment that is there.
+    /// Opens an existing segment.
     fn open(&self, number: u32) -> io::Result<Arc<dyn Segment>>;
 
     /// Removes a segment.
     fn remove(&self, number: u32) -> io::Result<()>;
 }
 
-/// One file.
+/// A segment file.
 pub(crate) trait Segment: Send + Sync + fmt::Debug {
-    /// Writes all of the bytes at a place; durable after the next [`sync`](Self::sync).
+    /// Writes all bytes at an offset. They are durable after the next [`sync`](Self::sync).
     fn write_at(&self, bytes: &[u8], place: u64) -> io::Result<()>;
 
-    /// Reads from a place; fewer bytes than asked for only at the end of the file.
+    /// Reads at an offset. Reads are short only at the end of the file.
     fn read_at(&self, bytes: &mut [u8], place: u64) -> io::Result<usize>;
 
-    /// Makes durable whatever was written.
+    /// Syncs all writes to disk.
     fn sync(&self) -> io::Result<()>;
 
-    /// How many bytes the file has.
+    /// File size in bytes.
     fn size(&self) -> io::Result<u64>;
 }
 
-/// A folder of the system's.
+/// A [`Disk`] in a real directory.
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
 }
 
-/// Before the number of a segment in the name of its file.
+/// File name prefix of segments.
 const PREFIX: &str = "messages-";
-/// In its place, in the name of one that has no number yet.
+/// Replaces the number in the name of the spare file.
 const SPARE: &str = "next";
-/// After it.
+/// File name suffix of segments.
 const SUFFIX: &str = ".log";
 
 /// The name of the file of a segment.
@@ -74,7 +74,7 @@ fn make(path: &Path) -> io::Result<Arc<dyn Segment>> {
 // === impl Folder ===
 
 impl Folder {
-    /// The folder at `path`, which has to be there.
+    /// Uses the existing directory at `path`.
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path }
     }
@@ -87,7 +87,7 @@ impl Folder {
         File::open(&self.path)?.sync_all()
     }
 
-    /// Puts a file with these bytes in the place of a segment, which is kept with `.damaged` after its name.
+    /// Replaces a segment's contents, and keeps the old file with the suffix `.damaged`.
     pub(crate) fn replace(&self, number: u32, bytes: &[u8]) -> io::Result<()> {
         let segment = self.segment(number);
         let repaired = self.path.join(format!("{PREFIX}repaired{SUFFIX}"));
@@ -103,7 +103,7 @@ impl Folder {
             let kept = self.path.join(format!("{name}.damaged{count}"));
             (!kept.exists()).then_some(kept)
         });
-        // A second name before the first one goes: at no moment is the segment not there.
+        // Link, then rename, so that the segment exists at all times.
         fs::hard_link(&segment, kept.unwrap_or_else(|| self.path.join(name)))?;
         fs::rename(repaired, segment)?;
         self.sync()

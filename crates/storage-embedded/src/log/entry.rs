@@ -1,4 +1,4 @@
-//! What the records of the log say: protobuf messages that need nothing else to be understood.
+//! Contents of log records: self-contained protobuf messages.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
@@ -9,29 +9,29 @@ use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpos
 use super::frame::RecordPosition;
 use super::index::FoundRow;
 
-/// One record.
+/// The body of a log record.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Entry {
     #[prost(oneof = "Event", tags = "1, 2, 3, 4, 5")]
     pub(crate) event: Option<Event>,
 }
 
-/// What has happened.
+/// The change that a record describes.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Event {
     /// A payload that rows of some logs refer to.
     #[prost(message, tag = "1")]
     Message(MessageEntry),
-    /// Rows are not owed any more.
+    /// Rows were delivered and are no longer owed.
     #[prost(message, tag = "2")]
     Confirmed(Confirmed),
     /// A log has a new home.
     #[prost(message, tag = "3")]
     Opened(OpenedBy),
-    /// A log is gone.
+    /// A log was erased.
     #[prost(message, tag = "4")]
     Erased(Erased),
-    /// Here was something that cannot be read any more.
+    /// Filler in place of a damaged or erased record.
     #[prost(message, tag = "5")]
     Lost(Lost),
 }
@@ -48,10 +48,10 @@ pub(crate) struct MessageEntry {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<RowEntry>,
-    /// Its rows were there before, and refer to this record from now on.
+    /// Set if this record supersedes an earlier one: its rows already exist and now point here.
     #[prost(message, optional, tag = "6")]
-    pub(crate) instead: Option<Instead>,
-    /// What it is found by when its sender names it.
+    pub(crate) instead: Option<RecordRef>,
+    /// Hash of the id that the sender gave the message.
     #[prost(fixed32, optional, tag = "7")]
     pub(crate) origin: Option<u32>,
 }
@@ -74,9 +74,9 @@ pub(crate) struct RowEntry {
     pub(crate) routed: Vec<String>,
 }
 
-/// The record that another takes the place of; a row that refers to yet another is left as it is.
+/// Position of a superseded record. Rows that no longer point to it are left unchanged.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Instead {
+pub(crate) struct RecordRef {
     #[prost(uint32, tag = "1")]
     pub(crate) segment: u32,
     #[prost(uint32, tag = "2")]
@@ -105,12 +105,13 @@ pub(crate) struct OpenedBy {
 pub(crate) struct Erased {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// Said again of records before this place, because the segment goes that said it first, while earlier ones stay.
+    /// Set when compaction carries the erasure forward because older segments remain. It then applies only to records
+    /// before this position.
     #[prost(message, optional, tag = "2")]
-    pub(crate) before: Option<Instead>,
+    pub(crate) before: Option<RecordRef>,
 }
 
-/// Takes the place of what was lost: its fields give it the length and the checksum of that.
+/// Filler record. Its fields reproduce the length and checksum of the record that it replaces.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Lost {
     #[prost(bytes = "bytes", tag = "1")]
@@ -125,28 +126,28 @@ pub(crate) struct Lost {
 
 impl Entry {
     pub(crate) fn read(body: Bytes) -> Result<Event, StoreError> {
-        let corrupt = |what: &str| StoreError::Corrupt(format!("a record of the log: {what}"));
+        let corrupt = |what: &str| StoreError::Corrupt(format!("invalid log record: {what}"));
         let entry = Self::decode(body).map_err(|error| corrupt(&error.to_string()))?;
         entry
             .event
-            .ok_or_else(|| corrupt("it says nothing that is known here"))
+            .ok_or_else(|| corrupt("unknown record type"))
     }
 }
 
 // === impl Event ===
 
 impl Event {
-    /// Writes the record into the buffer, in place of what is there.
+    /// Encodes the record into the buffer, replacing its contents.
     pub(crate) fn write(self, into: &mut Vec<u8>) -> Self {
         into.clear();
         let entry = Entry { event: Some(self) };
         into.reserve(entry.encoded_len());
         entry.encode_raw(into);
-        // It was put there two lines above.
+        // `event` was set to `Some` above.
         entry.event.unwrap_or(Self::Erased(Erased::default()))
     }
 
-    /// Without the payload, which the index does not need.
+    /// Drops the payload, which the index does not need.
     pub(crate) fn without_payload(self) -> Self {
         match self {
             Self::Message(message) => Self::Message(MessageEntry {
@@ -187,7 +188,7 @@ impl MessageEntry {
         }
     }
 
-    /// Another payload for this row alone, in place of the record at `place`.
+    /// Builds a record that replaces the payload of this one row and supersedes the record at `place`.
     pub(crate) fn replaced(
         self,
         id: RowId,
@@ -205,7 +206,7 @@ impl MessageEntry {
         }
     }
 
-    /// The row with this id in the log of the account, as it is read.
+    /// Extracts the account's row with this id.
     pub(crate) fn row(
         self,
         account: &str,
@@ -216,7 +217,7 @@ impl MessageEntry {
         let corrupt = |what: &str| StoreError::Corrupt(format!("row {id} of a log: {what}"));
         let mut rows = self.rows.into_iter();
         let row = rows.find(|row| row.is(account, id));
-        let row = row.ok_or_else(|| corrupt("its record is about others"))?;
+        let row = row.ok_or_else(|| corrupt("its record does not contain this row"))?;
         let with = Jid::parse(&row.with).map_err(|error| corrupt(&error.to_string()))?;
         let purpose = Purpose::of(archived, owed.then_some(row.routed));
         Ok(Row {
@@ -227,7 +228,7 @@ impl MessageEntry {
             },
             received: self.received,
             with,
-            purpose: purpose.ok_or_else(|| corrupt("nothing keeps it"))?,
+            purpose: purpose.ok_or_else(|| corrupt("it is neither archived nor owed"))?,
             payload: self.payload,
         })
     }
@@ -249,8 +250,8 @@ impl RowEntry {
         }
     }
 
-    /// The row is kept for what it was found to be kept for.
-    pub(crate) fn be(&mut self, found: FoundRow) {
+    /// Copies the current archived and owed flags from `found`.
+    pub(crate) fn copy_flags(&mut self, found: FoundRow) {
         self.archived = found.archived;
         self.owed = found.owed;
     }
@@ -281,16 +282,16 @@ impl Confirmed {
     }
 }
 
-// === impl Instead ===
+// === impl RecordRef ===
 
-impl From<RecordPosition> for Instead {
+impl From<RecordPosition> for RecordRef {
     fn from(RecordPosition { segment, offset }: RecordPosition) -> Self {
         Self { segment, offset }
     }
 }
 
-impl From<Instead> for RecordPosition {
-    fn from(Instead { segment, offset }: Instead) -> Self {
+impl From<RecordRef> for RecordPosition {
+    fn from(RecordRef { segment, offset }: RecordRef) -> Self {
         Self { segment, offset }
     }
 }

@@ -1,6 +1,6 @@
-//! What is left of logs that were erased: the texts that no other log has leave the disk, and then the rows the index.
+//! Physical erasure of deleted logs: overwrites messages that no other log shares, then removes the index rows.
 //!
-//! A record with such a text is overwritten where it lies: nobody needs to copy its neighbours, and those keep their places.
+//! Records are overwritten in place, so neighbouring records need not be copied and keep their positions.
 
 use std::collections::BTreeSet;
 
@@ -11,24 +11,24 @@ use rusqlite::Connection;
 use super::entry::{Entry, Event};
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, Erased};
+use super::index::{self, ErasedRows};
 use super::journal::{JournalError, Segments};
-use super::moves::referring;
+use super::compaction::referring;
 
-/// How many rows are removed at once.
-const ROWS: usize = 2000;
-/// In how many segments they lie at most: each is synced.
-const SEGMENTS: usize = 32;
+/// Maximum rows removed per step.
+const ROWS_PER_STEP: usize = 2000;
+/// Maximum segments touched per step; each needs a sync.
+const SEGMENTS_PER_STEP: usize = 32;
 
-/// Removes some of what is left. Up to `durable` the index is known to outlast a loss of power.
+/// Erases one batch. `durable` is the position up to which the index is known to survive a power loss.
 pub(crate) fn step(
     connection: &mut Connection,
     segments: &Segments,
     durable: &mut Option<RecordPosition>,
 ) -> Result<(), StoreError> {
-    let some = index::erased(connection, ROWS, SEGMENTS).map_err(failure::of_sqlite)?;
+    let some = index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
-    // A record that is half overwritten when the power fails must not be read at the next start.
+    // Checkpoint the index first, so that recovery never replays a record that is half overwritten.
     if some.places.iter().max() >= durable.as_ref() {
         let position = index::position(connection).map_err(failure::of_sqlite)?;
         let moved = index::checkpoint(connection).map_err(failure::of_sqlite)?;
@@ -41,11 +41,11 @@ pub(crate) fn step(
     index::forget_erased(connection, &some).map_err(failure::of_sqlite)
 }
 
-/// Overwrites the records that nothing but these rows keeps.
+/// Overwrites the records that only these rows refer to.
 fn overwrite(
     connection: &Connection,
     segments: &Segments,
-    some: &Erased,
+    some: &ErasedRows,
 ) -> Result<(), StoreError> {
     let mut written = BTreeSet::new();
     for place in &some.places {
@@ -69,7 +69,7 @@ fn overwrite(
     Ok(())
 }
 
-/// Whether a record is in the archive of somebody else, or owed to them, or has no text.
+/// Whether a record must stay: it is archived or owed in another log, or it is not a message.
 fn is_needed(
     connection: &Connection,
     record: Bytes,

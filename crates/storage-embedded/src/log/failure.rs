@@ -1,4 +1,4 @@
-//! What a failure of the log means to a caller.
+//! Mapping of message log errors to `StoreError`.
 
 use std::io;
 
@@ -7,12 +7,12 @@ use rookery_storage::StoreError;
 use super::journal::JournalError;
 use crate::failure::Failure;
 
-/// A failure of the index.
+/// Converts an index error.
 pub(crate) fn of_sqlite(error: rusqlite::Error) -> StoreError {
     Failure::Sqlite(error).to_store_error()
 }
 
-/// A failure of the files.
+/// Converts a journal error.
 pub(crate) fn of_journal(error: JournalError) -> StoreError {
     match error {
         JournalError::Damaged(_) | JournalError::Newer { .. } => {
@@ -22,7 +22,7 @@ pub(crate) fn of_journal(error: JournalError) -> StoreError {
     }
 }
 
-/// A failure of the system.
+/// Converts an I/O error.
 pub(crate) fn of_io(error: io::Error) -> StoreError {
     StoreError::Unavailable(match error.kind() {
         io::ErrorKind::StorageFull => "the disk is full".to_owned(),

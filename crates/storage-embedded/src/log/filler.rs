@@ -1,5 +1,6 @@
-//! A record in the place of what is lost, or has to go. It has a given length, and the checksum that the record behind it
-//! says of the one before it: what lies behind is left as it is.
+//! Filler records, which replace damaged or erased records in place.
+//!
+//! A filler has the same length and checksum as the original, so the checksum chain of later records stays valid.
 
 use std::io;
 
@@ -7,14 +8,14 @@ use super::entry::{Event, Lost};
 use super::frame::{HEADER, Header, RecordPosition};
 use super::journal::Segments;
 
-/// The polynomial of the checksum, as it is used for bits that come lowest first.
+/// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// The length of an event that has nothing but a patch. The next has two bytes more.
-const SHORTEST: usize = 7;
+/// Length of an event that has only a patch field. The next possible length is two bytes more.
+const MIN_EVENT_LEN: usize = 7;
 
 impl Segments {
-    /// Puts a filler in the place of a record; durable after the next sync of the segment. Whether that was possible.
+    /// Overwrites a record with a filler, and returns whether one fits. Durable after the segment's next sync.
     pub(crate) fn blank(&self, place: RecordPosition) -> io::Result<bool> {
         let header = self.header(place)?;
         let Some(body) = header.and_then(|header| body(header, place)) else {
@@ -26,11 +27,11 @@ impl Segments {
     }
 }
 
-/// The body that makes a whole record of this header at this place, and says nothing. There is none of a few bytes.
+/// Builds a filler body that matches this header and position. Returns `None` for very short lengths.
 pub(crate) fn body(header: Header, place: RecordPosition) -> Option<Vec<u8>> {
     let mut body = unpatched(header.length)?;
     let patched = body.len().checked_sub(4)?;
-    // The checksum of a body that ends with zeros is to be that of one with a patch there.
+    // Choose the last four bytes so that the checksum equals the one in the header.
     let plain = Header::of(&body, place, header.chain, header.synced).checksum;
     let patch = unwind(!plain) ^ unwind(!header.checksum);
     body.get_mut(patched..)?
@@ -43,17 +44,17 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
     }
-    // Where the length of the whole takes one byte more to write, one length is left out. Said in two pieces, which
-    // readers put together, it is there.
-    let last = event(SHORTEST, Some(0))?;
-    let first = event(length.checked_sub(SHORTEST)?, None)?;
+    // One length is unreachable where the varint length prefix grows by a byte. Encode it as two concatenated
+    // messages, which protobuf decoders merge.
+    let last = event(MIN_EVENT_LEN, Some(0))?;
+    let first = event(length.checked_sub(MIN_EVENT_LEN)?, None)?;
     Some([first, last].concat())
 }
 
 /// An event of this length, if there is one.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
-    // Where the length of the padding takes one byte more to write, a number of so many bytes makes up for that.
+    // Where the padding's length prefix grows by a byte, a varint of suitable size fills the gap.
     for more in [0, 1, 1 << 7, 1 << 14] {
         for padding in (0..=length).rev().take(24) {
             let padding = vec![0; padding].into();
@@ -71,7 +72,7 @@ fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     None
 }
 
-/// The state of the checksum four bytes earlier, if those were zeros.
+/// Rewinds the CRC state over four zero bytes.
 fn unwind(mut state: u32) -> u32 {
     for _ in 0..32 {
         state = if state & 0x8000_0000 == 0 {

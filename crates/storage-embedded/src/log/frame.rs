@@ -1,4 +1,4 @@
-//! How a record lies in a segment: a header that says whether it is whole, in its place, and after the right one.
+//! On-disk framing of records. The header proves that a record is intact, in its position, and in sequence.
 //!
 //! | bytes | of a record's header |
 //! |---|---|
@@ -7,21 +7,21 @@
 //! | 4 | up to where the segment was durable when the record was written |
 //! | 4 | checksum over the segment's number, the place in it, the three above, and the body |
 //!
-//! What an earlier, failed write has left behind the end cannot be taken for the next record: its place or the record
-//! before it would differ. All numbers are little-endian.
+//! Leftovers of a failed write cannot be mistaken for the next record, because their position or previous checksum
+//! would differ. All numbers are little-endian.
 
-/// Bytes before the body.
+/// Length of a record header.
 pub(crate) const HEADER: usize = 16;
-/// A longer body is not written, and no length that is read is trusted above it.
-pub(crate) const LONGEST: usize = 64 << 20;
-/// Bytes at the beginning of each segment.
+/// Maximum body length, enforced on both write and read.
+pub(crate) const MAX_BODY_LEN: usize = 64 << 20;
+/// Length of the preamble that starts each segment.
 pub(crate) const PREAMBLE: u32 = 16;
-/// What a segment begins with; the version of the format follows.
+/// First bytes of a segment, followed by the format version.
 const MAGIC: &[u8] = b"RookLog";
-/// The version that is written here, and the only one there was.
+/// The format version; the only one so far.
 pub(crate) const VERSION: u8 = 1;
 
-/// Where a record lies.
+/// Segment and offset of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RecordPosition {
     pub(crate) segment: u32,
@@ -35,7 +35,7 @@ pub(crate) struct Header {
     pub(crate) length: usize,
     /// The checksum of the record before.
     pub(crate) chain: u32,
-    /// Up to where the segment was durable when it was written.
+    /// Offset up to which the segment was durable when this record was written.
     pub(crate) synced: u32,
     /// The checksum of this one.
     pub(crate) checksum: u32,
@@ -70,10 +70,10 @@ impl Header {
         bytes
     }
 
-    /// Reads a header; nothing when it cannot be one.
+    /// Parses a header; `None` if it is invalid.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let length = usize::try_from(number(bytes, 0)?).ok()?;
-        (1..=LONGEST).contains(&length).then_some(Self {
+        (1..=MAX_BODY_LEN).contains(&length).then_some(Self {
             length,
             chain: number(bytes, 4)?,
             synced: number(bytes, 8)?,
@@ -87,7 +87,7 @@ impl Header {
     }
 }
 
-/// What a segment begins with: whose it is, its number, and the checksum of the last record before it.
+/// Builds a segment preamble: magic, version, segment number and the checksum of the previous record.
 pub(crate) fn preamble(segment: u32, chain: u32) -> Vec<u8> {
     [
         MAGIC,
@@ -98,12 +98,12 @@ pub(crate) fn preamble(segment: u32, chain: u32) -> Vec<u8> {
     .concat()
 }
 
-/// The version of the format of a segment that begins so; nothing when it is none.
+/// The format version in a preamble; `None` if the magic is missing.
 pub(crate) fn version(bytes: &[u8]) -> Option<u8> {
     bytes.strip_prefix(MAGIC)?.first().copied()
 }
 
-/// The checksum of the last record before the segment; nothing when it does not begin as it should.
+/// The previous record's checksum from a preamble; `None` if the preamble is invalid.
 pub(crate) fn read_preamble(bytes: &[u8], segment: u32) -> Option<u32> {
     let ours = version(bytes)? == VERSION && number(bytes, 8)? == segment;
     number(bytes, 12).filter(|_| ours)

@@ -1,4 +1,4 @@
-//! What the writer is asked for, and what of it goes to the disk at once.
+//! The writer's jobs, and the group of them that is committed with one write.
 
 use bytes::Bytes;
 use rookery_stanza::BareJid;
@@ -6,63 +6,63 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::sync::oneshot;
 
-use super::entrance::Ticket;
+use super::write_queue::QueuePermit;
 use super::entry::{Event, MessageEntry, RowEntry};
 use super::index::Change;
 
-/// A caller that waits for an answer.
-pub(crate) type Caller<T> = oneshot::Sender<Result<T, StoreError>>;
+/// Reply channel of a job.
+pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
 
-/// Something for the writer to do.
+/// An operation queued for the log writer.
 pub(crate) enum Job {
     Append {
         rows: Vec<NewRow>,
-        caller: Caller<Vec<Appended>>,
+        caller: ReplySender<Vec<Appended>>,
     },
     Confirm {
         account: BareJid,
         rows: Vec<RowId>,
-        caller: Caller<()>,
+        caller: ReplySender<()>,
     },
     Open {
         account: BareJid,
         epoch: u64,
-        caller: Caller<Opened>,
+        caller: ReplySender<Opened>,
     },
     Replace {
         account: BareJid,
         row: RowId,
         payload: Bytes,
-        caller: Caller<bool>,
+        caller: ReplySender<bool>,
     },
     Erase {
         account: BareJid,
-        caller: Caller<()>,
+        caller: ReplySender<()>,
     },
-    /// Appends a record again, in the place of an earlier one.
+    /// Copies a record to the end of the log, for compaction.
     Move(MessageEntry),
-    /// Says again of a whole log what an earlier record said.
-    Keep { event: Event, caller: Caller<()> },
+    /// Appends an event as it is: one carried forward by compaction, or a row from a backup.
+    Keep { event: Event, caller: ReplySender<()> },
 }
 
-/// Whom to tell what, once the group is durable.
-pub(crate) enum Answer {
-    Appended(Caller<Vec<Appended>>, Vec<Appended>),
-    Opened(Caller<Opened>, Opened),
-    Replaced(Caller<bool>, bool),
-    Done(Caller<()>),
+/// A reply that is sent once its group is durable.
+pub(crate) enum Reply {
+    Appended(ReplySender<Vec<Appended>>, Vec<Appended>),
+    Opened(ReplySender<Opened>, Opened),
+    Replaced(ReplySender<bool>, bool),
+    Done(ReplySender<()>),
 }
 
-/// What goes to the disk at once.
+/// Jobs that are written and synced together.
 #[derive(Default)]
-pub(crate) struct Group {
+pub(crate) struct CommitGroup {
     pub(crate) changes: Vec<Change>,
-    pub(crate) answers: Vec<Answer>,
-    /// The room that its jobs take, given back when it is written.
-    pub(crate) room: Vec<Ticket>,
-    /// Whether somebody waits for a sync.
+    pub(crate) answers: Vec<Reply>,
+    /// Queue permits of its jobs, released after the write.
+    pub(crate) room: Vec<QueuePermit>,
+    /// Whether a caller waits for a sync.
     pub(crate) durable: bool,
-    /// Whether somebody waits for a sync who has a message to hand over.
+    /// Whether that caller has a message to deliver, so the sync must not be delayed.
     pub(crate) urgent: bool,
     pub(crate) rows: u64,
 }
@@ -70,7 +70,7 @@ pub(crate) struct Group {
 // === impl Job ===
 
 impl Job {
-    /// Whether it depends on what is in the index, so that it has a group for itself.
+    /// Whether the job reads the current index state, so that earlier jobs must be committed first.
     pub(crate) fn is_solitary(&self) -> bool {
         matches!(
             self,
@@ -79,15 +79,15 @@ impl Job {
     }
 }
 
-// === impl Group ===
+// === impl CommitGroup ===
 
-impl Group {
-    /// Whether it is worth waiting a moment for others who want a sync.
+impl CommitGroup {
+    /// Whether to wait briefly for more jobs to share the sync.
     pub(crate) fn may_wait(&self) -> bool {
         self.durable && !self.urgent
     }
 
-    /// The row by which this arrived in the account's log with this group.
+    /// The account's row with this ingress id, if it is in this group.
     pub(crate) fn arrived(&self, account: &str, ingress: IngressId) -> Option<RowId> {
         let changes = self
             .changes
@@ -103,7 +103,7 @@ impl Group {
         rows.find(|row| row.account == account).map(RowEntry::id)
     }
 
-    /// Whether something in it is about one of the accounts of a message.
+    /// Whether the group changes the log of any account of this message.
     pub(crate) fn concerns(&self, message: &MessageEntry) -> bool {
         let mut accounts = self
             .changes
@@ -116,8 +116,8 @@ impl Group {
     pub(crate) fn finish<T, U>(
         &mut self,
         result: Result<U, StoreError>,
-        caller: Caller<T>,
-        answer_with: impl FnOnce(Caller<T>, U) -> Answer,
+        caller: ReplySender<T>,
+        answer_with: impl FnOnce(ReplySender<T>, U) -> Reply,
     ) {
         match result {
             Ok(value) => self.answers.push(answer_with(caller, value)),
@@ -126,9 +126,9 @@ impl Group {
     }
 }
 
-// === impl Answer ===
+// === impl Reply ===
 
-impl Answer {
+impl Reply {
     pub(crate) fn give(self, result: Result<(), StoreError>) {
         match self {
             Self::Appended(caller, appended) => answer(caller, result.map(|()| appended)),
@@ -139,7 +139,7 @@ impl Answer {
     }
 }
 
-fn answer<T>(caller: Caller<T>, result: Result<T, StoreError>) {
-    // A caller that is gone wants no answer.
+fn answer<T>(caller: ReplySender<T>, result: Result<T, StoreError>) {
+    // The caller may have dropped the receiver.
     drop(caller.send(result));
 }

@@ -1,4 +1,4 @@
-//! Whether the log can be written: what the last write has shown, and whether one takes too long.
+//! Health of the log writer: the result of the last write, and stall detection.
 
 use std::io;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::failure;
 use super::journal::JournalError;
-use super::metrics::{Metrics, Part, Reason};
+use super::metrics::{Metrics, LogComponent, Reason};
 
-/// A write that takes longer than this will not be waited for any more by those who ask whether all is well.
-const STALLED: Duration = Duration::from_secs(10);
+/// A write that takes longer than this fails the health check.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What is known of it.
+/// Tracks whether the log can be written.
 #[derive(Debug)]
 pub(crate) struct Health {
     state: Mutex<State>,
@@ -24,13 +24,13 @@ pub(crate) struct Health {
 #[derive(Debug, Default)]
 struct State {
     failure: Option<StoreError>,
-    /// Since when a group is being written.
+    /// Start time of the write in progress.
     writing: Option<Instant>,
-    /// It was said that this one takes too long.
+    /// Whether the current stall has been logged.
     stalled: bool,
 }
 
-/// Why something was not written.
+/// A failed write, with the reason for its metric label.
 #[derive(Debug)]
 pub(crate) struct WriteError {
     reason: Reason,
@@ -40,9 +40,9 @@ pub(crate) struct WriteError {
 // === impl Health ===
 
 impl Health {
-    /// All is well.
+    /// Starts in the healthy state.
     pub(crate) fn new(metrics: Metrics) -> Self {
-        for part in [Part::Log, Part::Index] {
+        for part in [LogComponent::Log, LogComponent::Index] {
             metrics.up.of(part).set(1);
         }
         Self {
@@ -51,7 +51,7 @@ impl Health {
         }
     }
 
-    /// Why the log cannot be written, if it cannot. Asked every second.
+    /// Fails if the log cannot be written. Called every second.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         if let Some(failure) = &state.failure {
@@ -61,28 +61,28 @@ impl Health {
         let seconds = time.unwrap_or_default().as_secs();
         let writing = i64::try_from(seconds).unwrap_or(i64::MAX);
         self.metrics.writing.set(writing);
-        if seconds < STALLED.as_secs() {
+        if seconds < STALL_TIMEOUT.as_secs() {
             return Ok(());
         }
         if !state.stalled {
             tracing::error!(
                 seconds,
-                "the message log cannot write: the disk does not answer"
+                "the message log cannot write: the disk is not responding"
             );
-            self.metrics.up.of(Part::Log).set(0);
+            self.metrics.up.of(LogComponent::Log).set(0);
             state.stalled = true;
         }
         Err(StoreError::Unavailable(format!(
-            "the disk has not answered for {seconds} seconds"
+            "the disk has not responded for {seconds} seconds"
         )))
     }
 
-    /// A group is being written from now on.
+    /// Records the start of a write.
     pub(crate) fn begin(&self) {
         self.state.lock().writing = Some(Instant::now());
     }
 
-    /// What came of a write, of a group or to see whether it can be done.
+    /// Records the result of a group write or a probe.
     pub(crate) fn set(&self, result: Result<(), &WriteError>) {
         let mut state = self.state.lock();
         state.writing = None;
@@ -91,7 +91,7 @@ impl Health {
             Ok(()) => {
                 state.failure = None;
                 if !was_well {
-                    tracing::info!("the message log is written again");
+                    tracing::info!("the message log is writable again");
                 }
             }
             Err(WriteError { reason, error }) => {
@@ -103,11 +103,11 @@ impl Health {
             }
         }
         if was_well != result.is_ok() {
-            self.metrics.up.of(Part::Log).set(i64::from(result.is_ok()));
+            self.metrics.up.of(LogComponent::Log).set(i64::from(result.is_ok()));
         }
     }
 
-    /// The log was synced.
+    /// Counts a sync.
     pub(crate) fn synced(&self) {
         self.metrics.syncs.increment();
     }
@@ -116,7 +116,7 @@ impl Health {
 // === impl WriteError ===
 
 impl WriteError {
-    /// The disk's.
+    /// Wraps a disk error.
     pub(crate) fn of_io(error: io::Error) -> Self {
         Self {
             reason: Reason::of(error.kind()),
@@ -124,7 +124,7 @@ impl WriteError {
         }
     }
 
-    /// Too much waits for an index that cannot be written.
+    /// Wraps an index error that has filled the buffer of unindexed changes.
     pub(crate) fn of_index(error: StoreError) -> Self {
         Self {
             reason: Reason::Index,
@@ -132,7 +132,7 @@ impl WriteError {
         }
     }
 
-    /// The journal's, if it says something about the disk: what is too long for a record does not.
+    /// Wraps a journal error if it concerns the disk. An oversized record does not.
     pub(crate) fn of_journal(error: &JournalError) -> Option<Self> {
         match error {
             JournalError::Io(io) if io.kind() != io::ErrorKind::FileTooLarge => Some(Self {
@@ -192,7 +192,7 @@ mod tests {
         let health = Health::new(Metrics::register(&registry));
         health.begin();
         assert_eq!(health.check(), Ok(()));
-        health.state.lock().writing = Instant::now().checked_sub(STALLED);
+        health.state.lock().writing = Instant::now().checked_sub(STALL_TIMEOUT);
         assert!(health.check().is_err());
         says(&registry, "rookery_message_log_writing_seconds 10");
         says(&registry, "rookery_message_log_up{part=\"log\"} 0");

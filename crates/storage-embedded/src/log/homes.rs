@@ -1,4 +1,4 @@
-//! What the writer keeps at hand of accounts: who their home is, their last id, and what has arrived lately.
+//! The writer's per-account cache: epoch, last row id and recent ingress ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,34 +13,33 @@ use super::index::FoundRow;
 use super::tail::Tail;
 use super::view::{self, Home, View};
 
-/// How many accounts are kept at hand.
-const ACCOUNTS: usize = 1 << 16;
-/// How many sessions are remembered of an account before those of the last hour are read anew.
-const SESSIONS: usize = 256;
+/// Maximum cached accounts.
+const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
+/// Sessions that an account may gain before its entry is reloaded with only those of the last hour.
+const MAX_NEW_SESSIONS: usize = 256;
 
-/// Accounts at hand, and the way to all others.
+/// Cache of per-account write state, backed by the index.
 #[derive(Debug)]
-pub(crate) struct Homes {
+pub(crate) struct HomeCache {
     tail: Arc<Tail>,
     connection: Connection,
     kept: HashMap<BareJid, CachedHome>,
-    /// Accounts for which more sessions are remembered than need be.
+    /// Accounts to evict because they have accumulated too many sessions.
     stale: Vec<BareJid>,
 }
 
-/// An account at hand.
 #[derive(Debug)]
 struct CachedHome {
     home: Home,
-    /// Asked for since the last sweep.
+    /// Whether it was used since the last sweep.
     used: bool,
-    /// From how many sessions on its arrivals are read anew.
+    /// Session count at which the entry is reloaded.
     sessions: usize,
 }
 
-// === impl Homes ===
+// === impl HomeCache ===
 
-impl Homes {
+impl HomeCache {
     pub(crate) fn new(tail: Arc<Tail>, connection: Connection) -> Self {
         Self {
             tail,
@@ -50,13 +49,13 @@ impl Homes {
         }
     }
 
-    /// What is known of an account that something arrives for at `now`.
+    /// Returns an account's state, loading it as of `now` if it is not cached.
     pub(crate) fn get(&mut self, account: &BareJid, now: u64) -> Result<&mut Home, StoreError> {
         if !self.kept.contains_key(account) {
             self.load(account, now)?;
         }
         let kept = self.kept.get_mut(account);
-        let kept = kept.ok_or_else(|| StoreError::Unavailable("no account".to_owned()))?;
+        let kept = kept.ok_or_else(|| StoreError::Unavailable("account missing from the log writer's cache".to_owned()))?;
         kept.used = true;
         if kept.home.arrivals.len() == kept.sessions {
             self.stale.push(account.clone());
@@ -68,15 +67,14 @@ impl Homes {
         let home = self.look(account, |view| view.home(now))?;
         let kept = CachedHome {
             used: true,
-            sessions: SESSIONS + 2 * home.arrivals.len(),
+            sessions: MAX_NEW_SESSIONS + 2 * home.arrivals.len(),
             home,
         };
         self.kept.insert(account.clone(), kept);
         Ok(())
     }
 
-    /// The row by which this arrived in the account's log within the hour before `now`, as far as it was
-    /// written.
+    /// The committed row with this ingress id from the hour before `now`, if any.
     pub(crate) fn arrived(
         &self,
         account: &BareJid,
@@ -95,7 +93,7 @@ impl Homes {
         self.look(account, |view| view.tail())
     }
 
-    /// Where a row lies that something keeps.
+    /// Finds a row that is archived or owed.
     pub(crate) fn find(&self, account: &str, id: RowId) -> Result<Option<FoundRow>, StoreError> {
         let found = view::look(&self.connection, &self.tail, account, |view| view.by_id(id));
         let found = found.map_err(failure::of_sqlite)?;
@@ -110,7 +108,7 @@ impl Homes {
         view::look(&self.connection, &self.tail, account.as_str(), work).map_err(failure::of_sqlite)
     }
 
-    /// Forgets what is at hand of an account, so that it is read anew.
+    /// Evicts an account.
     pub(crate) fn forget(&mut self, account: &BareJid) {
         self.kept.remove(account);
     }
@@ -120,18 +118,18 @@ impl Homes {
         self.kept.clear();
     }
 
-    /// Forgets accounts that were not asked for lately, when there are many. Not while a group is being put
-    /// together: nothing else knows of it.
+    /// Evicts unused accounts if the cache is too large. Must not run while a group is being built: only the cache
+    /// knows that group's changes.
     pub(crate) fn sweep(&mut self) {
         for account in self.stale.drain(..) {
             self.kept.remove(&account);
         }
-        if self.kept.len() <= ACCOUNTS {
+        if self.kept.len() <= MAX_CACHED_ACCOUNTS {
             return;
         }
         self.kept
             .retain(|_, kept| std::mem::replace(&mut kept.used, false));
-        if self.kept.len() > ACCOUNTS / 2 {
+        if self.kept.len() > MAX_CACHED_ACCOUNTS / 2 {
             self.kept.clear();
         }
     }

@@ -1,4 +1,4 @@
-//! The indexer: follows the log with the index, and clears up what nothing needs.
+//! Indexer thread: applies new records to the index, erases deleted logs and compacts segments.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,60 +9,60 @@ use rusqlite::Connection;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::entrance::Entrance;
+use super::write_queue::WriteQueue;
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, Applier, Beside, Use};
-use super::journal::{Position, Segments, Written};
-use super::metrics::{Metrics, Part};
-use super::moves::{self, Answer};
-use super::pace::Pace;
-use super::tail::{Load, Tail};
+use super::index::{self, IndexUpdater, Throttle, IndexFileState};
+use super::journal::{Position, Segments, PendingSync};
+use super::metrics::{Metrics, LogComponent};
+use super::compaction::{self, PendingWrite};
+use super::pace::Pacer;
+use super::tail::{IndexBatch, Tail};
 use crate::lock::StoreLock;
 
-/// What the indexer's thread owns, which ends last of all. Fields are dropped in their order: the lock goes last.
+/// State of the indexer thread, which exits last. Fields drop in declaration order, so the lock is released last.
 pub(crate) struct Indexer {
     pub(crate) connection: Connection,
     /// How many pages of the index are written at a time.
     pub(crate) pages: usize,
     pub(crate) tail: Arc<Tail>,
     pub(crate) segments: Arc<Segments>,
-    /// The way to the writer, who moves the survivors of segments that are almost empty.
-    pub(crate) entrance: Arc<Entrance>,
+    /// The writer's queue, which receives the live records of segments under compaction.
+    pub(crate) write_queue: Arc<WriteQueue>,
     pub(crate) metrics: Metrics,
-    /// How often it clears up.
+    /// Interval between cleanup steps.
     pub(crate) clearing: Duration,
-    pub(crate) clearance: Clearance,
+    pub(crate) clearance: CleanupState,
     pub(crate) lock: StoreLock,
 }
 
-/// How far clearing up has come.
+/// Progress of erasure and compaction.
 #[derive(Debug, Default)]
-pub(crate) struct Clearance {
-    /// From where on the segment is read whose survivors are being moved.
+pub(crate) struct CleanupState {
+    /// Next position to read in the segment under compaction.
     emptying: Option<Position>,
-    /// What segments said of whole logs that are about to go, and is said again.
-    keeping: HashMap<u32, Vec<Answer>>,
+    /// Per segment to be removed: pending replies for its open and erase events, which are being carried forward.
+    keeping: HashMap<u32, Vec<PendingWrite>>,
     /// Up to where the index is known to outlast a loss of power.
     durable: Option<RecordPosition>,
 }
 
-/// Says that nothing is indexed any more, however the thread ends.
-struct Ending(Arc<Tail>);
+/// Marks the indexer as stopped on drop, including after a panic.
+struct IndexerExitGuard(Arc<Tail>);
 
 // === impl Indexer ===
 
 impl Indexer {
     /// Works until the tail is closed and empty.
     pub(crate) fn run(mut self) {
-        let ending = Ending(Arc::clone(&self.tail));
-        let mut applier = Applier::default();
-        applier.beside = Some(Beside::new(Pace::new(Arc::clone(&self.tail)), self.pages));
+        let ending = IndexerExitGuard(Arc::clone(&self.tail));
+        let mut applier = IndexUpdater::default();
+        applier.throttle = Some(Throttle::new(Pacer::new(Arc::clone(&self.tail)), self.pages));
         let mut cleared = Instant::now();
         loop {
             let mut load = self.tail.take();
-            if !self.carry_out(&mut applier, &load) {
+            if !self.apply_batch(&mut applier, &load) {
                 break;
             }
             if load.end.is_some() {
@@ -76,31 +76,31 @@ impl Indexer {
             }
             if cleared.elapsed() >= self.clearing {
                 cleared = Instant::now();
-                self.clear_up();
+                self.clean_up();
             }
-            // What all that has changed.
+            // Checkpoint the changes of the tasks and the cleanup.
             if let Err(error) = index::checkpoint(&self.connection) {
-                tracing::warn!(%error, "the index of the message log stays in SQLite's log for now");
+                tracing::warn!(%error, "cannot checkpoint the message log index; will retry");
             }
         }
         drop(ending);
         let Self {
             connection, lock, ..
         } = self;
-        let ended = Use::end(&connection);
+        let ended = IndexFileState::end(&connection);
         let closed = connection.close().map_err(|(_, error)| error);
         if let Err(error) = ended.and(closed) {
-            tracing::warn!(%error, "what SQLite has not moved into the index stays for the next start");
+            tracing::warn!(%error, "cannot close the message log index cleanly; it will be recovered at the next start");
         }
         drop(lock);
     }
 
-    /// Puts the load into the index, however often it takes; not when the log is closed meanwhile.
-    fn carry_out(&mut self, applier: &mut Applier, load: &Load) -> bool {
+    /// Applies a batch, retrying until it succeeds. Returns false if the log is closed first.
+    fn apply_batch(&mut self, applier: &mut IndexUpdater, load: &IndexBatch) -> bool {
         let Some(end) = &load.end else { return true };
-        let up = self.metrics.up.of(Part::Index);
+        let up = self.metrics.up.of(LogComponent::Index);
         loop {
-            let synced = end.unsynced.as_ref().map_or(Ok(()), Written::sync);
+            let synced = end.unsynced.as_ref().map_or(Ok(()), PendingSync::sync);
             let result = synced.map_err(failure::of_io);
             let result = result.and_then(|()| {
                 applier
@@ -117,27 +117,27 @@ impl Indexer {
         }
     }
 
-    /// Whether to try again.
+    /// Reports a failure and waits. Returns whether to retry.
     fn failed(&self, error: StoreError) -> bool {
         tracing::error!(%error, "the index of the message log cannot be written");
-        self.metrics.up.of(Part::Index).set(0);
+        self.metrics.up.of(LogComponent::Index).set(0);
         self.metrics.index_failures.increment();
         self.tail.failed(error)
     }
 
-    /// One step of each kind of clearing up. What fails is tried again the next time.
-    fn clear_up(&mut self) {
+    /// Runs one step of erasure and one of compaction. Failures are retried at the next interval.
+    fn clean_up(&mut self) {
         let durable = &mut self.clearance.durable;
         let erased = erasing::step(&mut self.connection, &self.segments, durable);
-        for done in [erased, self.give_up_segments()] {
+        for done in [erased, self.reclaim_segments()] {
             if let Err(error) = done {
-                tracing::warn!(%error, "the message log could not be cleared up");
+                tracing::warn!(%error, "message log cleanup failed; will retry");
             }
         }
     }
 
-    /// Gives up the segments that nothing refers to, and has one emptied that little refers to.
-    fn give_up_segments(&mut self) -> Result<(), StoreError> {
+    /// Removes unreferenced segments and compacts one sparse segment.
+    fn reclaim_segments(&mut self) -> Result<(), StoreError> {
         let position = index::position(&self.connection).map_err(failure::of_sqlite)?;
         let Some(end) = position.map(|position| position.place.segment) else {
             return Ok(());
@@ -151,7 +151,7 @@ impl Indexer {
         let oldest = left.next().copied().unwrap_or(end);
         let mut gone = Vec::new();
         for number in spare.empty {
-            if self.is_said_again(number, oldest)? {
+            if self.is_carried_forward(number, oldest)? {
                 gone.push(number);
             }
         }
@@ -161,11 +161,11 @@ impl Indexer {
         self.empty(spare.sparse)
     }
 
-    /// Whether what a segment says of whole logs is durable elsewhere.
-    fn is_said_again(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
+    /// Whether a segment's open and erase events are durable in a later segment. Starts copying them if not.
+    fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
         let keeping = &mut self.clearance.keeping;
         let Some(answers) = keeping.get_mut(&number) else {
-            let Some(answers) = moves::keep(&self.segments, &self.entrance, number, oldest)? else {
+            let Some(answers) = compaction::keep(&self.segments, &self.write_queue, number, oldest)? else {
                 return Ok(false);
             };
             let none = answers.is_empty();
@@ -188,7 +188,7 @@ impl Indexer {
         Ok(done && !failed)
     }
 
-    /// Has the survivors of a segment moved, some at each step.
+    /// Copies the next batch of a sparse segment's live records.
     fn empty(&mut self, sparse: Option<u32>) -> Result<(), StoreError> {
         let from = match (self.clearance.emptying.take(), sparse) {
             (Some(from), _) => Some(from),
@@ -196,17 +196,17 @@ impl Indexer {
             (None, None) => None,
         };
         let Some(from) = from else { return Ok(()) };
-        let rest = moves::submit(&self.connection, &self.segments, &self.entrance, from)?;
+        let rest = compaction::submit(&self.connection, &self.segments, &self.write_queue, from)?;
         self.clearance.emptying = rest;
         if rest.is_none() {
-            // So that the segment is not emptied again, but found empty.
+            // Make the index catch up, so that the next step finds the segment empty instead of compacting it again.
             self.tail.ask(None, Box::new(|_| ()))?;
         }
         Ok(())
     }
 
     fn remove(&mut self, segments: Vec<u32>) -> Result<(), StoreError> {
-        // What the index has in place of the segments must survive before they go.
+        // The index must be durable before the segments are removed.
         let moved = index::checkpoint(&self.connection).map_err(failure::of_sqlite)?;
         if !moved.all {
             return Ok(());
@@ -220,9 +220,9 @@ impl Indexer {
     }
 }
 
-// === impl Ending ===
+// === impl IndexerExitGuard ===
 
-impl Drop for Ending {
+impl Drop for IndexerExitGuard {
     fn drop(&mut self) {
         self.0.end();
     }

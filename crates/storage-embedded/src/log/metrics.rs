@@ -5,25 +5,25 @@ use std::time::Duration;
 use rookery_telemetry::{Counter, CounterFamily, Gauge, GaugeFamily, Histogram, Registry, label};
 
 label! {
-    /// Which files they are.
-    pub(crate) enum Part("part") {
+    /// A part of the message log.
+    pub(crate) enum LogComponent("part") {
         /// The segments.
         Log = "log",
-        /// What finds rows in them.
+        /// The index.
         Index = "index",
     }
 }
 
 label! {
-    /// Why something could not be written.
+    /// Why a write failed.
     pub(crate) enum Reason("reason") {
         /// The disk is full.
         Full = "full",
-        /// It may not be written.
+        /// The file system is read-only, or permission was denied.
         ReadOnly = "read_only",
-        /// Too much waits for an index that cannot be written.
+        /// The index cannot be written, and the buffer of unindexed changes is full.
         Index = "index",
-        /// The disk said something else.
+        /// Any other I/O error.
         Other = "other",
     }
 }
@@ -34,15 +34,15 @@ pub(crate) struct Metrics {
     rows: Counter,
     commits: Histogram,
     unindexed: Gauge,
-    pub(crate) up: GaugeFamily<Part>,
+    pub(crate) up: GaugeFamily<LogComponent>,
     pub(crate) failures: CounterFamily<Reason>,
     pub(crate) index_failures: Counter,
     pub(crate) syncs: Counter,
-    /// In seconds, as of when it was last asked.
+    /// Duration of the write in progress, in seconds, as of the last health check.
     pub(crate) writing: Gauge,
-    /// How many operations wait for the writer.
+    /// Length of the writer's queue.
     pub(crate) writes: Gauge,
-    /// How many wait for the readers.
+    /// Length of the readers' queue.
     pub(crate) reads: Gauge,
 }
 
@@ -53,48 +53,48 @@ impl Metrics {
         Self {
             rows: registry.counter(
                 "message_log_rows_total",
-                "How many rows are appended to the logs of all accounts?",
+                "Rows appended to the message logs of all accounts.",
             ),
             commits: registry.histogram(
                 "message_log_commit_duration_seconds",
-                "How long does it take to write and sync a group of rows?",
+                "Time to write and sync a batch of message log rows.",
             ),
             unindexed: registry.gauge(
                 "message_log_unindexed",
-                "How far is the index behind the log, in records?",
+                "Message log records that are not yet indexed.",
             ),
             up: registry.gauges(
                 "message_log_up",
-                "Can the message log and its index be written? 0 also when the disk has not answered for 10 seconds.",
+                "1 if the message log or its index is writable. 0 after a failed write or a disk stall of 10 seconds.",
             ),
             failures: registry.counters(
                 "message_log_failures_total",
-                "How often could the message log not be written, and why?",
+                "Failed writes of the message log, by reason.",
             ),
             index_failures: registry.counter(
                 "message_log_index_failures_total",
-                "How often could the index of the message log not be written?",
+                "Failed writes of the message log index.",
             ),
             syncs: registry.counter(
                 "message_log_syncs_total",
-                "How often was the message log made durable?",
+                "Syncs of the message log to disk.",
             ),
             writing: registry.gauge(
                 "message_log_writing_seconds",
-                "For how long has the message log been waiting for the disk to take what it writes?",
+                "Time that the current message log write has been waiting for the disk.",
             ),
             writes: registry.gauge(
                 "message_log_queue_writes",
-                "How many operations wait for the writer of the message log?",
+                "Operations queued for the message log writer.",
             ),
             reads: registry.gauge(
                 "message_log_queue_reads",
-                "How many operations wait for the readers of the message log?",
+                "Operations queued for the message log readers.",
             ),
         }
     }
 
-    /// A group with this many rows was committed, and this many records wait for the index.
+    /// Records a committed group and the current index lag.
     pub(crate) fn committed(&self, rows: u64, duration: Duration, unindexed: usize) {
         self.rows.add(rows);
         self.commits.observe(duration);

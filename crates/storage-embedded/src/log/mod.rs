@@ -1,26 +1,26 @@
-//! The message log: one file after the other that is only appended to, and an index that follows.
+//! The message log: append-only segment files, and a SQLite index that is updated asynchronously.
 //!
-//! * `entrance.rs` is the bounded way to the writer; `writer.rs` makes one group (`group.rs`) of whatever waits, has it
-//!   written and synced, and answers (`health.rs` knows whether it can); `homes.rs` is what it decides with;
-//! * `journal.rs` is the sequence of records, `frame.rs` how one lies in a segment, `entry.rs` what it says,
-//!   `disk.rs` the files, `preparer.rs` has the next one ready;
-//! * `tail.rs` is what the index does not contain yet; `indexer.rs` puts it there (`index`) without haste (`pace.rs`), clears
-//!   up, has `moves.rs` empty segments that hold little, and `erasing.rs` overwrite what accounts that are gone have left;
-//! * `view.rs` is one account's log at one moment: the index, and what `fresh.rs` makes of the tail;
-//! * `recover.rs` brings the index up to the log's end at the start, and `repair` goes on without what is damaged;
-//! * `reading.rs` answers from that and the segments;
-//! * `backup.rs` reads all of it beside the server, and puts rows back.
+//! * `write_queue.rs` feeds `writer.rs`, which commits queued jobs as one group (`group.rs`). `homes.rs` caches the
+//!   account state that it needs, and `health.rs` tracks write failures.
+//! * `journal` is the sequence of records, `frame.rs` their framing, `entry.rs` their contents and `disk.rs` the
+//!   files. `preallocator.rs` prepares the next segment.
+//! * `tail.rs` buffers unindexed changes. `indexer.rs` applies them to `index`, throttled by `pace.rs`, and runs
+//!   `compaction.rs` and `erasing.rs`.
+//! * `view.rs` is a snapshot of one account's log: the index plus `overlay.rs`. `reading.rs` serves reads from that
+//!   snapshot and the segments.
+//! * `recover.rs` replays the log into the index at startup. `repair` removes damaged records.
+//! * `backup.rs` exports and imports rows.
 
 mod backup;
 mod config;
 mod disk;
-mod entrance;
+mod write_queue;
 mod entry;
 mod erasing;
 mod failure;
 mod filler;
 mod frame;
-mod fresh;
+mod overlay;
 mod group;
 mod health;
 mod homes;
@@ -28,10 +28,10 @@ mod index;
 mod indexer;
 mod journal;
 mod metrics;
-mod moves;
+mod compaction;
 mod pace;
 mod port;
-mod preparer;
+mod preallocator;
 mod reading;
 mod recover;
 mod repair;
@@ -56,31 +56,31 @@ pub use repair::{LogReport, Loss, LostRow, check_log, repair_log};
 use crate::failure::Failure;
 use crate::lock::StoreLock;
 use crate::open::{self, OpenError};
-use crate::queue::{Queue, Refused};
+use crate::queue::{Queue, SubmitError};
 use crate::readers::{self, Read, Reader};
 use crate::store::Thread;
 use disk::Folder;
-use entrance::Entrance;
-use group::{Caller, Job};
+use write_queue::WriteQueue;
+use group::{ReplySender, Job};
 use health::Health;
-use homes::Homes;
-use indexer::{Clearance, Indexer};
+use homes::HomeCache;
+use indexer::{CleanupState, Indexer};
 use journal::Segments;
 use metrics::Metrics;
-use preparer::Preparer;
+use preallocator::Preallocator;
 use tail::Tail;
 use writer::Writer;
 
-/// The name of the index in the log's folder; the segments lie beside it.
+/// File name of the index, in the same directory as the segments.
 const INDEX: &str = "messages.db";
 
 /// The message logs of all accounts, in one folder.
 ///
-/// An answer of `Ok` to an append comes after the sync of the group that it was part of. When a caller drops its future,
-/// the append is done all the same, if the writer has it.
+/// An append returns `Ok` after its group is synced. Once the append is queued, dropping the future does not cancel
+/// it.
 pub struct EmbeddedLog {
     path: PathBuf,
-    entrance: Arc<Entrance>,
+    write_queue: Arc<WriteQueue>,
     reads: Arc<Queue<Read>>,
     segments: Arc<Segments>,
     tail: Arc<Tail>,
@@ -92,9 +92,10 @@ pub struct EmbeddedLog {
 // === impl EmbeddedLog ===
 
 impl EmbeddedLog {
-    /// Opens the log in the folder `path`, which has to be there, or begins it. Takes the lock on it, and brings
-    /// the index up to the log's end: blocks, usually for less than a second. An index that cannot be used is made again from
-    /// the log: that takes some seconds for a million rows.
+    /// Opens or creates the log in the existing directory `path`, locks it, and replays it into the index.
+    ///
+    /// Blocks, usually for less than a second. An unusable index is rebuilt from the log, which takes a few seconds
+    /// per million rows.
     pub fn open(
         path: &Path,
         config: &LogConfig,
@@ -110,19 +111,19 @@ impl EmbeddedLog {
         let (reads, readers) = start_readers(&file, config, &metrics)?;
         let tail = Tail::new(config.index_delay());
         let (waiting, indexing) = (metrics.writes.clone(), metrics.clone());
-        let (entrance, jobs) = Entrance::new(config.queue.get(), config.queue_bytes.get(), waiting);
+        let (write_queue, jobs) = WriteQueue::new(config.queue.get(), config.queue_bytes.get(), waiting);
         let health = Arc::new(Health::new(metrics.clone()));
-        let (preparer, preparing) = Preparer::start(Arc::clone(&segments), segment_bytes)?;
+        let (preallocator, preparing) = Preallocator::start(Arc::clone(&segments), segment_bytes)?;
         let writer = Writer {
             journal,
             segments: Arc::clone(&segments),
-            homes: Homes::new(Arc::clone(&tail), open::open_reader(&file)?),
+            homes: HomeCache::new(Arc::clone(&tail), open::open_reader(&file)?),
             tail: Arc::clone(&tail),
             jobs,
             batch: config.batch.get(),
             batch_bytes: config.batch_bytes.get(),
             durability: config.durability,
-            preparer,
+            preallocator,
             health: Arc::clone(&health),
             metrics,
             buffer: Vec::new(),
@@ -132,10 +133,10 @@ impl EmbeddedLog {
             pages: config.checkpoint_pages,
             tail: Arc::clone(&tail),
             segments: Arc::clone(&segments),
-            entrance: Arc::clone(&entrance),
+            write_queue: Arc::clone(&write_queue),
             metrics: indexing,
             clearing: config.clearing,
-            clearance: Clearance::default(),
+            clearance: CleanupState::default(),
             lock,
         };
         let workers = vec![
@@ -145,7 +146,7 @@ impl EmbeddedLog {
         ];
         Ok(Arc::new(Self {
             path: path.to_owned(),
-            entrance,
+            write_queue,
             reads,
             segments,
             tail,
@@ -155,35 +156,35 @@ impl EmbeddedLog {
         }))
     }
 
-    /// Whether the last writes of the log and of its index succeeded: what a readiness probe asks.
+    /// Checks that the last writes of the log and its index succeeded, for the readiness probe.
     pub fn health(&self) -> Result<(), StoreError> {
         self.health.check().and_then(|()| self.tail.check())
     }
 
-    /// Takes no more work, does what waits, and gives the files up. Closing again changes nothing.
+    /// Rejects further work, drains the queues and closes the files. Idempotent.
     pub async fn close(&self) {
-        self.entrance.close();
+        self.write_queue.close();
         self.reads.close();
         let readers = std::mem::take(&mut *self.readers.lock());
-        // The writer ends first, then who prepares for it, then the indexer, which closes the index last of all.
+        // Stop the writer first, then the preallocator, then the indexer, which closes the index.
         let workers = std::mem::take(&mut *self.workers.lock());
         for thread in readers.into_iter().chain(workers) {
             thread.end().await;
         }
     }
 
-    /// Has the writer do something for this account that takes so many bytes, and waits for the answer.
+    /// Queues a write job of `bytes` bytes and waits for its result.
     async fn write<T>(
         &self,
         bytes: usize,
-        job: impl FnOnce(Caller<T>) -> Job,
+        job: impl FnOnce(ReplySender<T>) -> Job,
     ) -> Result<T, StoreError> {
         let (caller, answer) = oneshot::channel();
-        self.entrance.enter(job(caller), bytes).await?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        self.write_queue.enter(job(caller), bytes).await?;
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
-    /// Has a reader do something.
+    /// Runs `work` on a reader thread.
     async fn read<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Connection, &Segments) -> Result<T, Failure> + Send + 'static,
@@ -191,11 +192,11 @@ impl EmbeddedLog {
         let segments = Arc::clone(&self.segments);
         let (read, answer) = readers::read(move |connection| work(connection, &segments));
         self.reads.submit(read)?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
-    /// Has the indexer do something with the index, once it contains what has happened to an account, or
-    /// everything if none is named.
+    /// Runs `work` on the indexer thread once the account's changes are indexed, or all changes if `account` is
+    /// `None`.
     async fn maintain<T: Send + 'static>(
         &self,
         account: Option<&str>,
@@ -203,15 +204,15 @@ impl EmbeddedLog {
     ) -> Result<T, StoreError> {
         let (caller, answer) = oneshot::channel();
         let task = Box::new(move |connection: &mut Connection| {
-            // A caller that is gone wants no answer.
+            // The caller may have dropped the receiver.
             drop(caller.send(work(connection).map_err(failure::of_sqlite)));
         });
         self.tail.ask(account, task)?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 }
 
-/// Starts the readers, and gives the way to them.
+/// Starts the reader threads and returns their queue.
 fn start_readers(
     file: &Path,
     config: &LogConfig,

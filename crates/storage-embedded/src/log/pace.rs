@@ -1,5 +1,5 @@
-//! How fast the indexer works: it has seconds for what takes a fraction of one, and messages that are on their way should
-//! not wait for a processor meanwhile.
+//! Throttling of the indexer. It has seconds for a fraction of a second's work, so it yields CPU and disk to
+//! messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,18 +8,18 @@ use tokio::time::Instant;
 
 use super::tail::Tail;
 
-/// How long it works at a stretch.
-const WORK: Duration = Duration::from_millis(1);
-/// How long it rests in between.
-const REST: Duration = Duration::from_millis(2);
-/// How long the disk is left alone after something was synced.
-const PAUSE: Duration = Duration::from_millis(4);
-/// After how many changes it looks at the clock.
-const CHANGES: u32 = 16;
+/// Longest stretch of work without a sleep.
+const WORK_SLICE: Duration = Duration::from_millis(1);
+/// Sleep between stretches.
+const SLEEP_BETWEEN_SLICES: Duration = Duration::from_millis(2);
+/// Sleep after a sync, to leave the disk to the writer.
+const SLEEP_AFTER_SYNC: Duration = Duration::from_millis(4);
+/// Number of changes between clock readings.
+const CHANGES_PER_CLOCK_CHECK: u32 = 16;
 
-/// Has the indexer rest now and then, as long as nobody waits for it.
+/// Makes the indexer sleep periodically, unless a caller is waiting for it.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Pacer {
     tail: Arc<Tail>,
     /// Changes since the clock was looked at.
     changes: u32,
@@ -27,9 +27,9 @@ pub(crate) struct Pace {
     began: Instant,
 }
 
-// === impl Pace ===
+// === impl Pacer ===
 
-impl Pace {
+impl Pacer {
     pub(crate) fn new(tail: Arc<Tail>) -> Self {
         Self {
             tail,
@@ -38,26 +38,26 @@ impl Pace {
         }
     }
 
-    /// One more change is done. Returns after a rest if it is time for one.
+    /// Counts a change, and sleeps if the current stretch is over.
     pub(crate) fn step(&mut self) {
         self.changes += 1;
-        if self.changes < CHANGES {
+        if self.changes < CHANGES_PER_CLOCK_CHECK {
             return;
         }
         self.changes = 0;
-        if self.began.elapsed() >= WORK {
-            self.tail.rest(REST);
+        if self.began.elapsed() >= WORK_SLICE {
+            self.tail.rest(SLEEP_BETWEEN_SLICES);
             self.began = Instant::now();
         }
     }
 
-    /// Something was synced. Returns when the disk may have more to do.
+    /// Sleeps after a sync.
     pub(crate) fn pause(&mut self) {
-        self.tail.pause(PAUSE);
+        self.tail.pause(SLEEP_AFTER_SYNC);
         self.began = Instant::now();
     }
 
-    /// Whether so much has come since that all is to be done at once.
+    /// Whether the backlog is so large that throttling should stop.
     pub(crate) fn is_late(&self) -> bool {
         self.tail.is_long()
     }

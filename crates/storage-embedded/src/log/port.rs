@@ -1,4 +1,4 @@
-//! The port, one operation after the other.
+//! `MessageLog` implementation for the embedded log.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use rookery_storage::message_log::{
 use tokio::sync::oneshot;
 
 use super::group::Job;
-use super::reading::{self, ReadError, Reading};
+use super::reading::{self, ReadError, AccountReader};
 use super::{EmbeddedLog, index};
-use crate::queue::Refused;
+use crate::queue::SubmitError;
 
-/// What a message takes in the queue beside its payload, roughly.
+/// Approximate queue memory per message, excluding its payload.
 const OVERHEAD: usize = 256;
 
 impl EmbeddedLog {
@@ -25,7 +25,7 @@ impl EmbeddedLog {
     async fn read_from<T: Send + 'static>(
         &self,
         account: &BareJid,
-        work: impl Fn(&Reading<'_>) -> Result<T, ReadError> + Send + 'static,
+        work: impl Fn(&AccountReader<'_>) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let (account, tail) = (account.clone(), Arc::clone(&self.tail));
         self.read(move |connection, segments| {
@@ -71,8 +71,8 @@ impl MessageLog for EmbeddedLog {
             rows,
             caller,
         };
-        self.entrance.enter_confirmation(job, count).await?;
-        answer.await.unwrap_or_else(|_| Err(Refused::Closed.into()))
+        self.write_queue.enter_confirmation(job, count).await?;
+        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
     async fn scan(
@@ -152,7 +152,7 @@ impl MessageLog for EmbeddedLog {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        // Logs that have just come into being are listed as well.
+        // Wait for the indexer, so that new logs are listed too.
         self.maintain(None, |_| Ok(())).await?;
         let (host, after) = (host.to_owned(), after.map(str::to_owned));
         self.read(move |connection, _| {

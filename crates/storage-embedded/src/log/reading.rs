@@ -1,4 +1,4 @@
-//! Reads: rows are found in the index, or in what has happened since, and taken from the segments.
+//! Read path: finds rows in the index or among the unindexed changes, and loads their records from the segments.
 
 use std::io;
 
@@ -18,12 +18,12 @@ use super::tail::Tail;
 use super::view::{self, View};
 use crate::failure::Failure;
 
-/// How often a read begins again when a segment was given up meanwhile.
-const TRIES: usize = 3;
+/// Attempts of a read that races with the removal of a segment.
+const MAX_ATTEMPTS: usize = 3;
 
-/// What a read works with.
+/// Reads the log of one account.
 #[derive(Debug)]
-pub(crate) struct Reading<'a> {
+pub(crate) struct AccountReader<'a> {
     view: &'a View<'a>,
     segments: &'a Segments,
     account: &'a str,
@@ -44,11 +44,11 @@ pub(crate) enum ReadError {
 pub(crate) fn read<T>(
     (connection, tail, segments): (&Connection, &Tail, &Segments),
     account: &str,
-    work: impl Fn(&Reading<'_>) -> Result<T, ReadError>,
+    work: impl Fn(&AccountReader<'_>) -> Result<T, ReadError>,
 ) -> Result<T, Failure> {
     let attempt = || {
         view::look(connection, tail, account, |view| {
-            work(&Reading {
+            work(&AccountReader {
                 view,
                 segments,
                 account,
@@ -56,11 +56,11 @@ pub(crate) fn read<T>(
         })
     };
     let mut result = attempt();
-    for _ in 1..TRIES {
-        // Its survivors were moved, and the index says where to.
+    for _ in 1..MAX_ATTEMPTS {
+        // Compaction moved the live rows, and the index has their new positions.
         if !result
             .as_ref()
-            .is_err_and(ReadError::is_of_a_segment_that_is_gone)
+            .is_err_and(ReadError::is_segment_removed)
         {
             break;
         }
@@ -69,9 +69,9 @@ pub(crate) fn read<T>(
     result.map_err(Failure::from)
 }
 
-// === impl Reading ===
+// === impl AccountReader ===
 
-impl Reading<'_> {
+impl AccountReader<'_> {
     pub(crate) fn tail(&self) -> rusqlite::Result<LogTail> {
         self.view.tail()
     }
@@ -167,14 +167,14 @@ impl Reading<'_> {
         Ok(rows)
     }
 
-    /// A row that is owed. One whose record is damaged is empty, so that whoever hands it over gives it up, and goes on: no other
-    /// message of the account has to wait for it.
+    /// Reads an owed row. A damaged record yields an empty payload, so that delivery drops it and the account's other
+    /// messages are not blocked.
     fn owed_row(&self, found: FoundRow) -> Result<Row, ReadError> {
         let place = match self.row(found) {
             Err(ReadError::Journal(JournalError::Damaged(place))) => place,
             row => return row,
         };
-        tracing::error!(account = self.account, row = %found.id, ?place, "the record of a message that is owed is damaged");
+        tracing::error!(account = self.account, row = %found.id, ?place, "the record of an undelivered message is damaged");
         let account = BareJid::parse(self.account).map_err(|_| JournalError::Damaged(place))?;
         let routed = found.owed.then(Vec::new);
         let purpose = Purpose::of(found.archived, routed);
@@ -206,7 +206,7 @@ impl Reading<'_> {
 // === impl ReadError ===
 
 impl ReadError {
-    fn is_of_a_segment_that_is_gone(&self) -> bool {
+    fn is_segment_removed(&self) -> bool {
         matches!(self, Self::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
     }
 }

@@ -1,4 +1,4 @@
-//! Finding the end of the log at the start, and bringing the index up to it. An index that cannot be used is made again.
+//! Startup recovery: finds the end of the log and replays it into the index. Rebuilds an unusable index.
 
 use std::io;
 use std::path::Path;
@@ -11,12 +11,12 @@ use super::disk;
 use super::entry::Entry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, Applier, Change, Use};
-use super::journal::{Came, Journal, JournalError, Position, Segments};
+use super::index::{self, IndexUpdater, Change, IndexFileState};
+use super::journal::{PositionCheck, Journal, JournalError, Position, Segments};
 use crate::open::OpenError;
 
-/// How many records are put into the index at once.
-const AT_ONCE: usize = 1 << 13;
+/// Records applied to the index per batch.
+const REPLAY_BATCH: usize = 1 << 13;
 
 /// Why the log could not be recovered.
 #[derive(Debug, thiserror::Error)]
@@ -30,14 +30,14 @@ pub(crate) enum RecoveryError {
     #[error(transparent)]
     Open(OpenError),
     /// The index refers to a segment that is not there.
-    #[error("the file {} is missing; without a backup, `rookery log repair` gives up what was in it", disk::file_name(*.0))]
+    #[error("the file {} is missing; without a backup, `rookery log repair` discards the messages that were in it", disk::file_name(*.0))]
     Missing(u32),
     /// The index is damaged, or of another log.
     #[error("{0}")]
     Unfit(String),
 }
 
-/// The index, which contains all of the log, and the log, ready to be written.
+/// Returns the up-to-date index and the journal, ready for writing.
 pub(crate) fn recover(
     file: &Path,
     segments: &Arc<Segments>,
@@ -57,7 +57,7 @@ pub(crate) fn recover(
         }
         other => other?,
     };
-    Use::begin(&connection, file)?;
+    IndexFileState::begin(&connection, file)?;
     Ok((connection, journal))
 }
 
@@ -66,32 +66,32 @@ fn check(connection: &Connection, file: &Path, segments: &Segments) -> Result<()
     let Some(position) = index::position(connection)? else {
         return Ok(());
     };
-    let (list, found) = (segments.list()?, Use::found(connection, file)?);
-    // Those that nothing refers to any more are removed.
+    let (list, found) = (segments.list()?, IndexFileState::found(connection, file)?);
+    // Only referenced segments must exist: the others may have been removed by compaction.
     if let Some(missing) = index::missing(connection, &list)?.first() {
-        if found == Use::Whole || list.is_empty() {
+        if found == IndexFileState::Original || list.is_empty() {
             return Err(RecoveryError::Missing(*missing));
         }
         let begin = RecordPosition {
             segment: *missing,
             offset: 0,
         };
-        tell_lost(connection, begin);
+        log_missing_end(connection, begin);
         return Err(RecoveryError::unfit("it is newer than the log"));
     }
     if !list.contains(&position.place.segment) {
         return Err(RecoveryError::unfit("it belongs to another log"));
     }
-    match segments.came_to(position)? {
-        Came::There => index::check(file, found)?,
-        Came::Short(end) => {
-            tell_lost(connection, end);
+    match segments.check_position(position)? {
+        PositionCheck::Reached => index::check(file, found)?,
+        PositionCheck::EndsEarly(end) => {
+            log_missing_end(connection, end);
             return Err(RecoveryError::unfit("it is ahead of the log"));
         }
-        Came::Elsewhere => return Err(RecoveryError::unfit("it belongs to another log")),
+        PositionCheck::Diverged => return Err(RecoveryError::unfit("it belongs to another log")),
     }
-    if found == Use::Copied {
-        // The files of the log were copied one after the other, too: the end of one may be missing although there is a next.
+    if found == IndexFileState::Copied {
+        // The segments were also copied one by one, so one may be truncated even though a later one exists.
         for last in index::last_places(connection)? {
             if segments.header(last)?.is_none() {
                 return Err(RecoveryError::unfit("it is newer than a part of the log"));
@@ -101,14 +101,14 @@ fn check(connection: &Connection, file: &Path, segments: &Segments) -> Result<()
     Ok(())
 }
 
-/// Says that the end of the log is missing, and how many messages the index knows to have been there.
-fn tell_lost(connection: &Connection, from: RecordPosition) {
+/// Logs that the end of the log is missing, with the number of indexed messages that were in it.
+fn log_missing_end(connection: &Connection, from: RecordPosition) {
     let lost = index::lost(connection, from, u32::MAX);
     tracing::error!(
         file = disk::file_name(from.segment),
         byte = from.offset,
         messages = lost.map_or(0, |rows| rows.len()),
-        "the end of the message log is missing, from this byte of this file on"
+        "the end of the message log is missing"
     );
 }
 
@@ -118,7 +118,7 @@ fn follow(
     segments: &Arc<Segments>,
     segment_bytes: u32,
 ) -> Result<(Connection, Journal), RecoveryError> {
-    let mut applier = Applier::default();
+    let mut applier = IndexUpdater::default();
     let indexed = index::position(&connection)?;
     let Some(from) = indexed.map_or_else(|| beginning(segments), |indexed| Ok(Some(indexed)))?
     else {
@@ -127,9 +127,9 @@ fn follow(
         return Ok((connection, journal));
     };
     if indexed.is_none() {
-        tracing::warn!("the index of the message log is made from the log, which takes a while");
+        tracing::warn!("rebuilding the message log index; this may take a while");
     }
-    // What is read may not be durable yet, and what follows is built on it.
+    // The records may not be durable yet, and later writes depend on them.
     segments.settle(from)?;
     applier.rebuilding = indexed.is_none();
     let mut changes = Vec::new();
@@ -142,7 +142,7 @@ fn follow(
             event,
         }));
         replayed += 1;
-        if changes.len() == AT_ONCE {
+        if changes.len() == REPLAY_BATCH {
             applier.apply(&mut connection, &changes, record.next)?;
             changes.clear();
         }
@@ -154,14 +154,14 @@ fn follow(
     if replayed > 0 {
         tracing::info!(
             records = replayed,
-            "the end of the message log was put into its index"
+            "replayed the end of the message log into its index"
         );
     }
     let journal = Journal::resume(Arc::clone(segments), segment_bytes, end)?;
     Ok((connection, journal))
 }
 
-/// The beginning of the log; nothing when there is none.
+/// The position of the first record; `None` if the log is empty.
 fn beginning(segments: &Segments) -> Result<Option<Position>, RecoveryError> {
     for number in segments.list()? {
         let beginning = segments.beginning(number)?;
@@ -186,7 +186,7 @@ impl RecoveryError {
         Self::Unfit(reason.to_owned())
     }
 
-    /// Whether it is the index that cannot be used, which can be made again.
+    /// Whether rebuilding the index fixes this error.
     fn is_of_index(&self) -> bool {
         match self {
             Self::Unfit(_) => true,
@@ -198,12 +198,12 @@ impl RecoveryError {
         }
     }
 
-    /// In the words of whoever starts the server.
+    /// Converts to the error that the operator sees at startup.
     pub(crate) fn into_open_error(self, path: &Path) -> OpenError {
         let path = path.to_owned();
         match self {
             Self::Open(error) => error,
-            Self::Sqlite(source) => OpenError::from_sqlite(&path, "following the log", source),
+            Self::Sqlite(source) => OpenError::from_sqlite(&path, "replaying the log", source),
             Self::Journal(JournalError::Io(error)) if error.kind() != io::ErrorKind::NotFound => {
                 let reason = failure::of_journal(JournalError::Io(error)).to_string();
                 OpenError::NotWritable { path, reason }
@@ -211,7 +211,7 @@ impl RecoveryError {
             Self::Journal(JournalError::Damaged(place)) => OpenError::Corrupt {
                 path: path.with_file_name(disk::file_name(place.segment)),
                 finding: format!(
-                    "there is damage at byte {}, and messages that were acknowledged lie behind it; without a backup, `rookery log repair` gives up what cannot be read",
+                    "there is damage at byte {}, followed by acknowledged messages; without a backup, `rookery log repair` discards the unreadable records",
                     place.offset
                 ),
             },

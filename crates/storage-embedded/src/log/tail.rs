@@ -1,5 +1,5 @@
-//! The end of the log that the index does not contain yet: what the writer has written and the indexer takes.
-//! Reads look into it, so that nobody waits for the index.
+//! Buffer of changes that the writer has written and the indexer has not yet applied. Reads consult it, so they never
+//! wait for the indexer.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -12,42 +12,42 @@ use rusqlite::Connection;
 use tokio::time::Instant;
 
 use super::index::Change;
-use super::journal::{Position, Written};
+use super::journal::{Position, PendingSync};
 
-/// How many changes wait at most; the writer waits for the indexer when there are as many.
-const MOST: usize = 1 << 17;
-/// From how many changes on the indexer takes them at once.
-const MANY: usize = 1 << 15;
-/// From how many changes of one account on a read of it has the indexer hurry.
-const LONG: usize = 1 << 10;
-/// How often the indexer looks for what else there is to do.
-const IDLE: Duration = Duration::from_secs(1);
+/// Maximum buffered changes. At the limit the writer waits for the indexer.
+const MAX_BUFFERED_CHANGES: usize = 1 << 17;
+/// Number of buffered changes that starts indexing without delay.
+const INDEXING_THRESHOLD: usize = 1 << 15;
+/// Number of one account's buffered changes at which a read starts indexing without delay.
+const ACCOUNT_INDEXING_THRESHOLD: usize = 1 << 10;
+/// How often an idle indexer wakes up for cleanup.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many tasks wait for the indexer at most.
-const TASKS: usize = 64;
+const MAX_TASKS: usize = 64;
 
-/// Something else for the indexer to do with the index.
+/// A maintenance task that runs on the indexer's connection.
 pub(crate) type Task = Box<dyn FnOnce(&mut Connection) + Send>;
 
-/// What lies between the writer and the indexer.
+/// The unindexed end of the log, shared by the writer, the indexer and the readers.
 #[derive(Debug)]
 pub(crate) struct Tail {
     state: Mutex<State>,
-    /// Something came for the indexer.
+    /// Notified when the indexer has work.
     filled: Condvar,
     /// The indexer has come further, or has failed.
     emptied: Condvar,
-    /// How long changes wait when they are few: the longer, the more of them share the pages of the index.
-    patience: Duration,
+    /// How long a small batch waits. A longer delay lets more changes share index pages.
+    index_delay: Duration,
 }
 
 #[derive(Default)]
 struct State {
     changes: Vec<Arc<Change>>,
-    /// The log up to the last of them; what is not synced of it lies in that file.
+    /// End of the log after the last buffered change.
     end: Option<End>,
-    /// When the first of them came.
+    /// Arrival time of the oldest buffered change.
     since: Option<Instant>,
-    /// By account, as a hash: those that wait, and those that the indexer is at.
+    /// Changes by account hash: those still buffered, and (`taken`) those being indexed.
     waiting: HashMap<u64, Vec<Arc<Change>>>,
     taken: HashMap<u64, Vec<Arc<Change>>>,
     tasks: Vec<Task>,
@@ -56,21 +56,21 @@ struct State {
     failure: Option<StoreError>,
 }
 
-/// How far the log has come with a group.
+/// End of the log after a group.
 #[derive(Clone, Debug)]
 pub(crate) struct End {
     pub(crate) position: Position,
     /// The segment to sync before the index may contain what was written.
-    pub(crate) unsynced: Option<Written>,
+    pub(crate) unsynced: Option<PendingSync>,
 }
 
-/// What the indexer takes at once.
+/// A batch of work for the indexer.
 #[derive(Default)]
-pub(crate) struct Load {
+pub(crate) struct IndexBatch {
     pub(crate) changes: Vec<Arc<Change>>,
     pub(crate) end: Option<End>,
     pub(crate) tasks: Vec<Task>,
-    /// There will be no more.
+    /// Whether this is the last batch.
     pub(crate) last: bool,
 }
 
@@ -82,7 +82,7 @@ impl std::fmt::Debug for State {
     }
 }
 
-/// What stands for an account; who looks at the changes tells apart those that are alike.
+/// Hashes an account. Collisions are harmless, because readers filter the changes by account.
 fn hash(account: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     account.hash(&mut hasher);
@@ -92,17 +92,17 @@ fn hash(account: &str) -> u64 {
 // === impl Tail ===
 
 impl Tail {
-    /// Nothing; what comes waits so long for the indexer.
-    pub(crate) fn new(patience: Duration) -> Arc<Self> {
+    /// Creates an empty buffer with this indexing delay.
+    pub(crate) fn new(index_delay: Duration) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(State::default()),
             filled: Condvar::new(),
             emptied: Condvar::new(),
-            patience,
+            index_delay,
         })
     }
 
-    /// Why the index could not be written, if that was so the last time.
+    /// Fails if the last index write failed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.state.lock().failure.clone().map_or(Ok(()), Err)
     }
@@ -112,15 +112,15 @@ impl Tail {
         self.state.lock().changes.len()
     }
 
-    /// Whether as many changes wait as the indexer takes at once.
+    /// Whether the backlog is large enough to be indexed without delay.
     pub(crate) fn is_long(&self) -> bool {
-        self.len() >= MANY
+        self.len() >= INDEXING_THRESHOLD
     }
 
     /// Waits until there is room for more; fails when there is none and the index cannot be written.
     pub(crate) fn room(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        while state.changes.len() >= MOST {
+        while state.changes.len() >= MAX_BUFFERED_CHANGES {
             if let Some(failure) = &state.failure {
                 return Err(failure.clone());
             }
@@ -137,14 +137,14 @@ impl Tail {
         }
     }
 
-    /// What has happened to an account, and may have happened to others, since the index was written.
+    /// The unindexed changes of an account. May include those of accounts with the same hash.
     pub(crate) fn fresh(&self, account: &str) -> Vec<Arc<Change>> {
         let account = hash(account);
         let mut state = self.state.lock();
         let changes = [&state.taken, &state.waiting];
         let changes = changes.into_iter().filter_map(|some| some.get(&account));
         let fresh: Vec<Arc<Change>> = changes.flatten().cloned().collect();
-        if fresh.len() >= LONG {
+        if fresh.len() >= ACCOUNT_INDEXING_THRESHOLD {
             self.hurry(&mut state);
         }
         fresh
@@ -167,18 +167,18 @@ impl Tail {
         if before == 0 {
             state.since = Some(Instant::now());
         }
-        if before == 0 || (before < MANY && now >= MANY) {
+        if before == 0 || (before < INDEXING_THRESHOLD && now >= INDEXING_THRESHOLD) {
             self.filled.notify_one();
         }
     }
 
-    /// Gives the indexer a task, to be done when the index contains what has happened to an account, or everything
-    /// if none is named; not when too many wait.
+    /// Queues a task to run once the account's changes are indexed, or all changes if `account` is `None`. Fails if
+    /// the task queue is full.
     pub(crate) fn ask(&self, account: Option<&str>, task: Task) -> Result<(), StoreError> {
         let mut state = self.state.lock();
-        if state.closed || state.tasks.len() >= TASKS {
+        if state.closed || state.tasks.len() >= MAX_TASKS {
             return Err(StoreError::Unavailable(format!(
-                "busy, {TASKS} tasks wait for the log's index already"
+                "busy, {MAX_TASKS} tasks are already queued for the message log index"
             )));
         }
         state.tasks.push(task);
@@ -189,24 +189,24 @@ impl Tail {
         Ok(())
     }
 
-    /// The next load for the indexer; one without anything in it when nothing came for a while.
-    pub(crate) fn take(&self) -> Load {
+    /// Waits for the next batch. Returns an empty one after the idle interval.
+    pub(crate) fn take(&self) -> IndexBatch {
         let mut state = self.state.lock();
-        let idle = Instant::now() + IDLE;
+        let idle = Instant::now() + IDLE_INTERVAL;
         while !self.is_due(&state) && state.tasks.is_empty() {
             let until = state
                 .since
-                .map_or(idle, |since| idle.min(since + self.patience))
+                .map_or(idle, |since| idle.min(since + self.index_delay))
                 .saturating_duration_since(Instant::now());
             if until.is_zero() {
                 break;
             }
             self.filled.wait_for(&mut state, until);
         }
-        let mut load = Load {
+        let mut load = IndexBatch {
             tasks: std::mem::take(&mut state.tasks),
             last: state.closed,
-            ..Load::default()
+            ..IndexBatch::default()
         };
         if self.is_due(&state) {
             state.hurry = false;
@@ -220,64 +220,64 @@ impl Tail {
         load
     }
 
-    /// Has the indexer rest for a while in the middle of a load, unless somebody waits for it or much has come since.
+    /// Sleeps during a batch, unless a caller waits for the indexer or the backlog is large.
     pub(crate) fn rest(&self, time: Duration) {
         let mut state = self.state.lock();
         let is_awaited = state.hurry || state.closed || !state.tasks.is_empty();
-        if !is_awaited && state.changes.len() < MANY {
+        if !is_awaited && state.changes.len() < INDEXING_THRESHOLD {
             self.filled.wait_for(&mut state, time);
         }
     }
 
-    /// Has the indexer leave the disk alone for a while, unless there is little room left for what comes.
+    /// Sleeps after a sync, unless the buffer is half full.
     pub(crate) fn pause(&self, time: Duration) {
         let mut state = self.state.lock();
-        if !state.closed && state.changes.len() < MOST / 2 {
+        if !state.closed && state.changes.len() < MAX_BUFFERED_CHANGES / 2 {
             self.filled.wait_for(&mut state, time);
         }
     }
 
-    /// The index contains the load.
+    /// Marks the batch as indexed.
     pub(crate) fn done(&self) {
         let mut state = self.state.lock();
         let taken = std::mem::take(&mut state.taken);
         state.failure = None;
         self.emptied.notify_all();
         drop(state);
-        // There are many, and whoever waits need not wait for that.
+        // Free the many changes outside the lock.
         drop(taken);
     }
 
-    /// The index could not be written; the indexer tries the load again after a while. Whether it should.
+    /// Records an index failure and sleeps. Returns whether to retry the batch.
     pub(crate) fn failed(&self, failure: StoreError) -> bool {
         let mut state = self.state.lock();
         state.failure = Some(failure);
         self.emptied.notify_all();
         if !state.closed {
-            self.filled.wait_for(&mut state, IDLE);
+            self.filled.wait_for(&mut state, IDLE_INTERVAL);
         }
         !state.closed
     }
 
-    /// Nothing more will come.
+    /// Signals that the writer has stopped.
     pub(crate) fn close(&self) {
         self.state.lock().closed = true;
         self.filled.notify_one();
     }
 
-    /// The indexer has ended, however that came about: nobody waits for it any more.
+    /// Signals that the indexer has stopped, and wakes all threads that wait for it.
     pub(crate) fn end(&self) {
         let mut state = self.state.lock();
         state.closed = true;
         state.failure = Some(StoreError::Unavailable(
-            "the log's indexer has ended".to_owned(),
+            "the message log indexer has stopped".to_owned(),
         ));
         self.emptied.notify_all();
     }
 
-    /// Whether the indexer takes the changes.
+    /// Whether the buffered changes are due for indexing.
     fn is_due(&self, state: &State) -> bool {
-        let late = |since: Instant| since.elapsed() >= self.patience;
-        state.hurry || state.closed || state.changes.len() >= MANY || state.since.is_some_and(late)
+        let late = |since: Instant| since.elapsed() >= self.index_delay;
+        state.hurry || state.closed || state.changes.len() >= INDEXING_THRESHOLD || state.since.is_some_and(late)
     }
 }

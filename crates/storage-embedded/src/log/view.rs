@@ -1,35 +1,35 @@
-//! The log of one account at one moment: what the index has of it, and what has happened since.
+//! Consistent snapshot of one account's log: the index plus its unindexed changes.
 
 use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    End, Filter, IngressId, Origin, PageQuery, REMEMBERED, RowId, Span, Tail as LogTail,
+    End, Filter, IngressId, Origin, PageQuery, DEDUP_WINDOW_MS, RowId, Span, Tail as LogTail,
 };
 use rusqlite::{Connection, Result};
 
-use super::fresh::{Fresh, FreshRow};
-use super::index::{self, FoundRow, Standing, Wanted};
+use super::overlay::{Overlay, UnindexedRow};
+use super::index::{self, FoundRow, IndexedAccount, RowQuery};
 use super::tail::Tail;
 
-/// What the writer keeps at hand of an account.
+/// The state that the writer needs to append to an account's log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Home {
     pub(crate) epoch: u64,
     pub(crate) last: Option<RowId>,
-    /// The highest count that came from each session, so that what is higher is known to be new.
+    /// Highest ingress count per session. A higher count cannot be a duplicate.
     pub(crate) arrivals: HashMap<u64, u64>,
 }
 
-/// An account's log.
+/// A snapshot of an account's log.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     connection: &'a Connection,
-    standing: Standing,
-    fresh: Fresh,
+    indexed_account: IndexedAccount,
+    fresh: Overlay,
 }
 
-/// Looks at the log of an account. What the index contains when it is read is left out of what has happened since.
+/// Runs `work` on a snapshot of an account's log. Buffered changes that are already indexed are skipped.
 pub(crate) fn look<T, E: From<rusqlite::Error>>(
     connection: &Connection,
     tail: &Tail,
@@ -38,19 +38,19 @@ pub(crate) fn look<T, E: From<rusqlite::Error>>(
 ) -> std::result::Result<T, E> {
     let changes = tail.fresh(account);
     let snapshot = connection.unchecked_transaction()?;
-    let mut standing = Standing::read(&snapshot, account)?;
+    let mut indexed_account = IndexedAccount::read(&snapshot, account)?;
     let indexed = if changes.is_empty() {
         None
     } else {
-        index::contained(&snapshot, standing.number)?
+        index::contained(&snapshot, indexed_account.number)?
     };
-    let fresh = Fresh::of(account, &changes, indexed);
+    let fresh = Overlay::of(account, &changes, indexed);
     if fresh.erased {
-        standing = Standing::default();
+        indexed_account = IndexedAccount::default();
     }
     work(&View {
         connection: &snapshot,
-        standing,
+        indexed_account,
         fresh,
     })
 }
@@ -59,7 +59,7 @@ pub(crate) fn look<T, E: From<rusqlite::Error>>(
 
 impl View<'_> {
     pub(crate) fn tail(&self) -> Result<LogTail> {
-        let mut owed = self.standing.owed(self.connection)?;
+        let mut owed = self.indexed_account.owed(self.connection)?;
         for id in self.fresh.confirmed() {
             let was_owed = self.indexed(*id)?.is_some_and(|found| found.owed);
             owed = owed.saturating_sub(was_owed.into());
@@ -71,35 +71,35 @@ impl View<'_> {
         })
     }
 
-    /// What the writer keeps at hand of the account, for which something arrives at `now`.
+    /// Loads the writer's state for an append at time `now`.
     pub(crate) fn home(&self, now: u64) -> Result<Home> {
         let since = self.remembered(now);
-        let mut arrivals = self.standing.arrivals(self.connection, since)?;
-        for FreshRow { found, ingress, .. } in self.fresh.rows() {
+        let mut arrivals = self.indexed_account.arrivals(self.connection, since)?;
+        for UnindexedRow { found, ingress, .. } in self.fresh.rows() {
             if found.id.order() >= since {
                 let highest = arrivals.entry(ingress.session).or_default();
                 *highest = ingress.count.max(*highest);
             }
         }
         Ok(Home {
-            epoch: self.fresh.epoch.unwrap_or(self.standing.epoch),
+            epoch: self.fresh.epoch.unwrap_or(self.indexed_account.epoch),
             last: self.last(),
             arrivals,
         })
     }
 
-    /// The row that came in so within the hour before `now`.
+    /// The row with this ingress id from the hour before `now`, if any.
     pub(crate) fn arrived(&self, ingress: IngressId, now: u64) -> Result<Option<RowId>> {
         let since = self.remembered(now);
         let mut fresh = self.fresh.rows();
         let here = fresh.find(|row| row.ingress == ingress && row.found.id.order() >= since);
         match here {
             Some(row) => Ok(Some(row.found.id)),
-            None => self.standing.arrived(self.connection, ingress, since),
+            None => self.indexed_account.arrived(self.connection, ingress, since),
         }
     }
 
-    /// The row with this id, whatever keeps it.
+    /// The row with this id, whatever its flags.
     pub(crate) fn by_id(&self, id: RowId) -> Result<Option<FoundRow>> {
         match self.fresh.row(id) {
             Some(found) => Ok(Some(found)),
@@ -111,7 +111,7 @@ impl View<'_> {
     pub(crate) fn owed(&self, after: Option<RowId>, limit: usize) -> Result<Vec<FoundRow>> {
         let with_confirmed = limit.saturating_add(self.fresh.confirmed().len());
         let mut owed = self
-            .standing
+            .indexed_account
             .owed_rows(self.connection, after, with_confirmed)?;
         self.amend(&mut owed);
         let after = after.map(RowId::order);
@@ -126,10 +126,10 @@ impl View<'_> {
     pub(crate) fn page(&self, query: &PageQuery) -> Result<Vec<FoundRow>> {
         let limit = query.limit;
         let mut found = self
-            .standing
-            .rows(self.connection, &Wanted::page(query), limit)?;
+            .indexed_account
+            .rows(self.connection, &RowQuery::page(query), limit)?;
         self.amend(&mut found);
-        let between = |row: &&FreshRow| {
+        let between = |row: &&UnindexedRow| {
             query.after.is_none_or(|after| row.found.id > after)
                 && query.before.is_none_or(|before| row.found.id < before)
         };
@@ -145,8 +145,8 @@ impl View<'_> {
 
     /// How many rows match, counted up to `limit`.
     pub(crate) fn count(&self, filter: &Filter, limit: usize) -> Result<usize> {
-        let wanted = Wanted::matching(filter);
-        let indexed = self.standing.count(self.connection, &wanted, limit)?;
+        let wanted = RowQuery::matching(filter);
+        let indexed = self.indexed_account.count(self.connection, &wanted, limit)?;
         let fresh = self.matching(filter).count();
         Ok(indexed.saturating_add(fresh).min(limit))
     }
@@ -163,7 +163,7 @@ impl View<'_> {
         let fresh = fresh.filter(|row| row.is_with(with.as_str()) && row.comes_from(origin));
         let mut found: Vec<FoundRow> = fresh.map(|row| row.found).collect();
         let mut indexed = self
-            .standing
+            .indexed_account
             .by_origin(self.connection, with, origin, limit)?;
         self.amend(&mut indexed);
         found.extend(indexed);
@@ -171,7 +171,7 @@ impl View<'_> {
         Ok(found)
     }
 
-    /// The ends of the archive.
+    /// The first and last id of the archive.
     pub(crate) fn span(&self) -> Result<Option<Span>> {
         let end = |end| -> Result<Option<RowId>> {
             let query = PageQuery {
@@ -186,21 +186,21 @@ impl View<'_> {
     }
 
     fn last(&self) -> Option<RowId> {
-        self.fresh.last().max(self.standing.last)
+        self.fresh.last().max(self.indexed_account.last)
     }
 
     /// The lowest order of rows that were appended within the last hour, by the time of the log or by `now`.
     fn remembered(&self, now: u64) -> u64 {
         let now = self.last().map_or(now, |last| now.max(last.time()));
-        RowId::order_at(now.saturating_sub(REMEMBERED))
+        RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))
     }
 
-    fn matching<'b>(&'b self, filter: &'b Filter) -> impl DoubleEndedIterator<Item = &'b FreshRow> {
+    fn matching<'b>(&'b self, filter: &'b Filter) -> impl DoubleEndedIterator<Item = &'b UnindexedRow> {
         self.fresh.rows().filter(|row| row.matches(filter))
     }
 
     fn indexed(&self, id: RowId) -> Result<Option<FoundRow>> {
-        self.standing.by_id(self.connection, id)
+        self.indexed_account.by_id(self.connection, id)
     }
 
     fn amend(&self, found: &mut [FoundRow]) {

@@ -1,4 +1,4 @@
-//! The writer: whatever waits becomes one group, written and synced once, and is answered then.
+//! Writer thread: commits all queued jobs as one group, with one write and one sync, and then replies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,48 +9,47 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::time::Instant;
 
-use super::entrance::Ticket;
+use super::write_queue::QueuePermit;
 use super::entry::{Confirmed, Entry, Erased, Event, MessageEntry, OpenedBy};
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::{Answer, Group, Job};
+use super::group::{Reply, CommitGroup, Job};
 use super::health::{Health, WriteError};
-use super::homes::Homes;
+use super::homes::HomeCache;
 use super::index::Change;
 use super::journal::{Journal, JournalError, Segments};
 use super::metrics::Metrics;
-use super::preparer::Preparer;
+use super::preallocator::Preallocator;
 use super::tail::{End, Tail};
 use crate::config::Durability;
-use crate::queue::{Jobs, Next};
+use crate::queue::{JobReceiver, NextJob};
 
-/// How long rows that nobody is to receive wait for those of their recipients, which are on their way: one sync does for both.
-const COMPANY: Duration = Duration::from_millis(2);
+/// How long archive-only rows wait for the recipients' rows of the same messages, so that one sync covers both.
+const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-/// How much time lies between the beginnings of two groups at least, while many append. A disk that is faster than this would
-/// have the threads of the server wake each other for every few rows.
-const BEAT: Duration = Duration::from_millis(2);
-/// From how many rows in a group on many append.
-const MANY: u64 = 8;
+/// Minimum interval between groups under load. On a faster disk, threads would wake each other every few rows.
+const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(2);
+/// Rows per group from which the writer counts as under load.
+const BUSY_GROUP_ROWS: u64 = 8;
 
-/// How often a disk that failed is tried again when nobody appends anything.
-const PROBE: Duration = Duration::from_secs(1);
+/// How often an idle writer retries a failed disk.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Says that nothing more comes for the index, however the thread ends.
-struct Ending(Arc<Tail>);
+/// Closes the indexer's buffer on drop, including after a panic.
+struct WriterExitGuard(Arc<Tail>);
 
-/// What the writer's thread owns.
+/// State of the writer thread.
 pub(crate) struct Writer {
     pub(crate) journal: Journal,
     pub(crate) segments: Arc<Segments>,
-    pub(crate) homes: Homes,
+    pub(crate) homes: HomeCache,
     pub(crate) tail: Arc<Tail>,
-    pub(crate) jobs: Jobs<(Job, Ticket)>,
+    pub(crate) jobs: JobReceiver<(Job, QueuePermit)>,
     /// How many jobs and bytes make a group at most.
     pub(crate) batch: usize,
     pub(crate) batch_bytes: usize,
     pub(crate) durability: Durability,
-    pub(crate) preparer: Preparer,
+    pub(crate) preallocator: Preallocator,
     pub(crate) health: Arc<Health>,
     pub(crate) metrics: Metrics,
     pub(crate) buffer: Vec<u8>,
@@ -61,23 +60,23 @@ pub(crate) struct Writer {
 impl Writer {
     /// Works until the queue is closed and empty.
     pub(crate) fn run(mut self) {
-        let _ending = Ending(Arc::clone(&self.tail));
+        let _ending = WriterExitGuard(Arc::clone(&self.tail));
         let mut rest: Option<Instant> = None;
         while let Some(first) = self.next() {
             if let Some(until) = rest {
                 std::thread::park_timeout(until.saturating_duration_since(Instant::now()));
             }
-            let mut group = Group::default();
+            let mut group = CommitGroup::default();
             let began = Instant::now();
             self.add(&mut group, first);
             while group.room.len() < self.batch && self.journal.staged() < self.batch_bytes {
                 let next = match self.jobs.next_now() {
                     None if group.may_wait() => match self
                         .jobs
-                        .next_within(COMPANY.saturating_sub(began.elapsed()))
+                        .next_within(GROUP_COMMIT_DELAY.saturating_sub(began.elapsed()))
                     {
-                        Next::Job(job) => Some(job),
-                        Next::Nothing | Next::End => None,
+                        NextJob::Job(job) => Some(job),
+                        NextJob::TimedOut | NextJob::Closed => None,
                     },
                     next => next,
                 };
@@ -86,30 +85,30 @@ impl Writer {
                     None => break,
                 }
             }
-            rest = (group.rows >= MANY).then(|| began + BEAT);
+            rest = (group.rows >= BUSY_GROUP_ROWS).then(|| began + MIN_GROUP_INTERVAL);
             self.commit(group);
             self.homes.sweep();
-            self.preparer
+            self.preallocator
                 .look(self.journal.end().place, self.journal.grows());
         }
         if let Err(error) = self.journal.sync() {
-            tracing::error!(%error, "the end of the message log is not synced");
+            tracing::error!(%error, "cannot sync the message log at shutdown");
         }
     }
 
-    /// Waits for a job; a disk that failed is tried again meanwhile, and what no sync has covered is synced after a while: should that
-    /// have failed for somebody else, only the writer can write it again.
-    fn next(&mut self) -> Option<(Job, Ticket)> {
+    /// Waits for a job. While idle, probes a failed disk and syncs unsynced data: if the indexer's sync failed, only
+    /// the writer can rewrite that data.
+    fn next(&mut self) -> Option<(Job, QueuePermit)> {
         loop {
             let is_well = self.health.check().is_ok();
             let is_synced = self.durability != Durability::Synced || self.journal.is_synced();
             if is_well && is_synced {
                 return self.jobs.next();
             }
-            match self.jobs.next_within(PROBE) {
-                Next::Job(job) => return Some(job),
-                Next::End => return None,
-                Next::Nothing => {
+            match self.jobs.next_within(PROBE_INTERVAL) {
+                NextJob::Job(job) => return Some(job),
+                NextJob::Closed => return None,
+                NextJob::TimedOut => {
                     self.health.begin();
                     let probed = if is_well {
                         self.journal.sync()
@@ -124,7 +123,7 @@ impl Writer {
     }
 
     /// Adds a job to the group, or begins another one with it.
-    fn add(&mut self, group: &mut Group, (job, ticket): (Job, Ticket)) {
+    fn add(&mut self, group: &mut CommitGroup, (job, ticket): (Job, QueuePermit)) {
         self.metrics.writes.add(-1);
         if job.is_solitary() {
             self.commit(std::mem::take(group));
@@ -133,7 +132,7 @@ impl Writer {
         match job {
             Job::Append { rows, caller } => {
                 let appended = self.append(group, rows);
-                group.finish(appended, caller, Answer::Appended);
+                group.finish(appended, caller, Reply::Appended);
             }
             Job::Confirm {
                 account,
@@ -142,7 +141,7 @@ impl Writer {
             } => {
                 let event = Event::Confirmed(Confirmed::of(account.as_str(), &rows));
                 let staged = self.stage(group, event);
-                group.finish(staged, caller, |caller, ()| Answer::Done(caller));
+                group.finish(staged, caller, |caller, ()| Reply::Done(caller));
             }
             Job::Move(message) => {
                 if group.concerns(&message) {
@@ -151,12 +150,12 @@ impl Writer {
                     group.room = room;
                 }
                 if let Err(error) = self.relocate(group, message) {
-                    tracing::warn!(%error, "a message could not be moved");
+                    tracing::warn!(%error, "cannot move a message during log compaction");
                 }
             }
             Job::Keep { event, caller } => {
                 let kept = self.keep(group, event);
-                group.finish(kept, caller, |caller, ()| Answer::Done(caller));
+                group.finish(kept, caller, |caller, ()| Reply::Done(caller));
             }
             Job::Open {
                 account,
@@ -164,7 +163,7 @@ impl Writer {
                 caller,
             } => {
                 let opened = self.open(group, &account, epoch);
-                group.finish(opened, caller, Answer::Opened);
+                group.finish(opened, caller, Reply::Opened);
             }
             Job::Replace {
                 account,
@@ -173,11 +172,11 @@ impl Writer {
                 caller,
             } => {
                 let replaced = self.replace(group, &account, row, payload);
-                group.finish(replaced, caller, Answer::Replaced);
+                group.finish(replaced, caller, Reply::Replaced);
             }
             Job::Erase { account, caller } => {
                 let erased = self.erase(group, &account);
-                group.finish(erased, caller, |caller, ()| Answer::Done(caller));
+                group.finish(erased, caller, |caller, ()| Reply::Done(caller));
             }
         }
     }
@@ -185,10 +184,10 @@ impl Writer {
     /// Adds rows to the group.
     fn append(
         &mut self,
-        group: &mut Group,
+        group: &mut CommitGroup,
         rows: Vec<NewRow>,
     ) -> Result<Vec<Appended>, StoreError> {
-        // A repeat is no more durable than the row that it repeats.
+        // A duplicate also needs the sync, because its original may not be durable yet.
         group.durable = true;
         let mut appended = Vec::with_capacity(rows.len());
         for row in rows {
@@ -204,7 +203,7 @@ impl Writer {
     }
 
     /// Checks the epoch, the ingress id and the order of a row.
-    fn admit(&mut self, group: &Group, row: &NewRow) -> Result<Appended, StoreError> {
+    fn admit(&mut self, group: &CommitGroup, row: &NewRow) -> Result<Appended, StoreError> {
         let (id, message) = (row.id, &row.message);
         let now = message.received;
         let IngressId { session, count } = message.ingress;
@@ -238,7 +237,7 @@ impl Writer {
 
     fn open(
         &mut self,
-        group: &mut Group,
+        group: &mut CommitGroup,
         account: &BareJid,
         epoch: u64,
     ) -> Result<Opened, StoreError> {
@@ -257,7 +256,7 @@ impl Writer {
 
     fn replace(
         &mut self,
-        group: &mut Group,
+        group: &mut CommitGroup,
         account: &BareJid,
         row: RowId,
         payload: Bytes,
@@ -274,7 +273,7 @@ impl Writer {
         };
         let mut message = message.replaced(row, account.as_str(), payload, found.place);
         for row in &mut message.rows {
-            row.be(found);
+            row.copy_flags(found);
         }
         self.stage(group, Event::Message(message))?;
         group.durable = true;
@@ -283,13 +282,13 @@ impl Writer {
     }
 
     /// Moves those rows of a message that are still where it was read.
-    fn relocate(&mut self, group: &mut Group, mut message: MessageEntry) -> Result<(), StoreError> {
+    fn relocate(&mut self, group: &mut CommitGroup, mut message: MessageEntry) -> Result<(), StoreError> {
         let from = message.instead.map(RecordPosition::from);
         let mut rows = Vec::new();
         for mut row in message.rows {
             let found = self.homes.find(&row.account, row.id())?;
             if let Some(found) = found.filter(|found| Some(found.place) == from) {
-                row.be(found);
+                row.copy_flags(found);
                 rows.push(row);
             }
         }
@@ -300,8 +299,8 @@ impl Writer {
         self.stage(group, Event::Message(message))
     }
 
-    /// Says again who the home of a log is, as of now, or that it was erased.
-    fn keep(&mut self, group: &mut Group, event: Event) -> Result<(), StoreError> {
+    /// Appends an event again. An open event gets the log's current epoch.
+    fn keep(&mut self, group: &mut CommitGroup, event: Event) -> Result<(), StoreError> {
         group.durable = true;
         let Event::Opened(OpenedBy { account, .. }) = event else {
             return self.stage(group, event);
@@ -316,7 +315,7 @@ impl Writer {
         self.stage(group, Event::Opened(OpenedBy { account, epoch }))
     }
 
-    fn erase(&mut self, group: &mut Group, account: &BareJid) -> Result<(), StoreError> {
+    fn erase(&mut self, group: &mut CommitGroup, account: &BareJid) -> Result<(), StoreError> {
         self.homes.forget(account);
         let account = account.as_str().to_owned();
         self.stage(
@@ -330,7 +329,7 @@ impl Writer {
         Ok(())
     }
 
-    fn stage(&mut self, group: &mut Group, event: Event) -> Result<(), StoreError> {
+    fn stage(&mut self, group: &mut CommitGroup, event: Event) -> Result<(), StoreError> {
         let event = event.write(&mut self.buffer);
         let staged = self.journal.stage(&self.buffer);
         if let Some(error) = staged.as_ref().err().and_then(WriteError::of_journal) {
@@ -344,9 +343,9 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes the group, syncs it if somebody waits for that, and answers.
-    fn commit(&mut self, group: Group) {
-        let Group {
+    /// Writes the group, syncs it if a caller requires that, and replies.
+    fn commit(&mut self, group: CommitGroup) {
+        let CommitGroup {
             changes,
             answers,
             room,
@@ -376,7 +375,7 @@ impl Writer {
                 .committed(rows, started.elapsed(), self.tail.len());
         } else {
             self.journal.abandon();
-            // What is at hand counts rows that there are not.
+            // The cache includes rows of the failed group.
             self.homes.forget_all();
         }
         drop(room);
@@ -396,9 +395,9 @@ impl Writer {
     }
 }
 
-// === impl Ending ===
+// === impl WriterExitGuard ===
 
-impl Drop for Ending {
+impl Drop for WriterExitGuard {
     fn drop(&mut self) {
         self.0.close();
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
-use rookery_storage::message_log::{IngressId, LogReads as _, PageQuery, Paged, Purpose};
+use rookery_storage::message_log::{IngressId, LogReads as _, PageQuery, PageResult, Purpose};
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig};
@@ -230,7 +230,7 @@ async fn marks(log: &EmbeddedLog) -> Vec<u64> {
     let (mut marks, mut query) = (Vec::new(), PageQuery::default());
     query.limit = 1000;
     loop {
-        let Paged::Page(page) = log.page(&romeo(), query.clone()).await.unwrap() else {
+        let PageResult::Page(page) = log.page(&romeo(), query.clone()).await.unwrap() else {
             panic!("a page that begins nowhere");
         };
         for row in &page.rows {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, Paged, Purpose,
+    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult, Purpose,
     Retention, Row, RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
@@ -103,8 +103,8 @@ async fn all_owed(log: &EmbeddedLog, account: &BareJid) -> Vec<Row> {
 
 async fn page(log: &EmbeddedLog, account: &BareJid, query: PageQuery) -> Page {
     match log.page(account, query).await.unwrap() {
-        Paged::Page(page) => page,
-        Paged::NoSuchRow(id) => panic!("{id} is not in the archive of {account}"),
+        PageResult::Page(page) => page,
+        PageResult::NoSuchRow(id) => panic!("{id} is not in the archive of {account}"),
     }
 }
 

@@ -1,8 +1,7 @@
-//! Changes of the log, many at once, made in the index.
+//! Applies batches of log changes to the index.
 //!
-//! All trees of the index begin with the account. So the changes are made in the order of the accounts, in transactions that
-//! each change few pages, and SQLite moves and syncs those before the next: no sync of the message log, which lies on the same
-//! disk, has to wait for long.
+//! Every index key starts with the account. Changes are therefore sorted by account and applied in transactions that
+//! each touch few pages, with a checkpoint after each. This keeps syncs of the message log, on the same disk, fast.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,17 +9,17 @@ use std::sync::Arc;
 use rookery_storage::message_log::RowId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use super::rows::{NewRow, Rows, Step};
+use super::rows::{NewRow, RowWriter, RowChange};
 use super::{checkpoint, parts, signed};
 use crate::log::entry::{Confirmed, Event, MessageEntry};
 use crate::log::frame::RecordPosition;
 use crate::log::journal::Position;
-use crate::log::pace::Pace;
+use crate::log::pace::Pacer;
 
-/// How many accounts are kept at hand.
-const ACCOUNTS: usize = 100_000;
-/// How many changes a transaction makes at most.
-const MOST: usize = 1 << 14;
+/// Maximum cached accounts.
+const MAX_CACHED_ACCOUNTS: usize = 100_000;
+/// Maximum changes per paced transaction.
+const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
 
 /// One record of the log, without its payload.
 #[derive(Debug)]
@@ -29,41 +28,40 @@ pub(crate) struct Change {
     pub(crate) event: Event,
 }
 
-/// Who makes the changes.
+/// Applies log changes to the index.
 #[derive(Debug, Default)]
-pub(crate) struct Applier {
-    accounts: HashMap<String, Account>,
-    /// Whether the index is being made again. Until that is done it notes no position, so that an interrupted attempt
-    /// begins from the start.
+pub(crate) struct IndexUpdater {
+    accounts: HashMap<String, CachedAccount>,
+    /// Whether the index is being rebuilt. No position is saved until the end, so an interrupted rebuild starts over.
     pub(crate) rebuilding: bool,
-    /// Where messages are on their way beside it.
-    pub(crate) beside: Option<Beside>,
+    /// Set while the server is running, to limit the effect on appends.
+    pub(crate) throttle: Option<Throttle>,
 }
 
-/// How changes are made while messages are on their way.
+/// Limits transaction size and speed while the server is handling messages.
 #[derive(Debug)]
-pub(crate) struct Beside {
-    pace: Pace,
-    /// How many pages a transaction is to change.
+pub(crate) struct Throttle {
+    pace: Pacer,
+    /// Target number of changed pages per transaction.
     pages: usize,
-    /// So many changes did that the last time, roughly.
+    /// Estimated number of changes that touch that many pages.
     changes: usize,
-    /// How many pages SQLite's write-ahead log had then.
+    /// Size of SQLite's write-ahead log at the last checkpoint, in pages.
     logged: i64,
 }
 
-/// What is kept at hand of an account.
+/// Cached columns of an account's index row.
 #[derive(Clone, Copy, Debug)]
-struct Account {
+struct CachedAccount {
     number: i64,
     lead: i64,
 }
 
-/// Changes on their way: what happened to a row before it was ever written is done in memory.
+/// Row changes waiting to be applied. Changes to a row that is new in this batch are merged in memory.
 #[derive(Debug, Default)]
 struct Batch {
-    steps: Vec<Step>,
-    /// The places in the list above of rows that are new.
+    steps: Vec<RowChange>,
+    /// Index into `steps` of each new row.
     fresh: HashMap<(i64, u64), usize>,
 }
 
@@ -71,11 +69,11 @@ fn begin(connection: &mut Connection) -> rusqlite::Result<Transaction<'_>> {
     connection.transaction_with_behavior(TransactionBehavior::Immediate)
 }
 
-// === impl Applier ===
+// === impl IndexUpdater ===
 
-impl Applier {
-    /// Makes the changes, and notes that the index contains the log up to `position`. When it is interrupted, all of them are
-    /// made again: that changes nothing about those that were.
+impl IndexUpdater {
+    /// Applies the changes and records that the index covers the log up to `position`. Idempotent, so all changes can
+    /// be replayed after an interruption.
     pub(crate) fn apply(
         &mut self,
         connection: &mut Connection,
@@ -85,14 +83,14 @@ impl Applier {
         let done = self
             .batch(connection, changes)
             .and_then(|batch| self.write(connection, batch, position));
-        if done.is_err() || self.accounts.len() > ACCOUNTS {
-            // After a failure some of them are of accounts that were not written.
+        if done.is_err() || self.accounts.len() > MAX_CACHED_ACCOUNTS {
+            // After a failure the cache may hold accounts that were rolled back.
             self.accounts.clear();
         }
         done
     }
 
-    /// Makes the changes that are about whole accounts, and gathers those that are about rows.
+    /// Applies account-level changes and collects the row changes.
     fn batch(
         &mut self,
         connection: &mut Connection,
@@ -118,7 +116,7 @@ impl Applier {
                 }
                 Event::Lost(_) => {}
                 Event::Erased(erased) => {
-                    let Some(Account { number, .. }) = self.known(&transaction, &erased.account)?
+                    let Some(CachedAccount { number, .. }) = self.known(&transaction, &erased.account)?
                     else {
                         continue;
                     };
@@ -136,19 +134,19 @@ impl Applier {
         Ok(batch)
     }
 
-    /// Makes the changes that are about rows, some accounts at a time.
+    /// Applies the row changes, a few accounts per transaction.
     fn write(
         &mut self,
         connection: &mut Connection,
         Batch { mut steps, .. }: Batch,
         position: Position,
     ) -> rusqlite::Result<()> {
-        steps.sort_by_key(Step::row);
+        steps.sort_by_key(RowChange::row);
         let mut steps = steps.into_iter().peekable();
         loop {
-            let most = self.beside.as_ref().map_or(usize::MAX, Beside::changes);
+            let most = self.throttle.as_ref().map_or(usize::MAX, Throttle::changes);
             let transaction = begin(connection)?;
-            let (mut rows, mut done, mut last) = (Rows::new(&transaction)?, 0, None);
+            let (mut rows, mut done, mut last) = (RowWriter::new(&transaction)?, 0, None);
             while let Some(step) = steps.next_if(|step| done < most || last == Some(step.account()))
             {
                 self.rest();
@@ -156,15 +154,15 @@ impl Applier {
                 rows.change(&step, self.rebuilding)?;
             }
             rows.end()?;
-            let next = steps.peek().map(Step::account);
+            let next = steps.peek().map(RowChange::account);
             match next {
                 _ if self.rebuilding => {}
                 Some(next) => note_below(&transaction, position.place, next)?,
                 None => note(&transaction, position)?,
             }
             transaction.commit()?;
-            if let Some(beside) = &mut self.beside {
-                beside.move_pages(connection, done)?;
+            if let Some(throttle) = &mut self.throttle {
+                throttle.move_pages(connection, done)?;
             }
             if next.is_none() {
                 return Ok(());
@@ -183,7 +181,7 @@ impl Applier {
             let mut account = self.account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // More than it is, so that it need not be written often.
+                // Round up, so that it rarely needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -205,39 +203,39 @@ impl Applier {
         batch: &mut Batch,
         confirmed: &Confirmed,
     ) -> rusqlite::Result<()> {
-        let Some(Account { number, .. }) = self.known(connection, &confirmed.account)? else {
+        let Some(CachedAccount { number, .. }) = self.known(connection, &confirmed.account)? else {
             return Ok(());
         };
         for id in confirmed.ids() {
             match batch.fresh(number, id) {
                 Some(row) => row.owed = false,
-                None => batch.steps.push(Step::Confirm(number, id)),
+                None => batch.steps.push(RowChange::Confirm(number, id)),
             }
         }
         Ok(())
     }
 
-    /// What is known of the account, which gets a number when it has none.
-    fn account(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Account> {
+    /// Looks up an account, creating it if necessary.
+    fn account(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<CachedAccount> {
         if let Some(account) = self.known(connection, name)? {
             return Ok(account);
         }
         let sql = "INSERT INTO accounts (host, local) VALUES (?1, ?2)";
         let number = connection.prepare_cached(sql)?.insert(parts(name))?;
-        let account = Account { number, lead: 0 };
+        let account = CachedAccount { number, lead: 0 };
         self.accounts.insert(name.to_owned(), account);
         Ok(account)
     }
 
-    /// What is known of the account, if it has a log.
-    fn known(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Option<Account>> {
+    /// Looks up an account; `None` if it has no log.
+    fn known(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Option<CachedAccount>> {
         if let Some(account) = self.accounts.get(name) {
             return Ok(Some(*account));
         }
         let sql = "SELECT number, lead FROM accounts WHERE host = ?1 AND local = ?2";
         let mut select = connection.prepare_cached(sql)?;
         let account = |row: &rusqlite::Row<'_>| {
-            Ok(Account {
+            Ok(CachedAccount {
                 number: row.get(0)?,
                 lead: row.get(1)?,
             })
@@ -249,10 +247,10 @@ impl Applier {
         Ok(found)
     }
 
-    /// One more change is done.
+    /// Counts a change, and sleeps if the pacer requires it.
     fn rest(&mut self) {
-        if let Some(beside) = &mut self.beside {
-            beside.pace.step();
+        if let Some(throttle) = &mut self.throttle {
+            throttle.pace.step();
         }
     }
 }
@@ -268,7 +266,7 @@ pub(super) fn note(
     Ok(())
 }
 
-/// Notes that accounts with a number below this contain the log up to `place` already.
+/// Records that accounts numbered below `below` are already indexed up to `place`.
 fn note_below(connection: &Connection, place: RecordPosition, below: i64) -> rusqlite::Result<()> {
     let sql = "UPDATE state SET next_segment = ?1, next_offset = ?2, below = ?3";
     let mut statement = connection.prepare_cached(sql)?;
@@ -276,11 +274,11 @@ fn note_below(connection: &Connection, place: RecordPosition, below: i64) -> rus
     Ok(())
 }
 
-// === impl Beside ===
+// === impl Throttle ===
 
-impl Beside {
-    /// Transactions are to change so many pages each.
-    pub(crate) fn new(pace: Pace, pages: usize) -> Self {
+impl Throttle {
+    /// Creates a throttle that aims at `pages` changed pages per transaction.
+    pub(crate) fn new(pace: Pacer, pages: usize) -> Self {
         Self {
             pace,
             pages,
@@ -298,13 +296,13 @@ impl Beside {
         }
     }
 
-    /// Has SQLite move the pages that a transaction with so many changes has changed.
+    /// Checkpoints after a transaction of `changes` changes, and sizes the next transaction.
     fn move_pages(&mut self, connection: &Connection, changes: usize) -> rusqlite::Result<()> {
         let pages = checkpoint(connection)?.pages;
         if changes == 0 {
             return Ok(());
         }
-        // SQLite begins its log anew when nobody reads from it.
+        // SQLite restarts its write-ahead log when no reader uses it.
         let new = if pages > self.logged {
             pages - self.logged
         } else {
@@ -312,9 +310,9 @@ impl Beside {
         };
         self.logged = pages;
         let new = usize::try_from(new).unwrap_or_default().max(1);
-        // No fewer than that when each changes many pages: every sync takes its time.
+        // Keep a minimum size even if each change touches many pages: every sync has a fixed cost.
         let least = (self.pages / 2).max(1);
-        self.changes = (changes.saturating_mul(self.pages) / new).clamp(least.min(MOST), MOST);
+        self.changes = (changes.saturating_mul(self.pages) / new).clamp(least.min(MAX_CHANGES_PER_TRANSACTION), MAX_CHANGES_PER_TRANSACTION);
         self.pace.pause();
         Ok(())
     }
@@ -326,13 +324,13 @@ impl Batch {
     fn add(&mut self, row: NewRow) {
         let number = self.steps.len();
         self.fresh.insert((row.account, row.id.order()), number);
-        self.steps.push(Step::Add(row));
+        self.steps.push(RowChange::Add(row));
     }
 
     fn fresh(&mut self, account: i64, id: RowId) -> Option<&mut NewRow> {
         let number = self.fresh.get(&(account, id.order()))?;
         match self.steps.get_mut(*number) {
-            Some(Step::Add(row)) if row.id == id => Some(row),
+            Some(RowChange::Add(row)) if row.id == id => Some(row),
             _ => None,
         }
     }
@@ -341,11 +339,11 @@ impl Batch {
         match self.fresh(moved.account, moved.id) {
             Some(row) if row.place == from => row.place = moved.place,
             Some(_) => {}
-            None => self.steps.push(Step::Move(from, moved)),
+            None => self.steps.push(RowChange::Move(from, moved)),
         }
     }
 
-    /// Takes from rows of a log that was erased what keeps them: they come up when the index is made again.
+    /// Clears the archived and owed flags of an erased log's rows, which reappear when the index is rebuilt.
     fn give_up(
         &mut self,
         connection: &Connection,
@@ -353,7 +351,7 @@ impl Batch {
         before: RecordPosition,
     ) -> rusqlite::Result<()> {
         for step in &mut self.steps {
-            if let Step::Add(row) | Step::Move(_, row) = step
+            if let RowChange::Add(row) | RowChange::Move(_, row) = step
                 && row.account == account
                 && row.place < before
             {

@@ -1,4 +1,4 @@
-//! The index as another process than the server opens it, to read.
+//! Read-only access to the index from another process.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use super::{APPLICATION_ID, VERSION};
 use crate::backup::{FilesError, open_beside};
 use crate::open::OpenError;
 
-/// Opens the index for reading, beside the process that writes it.
+/// Opens the index read-only while the server may be writing it.
 pub(crate) fn open_to_read(path: &Path) -> Result<Connection, FilesError> {
     let connection = open_beside(path)?;
     let pragma = |name| connection.pragma_query_value(None, name, |row| row.get::<_, i32>(0));

@@ -33,8 +33,8 @@ pub(crate) fn lost(
     Ok(rows)
 }
 
-/// Forgets the rows that refer to a part of a segment; should the index have come just into it, it goes on at its
-/// beginning.
+/// Deletes the rows that point into a range of a segment. If the index position is in that range, rewinds it to the
+/// start of the range.
 pub(crate) fn give_up(
     connection: &mut Connection,
     from: Position,
@@ -60,7 +60,7 @@ pub(crate) fn give_up(
     transaction.commit()
 }
 
-/// Forgets the rows that refer to a segment which is not there.
+/// Deletes the rows that point into a missing segment.
 pub(crate) fn give_up_segment(connection: &mut Connection, number: u32) -> rusqlite::Result<()> {
     let from = Position {
         place: RecordPosition {
@@ -73,7 +73,7 @@ pub(crate) fn give_up_segment(connection: &mut Connection, number: u32) -> rusql
     super::forget_segment(connection, number)
 }
 
-/// Has the index go on at the end of the log, if it had come to a segment that is not among these.
+/// Resets the index position to the end of the log if its segment is not in `there`.
 pub(crate) fn go_back(
     connection: &Connection,
     there: &[u32],
@@ -102,7 +102,7 @@ pub(crate) fn last_places(connection: &Connection) -> rusqlite::Result<Vec<Recor
     statement.query_map([], place)?.collect()
 }
 
-/// The segments that rows refer to and that are not among these.
+/// The segments that rows point to but that are not in `there`.
 pub(crate) fn missing(connection: &Connection, there: &[u32]) -> rusqlite::Result<Vec<u32>> {
     let sql = "SELECT number FROM segments WHERE live > 0 ORDER BY number";
     let mut statement = connection.prepare_cached(sql)?;

@@ -1,11 +1,11 @@
-//! The index of the log: which rows there are, by what they are found, and where their records lie.
+//! SQLite index of the log: rows, their search keys and the positions of their records.
 //!
-//! It follows the log at a distance, and all of it follows from the log: it says how far it has come, and what is missing
-//! after a crash is read from there on. When it cannot be used (`fitness.rs`), it is made again.
+//! The index lags behind the log and is derived entirely from it. It stores its position, and recovery replays the
+//! log from there. An unusable index (`copy_check.rs`) is rebuilt.
 
 mod apply;
 mod export;
-mod fitness;
+mod copy_check;
 mod lost;
 mod query;
 mod rows;
@@ -23,22 +23,22 @@ use super::frame::RecordPosition;
 use super::journal::Position;
 use crate::open::OpenError;
 
-pub(crate) use apply::{Applier, Beside, Change};
+pub(crate) use apply::{IndexUpdater, Throttle, Change};
 pub(crate) use export::open_to_read;
-pub(crate) use fitness::{Use, check};
+pub(crate) use copy_check::{IndexFileState, check};
 pub(crate) use lost::{give_up, give_up_segment, go_back, last_places, lost, missing};
-pub(crate) use query::{FoundRow, Standing, Wanted, accounts};
-pub(crate) use trim::{Erased, erased, forget_erased, forget_segment, spare, trim};
+pub(crate) use query::{FoundRow, IndexedAccount, RowQuery, accounts};
+pub(crate) use trim::{ErasedRows, erased, forget_erased, forget_segment, spare, trim};
 
-/// What marks a file as an index of ours: "RLog" in ASCII.
+/// SQLite application id of the index: "RLog" in ASCII.
 const APPLICATION_ID: i32 = 0x524c_6f67;
 /// The version of the schema.
 const VERSION: i32 = 2;
-/// The page cache of the connection that writes, in KiB. What is more goes to the disk while rows are still being added, and
-/// not all at their end.
-const CACHE: i64 = 8 << 10;
-/// After how many pages of its write-ahead log SQLite moves them into the index by itself. That is only for the making of an
-/// index at the start: a server that runs has them moved some at a time ([`checkpoint`]).
+/// Page cache of the write connection, in KiB. Beyond it, pages spill to disk during a transaction instead of all at
+/// its end.
+const CACHE_KIB: i64 = 8 << 10;
+/// SQLite's automatic checkpoint threshold, in pages. It matters only for a rebuild at startup: a running server
+/// checkpoints in small steps ([`checkpoint`]).
 const CHECKPOINT_PAGES: i64 = 16 << 10;
 
 /// Opens the index for writing, and makes it if it is not there.
@@ -77,7 +77,7 @@ pub(crate) fn open(path: &Path) -> Result<Connection, OpenError> {
         }
     };
     if let Some(script) = script {
-        bring_up_to_date(&mut connection, script).map_err(failed("making its tables"))?;
+        bring_up_to_date(&mut connection, script).map_err(failed("creating its tables"))?;
     }
     set_up(&connection).map_err(failed("setting it up"))?;
     Ok(connection)
@@ -94,14 +94,14 @@ fn bring_up_to_date(connection: &mut Connection, script: &str) -> rusqlite::Resu
 fn set_up(connection: &Connection) -> rusqlite::Result<()> {
     connection.set_prepared_statement_cache_capacity(64);
     connection.pragma_update_and_check(None, "journal_mode", "WAL", |_| Ok(()))?;
-    // Synced when pages move, not with each commit.
+    // Sync at checkpoints, not at every commit.
     connection.pragma_update(None, "synchronous", "NORMAL")?;
-    connection.pragma_update(None, "cache_size", -CACHE)?;
+    connection.pragma_update(None, "cache_size", -CACHE_KIB)?;
     connection.pragma_update(None, "wal_autocheckpoint", CHECKPOINT_PAGES)?;
     connection.pragma_update(None, "temp_store", "MEMORY")
 }
 
-/// Removes the files of an index that nobody has open.
+/// Removes the files of an index, which must be closed.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     for suffix in ["-wal", "-shm", ""] {
         let mut file = path.as_os_str().to_owned();
@@ -114,27 +114,27 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// What came of a checkpoint.
+/// Result of a WAL checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Moved {
+pub(crate) struct CheckpointResult {
     /// How many pages SQLite's write-ahead log has.
     pub(crate) pages: i64,
-    /// Whether all of them are in the index, and durable. If not, a reader was in the way.
+    /// Whether all pages are now durable in the index file. False if a reader blocked the checkpoint.
     pub(crate) all: bool,
 }
 
-/// Has SQLite move what it has in its write-ahead log into the index, and sync both. Nobody waits for it.
-pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<Moved> {
+/// Runs a passive checkpoint, which syncs the write-ahead log and the index without blocking readers.
+pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<CheckpointResult> {
     connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], |row| {
         let (busy, pages, moved): (bool, i64, i64) = (row.get(0)?, row.get(1)?, row.get(2)?);
-        Ok(Moved {
+        Ok(CheckpointResult {
             pages,
             all: !busy && pages == moved,
         })
     })
 }
 
-/// How far the index has come; nothing when it is new.
+/// The log position up to which the index is complete; `None` if it is new.
 pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Position>> {
     let sql = "SELECT segment, offset, chain FROM state";
     let position = |row: &rusqlite::Row<'_>| {
@@ -150,8 +150,7 @@ pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Posit
     statement.query_row([], position).optional()
 }
 
-/// Up to where the index contains what has happened to the account of this number: further than for others while a part of
-/// the log is being added.
+/// The position up to which this account is indexed. While a batch is being applied, it differs between accounts.
 pub(crate) fn contained(
     connection: &Connection,
     account: Option<i64>,
@@ -168,7 +167,7 @@ pub(crate) fn contained(
     statement.query_row([account], place).optional()
 }
 
-/// The parts of an account's address by which it is listed.
+/// Splits a bare JID into (host, localpart).
 fn parts(account: &str) -> (&str, &str) {
     match account.split_once('@') {
         Some((local, host)) => (host, local),
@@ -176,20 +175,20 @@ fn parts(account: &str) -> (&str, &str) {
     }
 }
 
-/// The account of these parts.
+/// Builds a JID from host and localpart.
 fn account(host: &str, local: &str) -> Option<BareJid> {
     let local = Some(local).filter(|local| !local.is_empty());
     BareJid::from_parts(local, host).ok()
 }
 
-/// What stands for an address in the index. Nobody finds another address that is hashed alike.
+/// Hashes a JID for the index. SHA-256 makes it infeasible to find a JID that collides with a given one.
 fn hash(address: &str) -> i64 {
     let digest = Sha256::digest(address.as_bytes());
     let first = digest.first_chunk().copied().unwrap_or_default();
     i64::from_le_bytes(first)
 }
 
-/// An order, or a time, as SQLite keeps it.
+/// Converts an order or a time to SQLite's integer type, saturating.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

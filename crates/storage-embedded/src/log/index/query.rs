@@ -1,19 +1,18 @@
-//! Reads from the index. Each costs as much as what it finds, however long the log is.
+//! Index queries. Their cost depends on the size of the result, not of the log.
 //!
-//! SQLite knows nothing of how the rows are spread, and would look for few among many by walking through all: each
-//! statement names the index that it needs.
+//! SQLite has no statistics on the rows and would choose full scans, so each statement names the SQL index it needs.
 
 use std::collections::HashMap;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::message_log::{End, Filter, IngressId, ORIGINS, Origin, PageQuery, RowId};
+use rookery_storage::message_log::{End, Filter, IngressId, MAX_ORIGIN_SCAN, Origin, PageQuery, RowId};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 
 use super::{account, hash, parts, signed};
 use crate::log::frame::RecordPosition;
 
-/// A row and where its record lies.
+/// A row's id, flags and record position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FoundRow {
     pub(crate) id: RowId,
@@ -22,35 +21,35 @@ pub(crate) struct FoundRow {
     pub(crate) owed: bool,
 }
 
-/// What the index knows of an account as a whole.
+/// An account's entry in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
-    /// Its number; nothing when it has no log.
+pub(crate) struct IndexedAccount {
+    /// Its row number in `accounts`; `None` if it has no log.
     pub(crate) number: Option<i64>,
     /// The epoch of its home.
     pub(crate) epoch: u64,
     /// The last id that was ever given.
     pub(crate) last: Option<RowId>,
-    /// By how many milliseconds at most ids are ahead of the times at which their messages were received.
+    /// Largest lead of an id over its message's receive time, in milliseconds.
     lead: u64,
 }
 
-/// Which rows of an account are wanted, and from which end.
+/// Conditions and direction of an archive query.
 #[derive(Clone, Debug)]
-pub(crate) struct Wanted {
-    /// Those whose order is above this, in SQLite's terms.
+pub(crate) struct RowQuery {
+    /// Exclusive lower bound of the order.
     after: i64,
-    /// Those whose order is below this.
+    /// Exclusive upper bound of the order.
     before: i64,
-    /// Those whose messages were received then.
+    /// Inclusive range of receive times.
     received: Option<(i64, i64)>,
-    with: Option<With>,
+    with: Option<CorrespondentHash>,
     end: End,
 }
 
-/// An address, as the index has it.
+/// Hash of a correspondent's bare or full JID.
 #[derive(Clone, Copy, Debug)]
-enum With {
+enum CorrespondentHash {
     Bare(i64),
     Full(i64),
 }
@@ -72,7 +71,7 @@ impl FoundRow {
         })
     }
 
-    /// Its record was written again; what was written again of an earlier place does not count.
+    /// Points the row to its rewritten record, unless it has already left `from`.
     pub(crate) fn relocate(&mut self, from: RecordPosition, to: RecordPosition) {
         if self.place == from {
             self.place = to;
@@ -88,9 +87,9 @@ pub(super) fn id(row: &Row<'_>, at: usize) -> rusqlite::Result<RowId> {
     ))
 }
 
-// === impl Standing ===
+// === impl IndexedAccount ===
 
-impl Standing {
+impl IndexedAccount {
     pub(crate) fn read(connection: &Connection, account: &str) -> rusqlite::Result<Self> {
         let sql = "SELECT number, epoch, floor_ord, floor_salt, lead FROM accounts
             WHERE host = ?1 AND local = ?2";
@@ -132,7 +131,7 @@ impl Standing {
         Ok(count.cast_unsigned())
     }
 
-    /// The highest count that came from each session, among rows of this order and above.
+    /// The highest ingress count of each session, among rows with an order of at least `since`.
     pub(crate) fn arrivals(
         &self,
         connection: &Connection,
@@ -149,7 +148,7 @@ impl Standing {
         arrivals.collect()
     }
 
-    /// The row that came in so, among rows of this order and above.
+    /// The row with this ingress id, among rows with an order of at least `since`.
     pub(crate) fn arrived(
         &self,
         connection: &Connection,
@@ -165,11 +164,11 @@ impl Standing {
         statement.query_row(wanted, |row| id(row, 0)).optional()
     }
 
-    /// Up to `limit` rows that are wanted, from the end on that they are wanted from.
+    /// Reads up to `limit` matching rows, starting at the requested end.
     pub(crate) fn rows(
         &self,
         connection: &Connection,
-        wanted: &Wanted,
+        wanted: &RowQuery,
         limit: usize,
     ) -> rusqlite::Result<Vec<FoundRow>> {
         let (conditions, mut values) = wanted.conditions(self);
@@ -185,11 +184,11 @@ impl Standing {
         rows.collect()
     }
 
-    /// How many rows are wanted, counted up to `limit`.
+    /// Counts the matching rows, up to `limit`.
     pub(crate) fn count(
         &self,
         connection: &Connection,
-        wanted: &Wanted,
+        wanted: &RowQuery,
         limit: usize,
     ) -> rusqlite::Result<usize> {
         let (conditions, mut values) = wanted.conditions(self);
@@ -217,7 +216,7 @@ impl Standing {
         rows.collect()
     }
 
-    /// The row with this id, whatever keeps it.
+    /// The row with this id, whatever its flags.
     pub(crate) fn by_id(
         &self,
         connection: &Connection,
@@ -237,7 +236,7 @@ impl Standing {
         origin: Origin,
         limit: usize,
     ) -> rusqlite::Result<Vec<FoundRow>> {
-        // The index contains all that is looked through.
+        // The SQL index covers the inner scan.
         let sql = format!(
             "SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord IN (
                 SELECT ord FROM (
@@ -251,7 +250,7 @@ impl Standing {
         let wanted = (
             self.number,
             with,
-            limit_of(ORIGINS),
+            limit_of(MAX_ORIGIN_SCAN),
             origin,
             limit_of(limit),
         );
@@ -260,10 +259,10 @@ impl Standing {
     }
 }
 
-// === impl Wanted ===
+// === impl RowQuery ===
 
-impl Wanted {
-    /// The rows that a page is made of.
+impl RowQuery {
+    /// The conditions for a page.
     pub(crate) fn page(query: &PageQuery) -> Self {
         let mut wanted = Self::matching(&query.filter);
         if let Some(after) = query.after {
@@ -276,14 +275,14 @@ impl Wanted {
         wanted
     }
 
-    /// The rows that match.
+    /// The conditions for a filter.
     pub(crate) fn matching(filter: &Filter) -> Self {
         let with = |with: &Jid| {
             let hash = hash(with.as_str());
             if with.is_full() {
-                With::Full(hash)
+                CorrespondentHash::Full(hash)
             } else {
-                With::Bare(hash)
+                CorrespondentHash::Bare(hash)
             }
         };
         let is_timed = filter.start.is_some() || filter.end.is_some();
@@ -298,11 +297,11 @@ impl Wanted {
         }
     }
 
-    fn conditions(&self, of: &Standing) -> (String, Vec<Value>) {
+    fn conditions(&self, of: &IndexedAccount) -> (String, Vec<Value>) {
         let (index, with, hash) = match self.with {
             None => ("", "", None),
-            Some(With::Bare(hash)) => ("INDEXED BY rows_by_bare", "AND bare = ?", Some(hash)),
-            Some(With::Full(hash)) => ("INDEXED BY rows_by_full", "AND \"full\" = ?", Some(hash)),
+            Some(CorrespondentHash::Bare(hash)) => ("INDEXED BY rows_by_bare", "AND bare = ?", Some(hash)),
+            Some(CorrespondentHash::Full(hash)) => ("INDEXED BY rows_by_full", "AND \"full\" = ?", Some(hash)),
         };
         let (mut after, mut before) = (self.after, self.before);
         let mut received = "";

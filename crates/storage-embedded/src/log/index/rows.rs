@@ -1,4 +1,4 @@
-//! What happens to rows of the index: they are added, are owed no more, or refer to another place.
+//! Changes to index rows: insert, confirm and relocate.
 
 use std::collections::HashMap;
 
@@ -9,14 +9,14 @@ use super::{hash, signed};
 use crate::log::entry::{MessageEntry, RowEntry};
 use crate::log::frame::RecordPosition;
 
-/// What is done to one row.
+/// A change to one index row.
 #[derive(Debug)]
-pub(super) enum Step {
-    /// It is new. One that is there stays as it is.
+pub(super) enum RowChange {
+    /// Inserts a row, unless it exists.
     Add(NewRow),
-    /// It is not owed any more. The account's number, and its id.
+    /// Clears the owed flag of the row with this account number and id.
     Confirm(i64, RowId),
-    /// Its record, which lay in this place, was written again.
+    /// Points the row from this old position to its rewritten record.
     Move(RecordPosition, NewRow),
 }
 
@@ -36,22 +36,22 @@ pub(super) struct NewRow {
     pub(super) owed: bool,
 }
 
-/// The rows while they are changed, in a transaction.
-pub(super) struct Rows<'a> {
+/// Applies row changes within one transaction.
+pub(super) struct RowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// By segment: how many rows came to refer to it, and how many do more or less.
+    /// Per segment: the changes to its total and live row counts.
     segments: HashMap<u32, (i64, i64)>,
 }
 
-// === impl Step ===
+// === impl RowChange ===
 
-impl Step {
+impl RowChange {
     pub(super) fn account(&self) -> i64 {
         self.row().0
     }
 
-    /// The account and the order of the row: what happens to one row stays in order.
+    /// Sort key (account, order). A stable sort keeps the changes to one row in order.
     pub(super) fn row(&self) -> (i64, u64) {
         match self {
             Self::Add(row) | Self::Move(_, row) => (row.account, row.id.order()),
@@ -60,9 +60,9 @@ impl Step {
     }
 }
 
-// === impl Rows ===
+// === impl RowWriter ===
 
-impl<'a> Rows<'a> {
+impl<'a> RowWriter<'a> {
     pub(super) fn new(connection: &'a Connection) -> rusqlite::Result<Self> {
         let insert = "INSERT OR IGNORE INTO rows (account, ord, salt, session, count, segment,
                 offset, bare, \"full\", origin, archived, owed, received)
@@ -74,13 +74,13 @@ impl<'a> Rows<'a> {
         })
     }
 
-    /// Changes one. An index that is made again may know a row by a record alone that was written again; otherwise retention
-    /// has removed such a row meanwhile.
-    pub(super) fn change(&mut self, step: &Step, rebuilding: bool) -> rusqlite::Result<()> {
+    /// Applies one change. A move of an unknown row inserts it during a rebuild, where the original record may be
+    /// gone. Otherwise retention has removed the row.
+    pub(super) fn change(&mut self, step: &RowChange, rebuilding: bool) -> rusqlite::Result<()> {
         match step {
-            Step::Add(row) => self.add(row),
-            Step::Confirm(account, id) => self.confirm(*account, *id),
-            Step::Move(from, row) => {
+            RowChange::Add(row) => self.add(row),
+            RowChange::Confirm(account, id) => self.confirm(*account, *id),
+            RowChange::Move(from, row) => {
                 if !self.relocate(*from, row)? && rebuilding {
                     self.add(row)?;
                 }
@@ -89,7 +89,7 @@ impl<'a> Rows<'a> {
         }
     }
 
-    /// Adds to the counts of the segments what has come of it.
+    /// Writes the accumulated segment counts.
     pub(super) fn end(self) -> rusqlite::Result<()> {
         count(self.connection, self.segments)
     }
@@ -125,7 +125,7 @@ impl<'a> Rows<'a> {
         Ok(())
     }
 
-    /// Has a row refer to where its record was written again. Whether it referred to that place before.
+    /// Points a row to its rewritten record. Returns whether it pointed to `from`.
     fn relocate(&mut self, from: RecordPosition, row: &NewRow) -> rusqlite::Result<bool> {
         let sql = "UPDATE rows SET segment = ?1, offset = ?2
             WHERE account = ?3 AND ord = ?4 AND salt = ?5 AND segment = ?6 AND offset = ?7";

@@ -1,39 +1,39 @@
-//! What leaves the index: rows by age and number, erased logs, and segments that nothing refers to.
+//! Removal from the index: expired and surplus rows, erased logs, and unreferenced segments.
 
 use std::collections::{BTreeSet, HashMap};
 
 use rookery_storage::message_log::{Retention, RowId, Trimmed};
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
-use super::query::Standing;
+use super::query::IndexedAccount;
 use super::rows;
 use super::signed;
 use crate::log::frame::RecordPosition;
 
-/// Below one part in this many of its rows, a segment's survivors are copied forward.
-const SPARSE: i64 = 4;
+/// A segment is compacted when fewer than one in this many of its rows are live.
+const COMPACTION_RATIO: i64 = 4;
 
 /// Rows of logs that were erased.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Erased {
-    /// By the number of the log: all that are below this order.
+pub(crate) struct ErasedRows {
+    /// Per log number: the exclusive upper bound of the orders to remove.
     ends: Vec<(i64, i64)>,
-    /// Where their records lie.
+    /// Positions of their records.
     pub(crate) places: Vec<RecordPosition>,
 }
 
-/// Segments that something can be done about.
+/// Segments whose space can be reclaimed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spare {
+pub(crate) struct ReclaimableSegments {
     /// No row refers to these.
     pub(crate) empty: Vec<u32>,
     /// Few rows refer to this one.
     pub(crate) sparse: Option<u32>,
 }
 
-/// Rows of an account by what keeps them, with the index that finds those.
+/// Selects an account's rows by their flags, and the SQL index that finds them.
 #[derive(Clone, Copy, Debug)]
-enum Which {
+enum RowSelection {
     Archived,
     Owed,
     KeptNoMore,
@@ -48,21 +48,21 @@ pub(crate) fn trim(
     limit: usize,
 ) -> rusqlite::Result<Trimmed> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
-    let Some(number) = Standing::read(&transaction, account)?.number else {
+    let Some(number) = IndexedAccount::read(&transaction, account)?.number else {
         return Ok(Trimmed::default());
     };
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let oldest = archive_end(&transaction, number, retention)?;
-    let removed = leave(&transaction, Which::Archived, (number, oldest, limit))?;
+    let removed = leave(&transaction, RowSelection::Archived, (number, oldest, limit))?;
     let left = limit.saturating_sub(i64::try_from(removed).unwrap_or(i64::MAX));
     let owed = signed(retention.oldest_owed());
     let lost = lose(&transaction, (number, owed, left))?;
     let remembered = signed(retention.oldest_remembered());
-    forget(&transaction, Which::KeptNoMore, (number, remembered, limit))?;
+    forget(&transaction, RowSelection::KeptNoMore, (number, remembered, limit))?;
     let more = [
-        (Which::Archived, oldest),
-        (Which::Owed, owed),
-        (Which::KeptNoMore, remembered),
+        (RowSelection::Archived, oldest),
+        (RowSelection::Owed, owed),
+        (RowSelection::KeptNoMore, remembered),
     ];
     let mut trimmed = Trimmed {
         removed,
@@ -95,16 +95,16 @@ fn archive_end(
     Ok(surplus.map_or(by_age, |newest| by_age.max(newest.saturating_add(1))))
 }
 
-/// Takes from the oldest rows what keeps them.
+/// Clears the selected flag on the oldest rows.
 fn leave(
     connection: &Connection,
-    which: Which,
+    which: RowSelection,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<usize> {
     let what = match which {
-        Which::Archived => "archived = 0",
-        Which::Owed => "owed = 0",
-        Which::KeptNoMore | Which::All => "archived = 0, owed = 0",
+        RowSelection::Archived => "archived = 0",
+        RowSelection::Owed => "owed = 0",
+        RowSelection::KeptNoMore | RowSelection::All => "archived = 0, owed = 0",
     };
     let rows = which.rows();
     let sql = format!(
@@ -116,12 +116,12 @@ fn leave(
         .execute((account, below, limit))
 }
 
-/// Gives up owed rows that are too old; how many of them nothing keeps any more.
+/// Clears the owed flag of expired rows. Returns how many of them are not archived either, and thus lost.
 fn lose(
     connection: &Connection,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<usize> {
-    let rows = Which::Owed.rows();
+    let rows = RowSelection::Owed.rows();
     let sql = format!(
         "UPDATE rows SET owed = 0 WHERE account = ?1 AND ord IN
             (SELECT ord FROM {rows} AND ord < ?2 ORDER BY ord LIMIT ?3)
@@ -135,7 +135,7 @@ fn lose(
 
 fn any(
     connection: &Connection,
-    which: Which,
+    which: RowSelection,
     (account, below): (i64, i64),
 ) -> rusqlite::Result<bool> {
     let rows = which.rows();
@@ -144,10 +144,10 @@ fn any(
     statement.query_row((account, below), |row| row.get(0))
 }
 
-/// Removes the oldest rows of a kind, and remembers how far the account's ids had come.
+/// Deletes the oldest selected rows, and records the highest deleted id as the account's floor.
 fn forget(
     connection: &Connection,
-    which: Which,
+    which: RowSelection,
     (account, below, limit): (i64, i64, i64),
 ) -> rusqlite::Result<()> {
     let rows = which.rows();
@@ -178,18 +178,18 @@ fn forget(
     Ok(())
 }
 
-/// What is left of logs that were erased: up to `limit` rows in up to so many segments. Nothing when there is no such log.
+/// Remaining rows of erased logs: up to `limit` rows in up to `segments` segments. `None` if there is no such log.
 pub(crate) fn erased(
     connection: &Connection,
     limit: usize,
     segments: usize,
-) -> rusqlite::Result<Option<Erased>> {
+) -> rusqlite::Result<Option<ErasedRows>> {
     let sql = "SELECT number FROM accounts WHERE host IS NULL LIMIT ?1";
     let mut accounts = connection.prepare_cached(sql)?;
     let accounts = accounts.query_map([signed(limit as u64)], |row| row.get(0))?;
     let sql = "SELECT ord, segment, offset FROM rows WHERE account = ?1 ORDER BY ord LIMIT ?2";
     let mut statement = connection.prepare_cached(sql)?;
-    let mut erased = Erased::default();
+    let mut erased = ErasedRows::default();
     let mut touched = BTreeSet::new();
     for account in accounts {
         let account = account?;
@@ -217,31 +217,31 @@ pub(crate) fn erased(
 }
 
 /// Removes these rows, and the logs that have no others.
-pub(crate) fn forget_erased(connection: &mut Connection, erased: &Erased) -> rusqlite::Result<()> {
+pub(crate) fn forget_erased(connection: &mut Connection, erased: &ErasedRows) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let sql = "DELETE FROM accounts
         WHERE number = ?1 AND NOT EXISTS (SELECT 1 FROM rows WHERE account = ?1)";
     for (account, end) in &erased.ends {
-        forget(&transaction, Which::All, (*account, *end, i64::MAX))?;
+        forget(&transaction, RowSelection::All, (*account, *end, i64::MAX))?;
         transaction.prepare_cached(sql)?.execute([account])?;
     }
     transaction.commit()
 }
 
-/// Those among the segments that can be given up, and the first that can be emptied.
+/// Finds the segments that can be removed, and the first that is worth compacting.
 pub(crate) fn spare(
     connection: &Connection,
     segments: impl IntoIterator<Item = u32>,
-) -> rusqlite::Result<Spare> {
+) -> rusqlite::Result<ReclaimableSegments> {
     let sql = "SELECT total, live FROM segments WHERE number = ?1";
     let mut statement = connection.prepare_cached(sql)?;
-    let mut spare = Spare::default();
+    let mut spare = ReclaimableSegments::default();
     for number in segments {
         let counts = |row: &rusqlite::Row<'_>| Ok((row.get(0)?, row.get(1)?));
         let counts: Option<(i64, i64)> = statement.query_row([number], counts).optional()?;
         match counts.unwrap_or_default() {
             (_, 0) => spare.empty.push(number),
-            (total, live) if live.saturating_mul(SPARSE) < total => {
+            (total, live) if live.saturating_mul(COMPACTION_RATIO) < total => {
                 spare.sparse = spare.sparse.or(Some(number));
             }
             _ => {}
@@ -257,9 +257,9 @@ pub(crate) fn forget_segment(connection: &Connection, number: u32) -> rusqlite::
     Ok(())
 }
 
-// === impl Which ===
+// === impl RowSelection ===
 
-impl Which {
+impl RowSelection {
     /// The table and the condition, as part of a statement whose first parameter is the account.
     fn rows(self) -> &'static str {
         match self {

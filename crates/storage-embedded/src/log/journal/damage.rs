@@ -1,33 +1,35 @@
-//! Telling damage from the end of the log. What a crash has left unwritten is the end; but each record says how far its
-//! segment was durable when it was written, and no segment is begun before the one before it is durable. When
-//! something whole lies behind the place where the log seems to end, and says that this place was durable, then
-//! acknowledged records are lost, and nobody may go on as if they had never been.
+//! Distinguishes corruption from the end of the log.
+//!
+//! A write torn by a crash is the end. But each record stores how far its segment was durable when it was written,
+//! and a segment is started only when its predecessor is durable. If an intact record after the apparent end shows
+//! that the end position was durable, acknowledged records are lost, and the log must not be used as if they had
+//! never existed.
 
 use std::io;
 
 use super::{JournalError, Position, Segments, ZEROS};
 use crate::log::frame::{HEADER, Header, RecordPosition};
 
-/// So much is looked through behind the end, in each segment.
-const WINDOW: usize = 8 << 20;
-/// A header begins so few bytes before its first one that is not zero.
+/// Bytes scanned after the apparent end, in each segment.
+const SCAN_WINDOW: usize = 8 << 20;
+/// Maximum number of zero bytes at the start of a header.
 const LEADING_ZEROS: usize = 3;
-/// No record ends with so many zeros.
-const LAST: usize = 8;
+/// A record never ends with this many zero bytes.
+const TRAILING_ZEROS: usize = 8;
 
-/// Whether the log has come to a position.
+/// Whether the log reaches a given position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Came {
-    /// It has: what was written last before the position is there.
-    There,
-    /// It ends here, before the position.
-    Short(RecordPosition),
-    /// It went on in another way.
-    Elsewhere,
+pub(crate) enum PositionCheck {
+    /// The log contains the data written just before the position.
+    Reached,
+    /// The log ends here, before the position.
+    EndsEarly(RecordPosition),
+    /// The log has different contents at the position.
+    Diverged,
 }
 
 impl Segments {
-    /// Fails when the log went on behind the place where it seems to end.
+    /// Fails if there are acknowledged records after the apparent end.
     pub(crate) fn check_end(&self, end: Position) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = end.place;
         let mut went_on = self.was_durable(segment, offset)?;
@@ -40,8 +42,8 @@ impl Segments {
         Ok(())
     }
 
-    /// Whether the log has come to a position, the segment of which is there.
-    pub(crate) fn came_to(&self, position: Position) -> Result<Came, JournalError> {
+    /// Checks whether the log reaches a position. The position's segment must exist.
+    pub(crate) fn check_position(&self, position: Position) -> Result<PositionCheck, JournalError> {
         let RecordPosition { segment, offset } = position.place;
         let mut end = Position {
             place: RecordPosition { segment, offset: 0 },
@@ -53,25 +55,25 @@ impl Segments {
             end = records.position();
         }
         if end == position {
-            return Ok(Came::There);
+            return Ok(PositionCheck::Reached);
         }
         if end.place >= position.place {
-            return Ok(Came::Elsewhere);
+            return Ok(PositionCheck::Diverged);
         }
-        // A damaged record is no end: something was written up to the position.
-        let mut last = [0; LAST];
-        let place = u64::from(offset).saturating_sub(LAST as u64);
+        // A damaged record is not the end if data was written up to the position.
+        let mut last = [0; TRAILING_ZEROS];
+        let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;
-        Ok(if last == [0; LAST] {
-            Came::Short(end.place)
+        Ok(if last == [0; TRAILING_ZEROS] {
+            PositionCheck::EndsEarly(end.place)
         } else {
-            Came::There
+            PositionCheck::Reached
         })
     }
 
-    /// Whether a record lies behind `from` that was written when everything up to there was durable, and more.
+    /// Whether a later record proves that the segment was durable beyond `from`.
     pub(crate) fn was_durable(&self, number: u32, from: u32) -> io::Result<bool> {
-        let mut bytes = vec![0; WINDOW];
+        let mut bytes = vec![0; SCAN_WINDOW];
         let read = self.get(number)?.read_at(&mut bytes, from.into())?;
         bytes.truncate(read);
         let mut at = 0;
@@ -91,7 +93,7 @@ impl Segments {
     }
 }
 
-/// Whether the bytes begin with a whole record of this place, written when more than what lies before `from` was durable.
+/// Whether `bytes` start with an intact record for `place` that was written when data beyond `from` was durable.
 fn proves(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
     let Some(header) = Header::from_bytes(bytes) else {
         return false;
@@ -101,7 +103,7 @@ fn proves(bytes: &[u8], place: RecordPosition, from: u32) -> bool {
     durable && body.is_some_and(|body| header.belongs_to(body, place))
 }
 
-/// Where the first byte from `at` on lies that is not zero.
+/// Index of the first non-zero byte at or after `at`.
 pub(crate) fn first_byte(bytes: &[u8], mut at: usize) -> Option<usize> {
     loop {
         let rest = bytes.get(at..)?;

@@ -1,8 +1,8 @@
-//! The records on the disk: appended in groups, each written at once and made durable by one sync; and read back.
+//! The journal: records on disk, appended in groups with one write and one sync each.
 //!
-//! A group lies in one segment. The next segment is prepared while its predecessor fills (`prepare`): written
-//! with zeros, so that a sync of what comes into it changes nothing about the file but its bytes. One that was not
-//! prepared, and grows with each group, is left for the first that was.
+//! A group never spans segments. The next segment is preallocated with zeros while the current one fills (`prepare`),
+//! so that syncs need no metadata update. A segment that was not preallocated grows with each group, and the writer
+//! leaves it as soon as a preallocated one is ready.
 
 mod damage;
 mod records;
@@ -14,15 +14,15 @@ use std::sync::Arc;
 
 use super::disk::Segment;
 use super::frame::{self, HEADER, Header, PREAMBLE, RecordPosition};
-pub(crate) use damage::{Came, first_byte};
+pub(crate) use damage::{PositionCheck, first_byte};
 pub(crate) use records::Record;
 pub(crate) use segments::Segments;
-use unsynced::Unsynced;
-pub(crate) use unsynced::{Synced, Written};
+use unsynced::UnsyncedBytes;
+pub(crate) use unsynced::{SharedSegment, PendingSync};
 
-/// How much is written to see whether it can be.
-const PROBE: usize = 16 << 10;
-/// How much of a new segment is written at once.
+/// Size of a probe write.
+const PROBE_BYTES: usize = 16 << 10;
+/// Buffer of zeros; the unit in which segments are preallocated.
 static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
 
 /// The end of the log: where the next record goes, and the checksum of the one before.
@@ -35,14 +35,14 @@ pub(crate) struct Position {
 /// Why the log cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JournalError {
-    /// The system said so.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// What lies at a place is not the record that has to be there.
-    #[error("the record at {} of segment {} is damaged", .0.offset, .0.segment)]
+    /// The record at this position is missing or corrupt.
+    #[error("the record at offset {} of segment {} is damaged", .0.offset, .0.segment)]
     Damaged(RecordPosition),
-    /// A newer server has written it.
-    #[error("segment {segment} has version {version}, which is not known here")]
+    /// A newer server version wrote the segment.
+    #[error("segment {segment} has unsupported format version {version}")]
     Newer {
         /// The number of the segment.
         segment: u32,
@@ -51,18 +51,18 @@ pub(crate) enum JournalError {
     },
 }
 
-/// The log as its one writer sees it.
+/// The write side of the journal.
 #[derive(Debug)]
 pub(crate) struct Journal {
     segments: Arc<Segments>,
-    /// From this size on a segment is followed by the next.
+    /// Size at which the writer moves on to the next segment.
     segment_bytes: u32,
-    file: Arc<Synced>,
+    file: Arc<SharedSegment>,
     /// Whether the file grows with each group.
     grows: bool,
-    /// Up to where groups that failed may have left something in the file. Behind the last group of a segment it could be taken
-    /// for what follows, and whoever reads it finds no way on to the next.
-    soiled: u32,
+    /// End offset of the leftovers of failed groups. After a segment's last group they could pass for further
+    /// records, and a reader would then not continue in the next segment.
+    dirty_end: u32,
     end: Position,
     /// Where the staged group ends.
     staged: Position,
@@ -70,13 +70,13 @@ pub(crate) struct Journal {
     durable: u32,
     group: Vec<u8>,
     synced: bool,
-    unsynced: Unsynced,
+    unsynced: UnsyncedBytes,
 }
 
 // === impl Journal ===
 
 impl Journal {
-    /// Begins a log that has no segments.
+    /// Creates the first segment of an empty log.
     pub(crate) fn begin(segments: Arc<Segments>, segment_bytes: u32) -> io::Result<Self> {
         let file = segments.begin(1)?;
         let end = Position {
@@ -91,7 +91,7 @@ impl Journal {
         Ok(Self::at(segments, segment_bytes, file, end))
     }
 
-    /// Goes on at the end, which was found by reading what had been synced.
+    /// Resumes at `end`, which recovery found and synced.
     pub(crate) fn resume(
         segments: Arc<Segments>,
         segment_bytes: u32,
@@ -112,15 +112,15 @@ impl Journal {
         Self {
             segments,
             segment_bytes,
-            file: Synced::new(file),
+            file: SharedSegment::new(file),
             grows: true,
-            soiled: 0,
+            dirty_end: 0,
             end,
             staged: end,
             durable: end.place.offset,
             group: Vec::new(),
             synced: true,
-            unsynced: Unsynced::default(),
+            unsynced: UnsyncedBytes::default(),
         }
     }
 
@@ -129,8 +129,8 @@ impl Journal {
         self.end
     }
 
-    /// The file that the end lies in.
-    pub(crate) fn file(&self) -> &Arc<Synced> {
+    /// The current segment.
+    pub(crate) fn file(&self) -> &Arc<SharedSegment> {
         &self.file
     }
 
@@ -139,10 +139,10 @@ impl Journal {
         self.group.len()
     }
 
-    /// Adds a record to the group, and says where it will lie.
+    /// Adds a record to the staged group and returns its position.
     pub(crate) fn stage(&mut self, body: &[u8]) -> Result<RecordPosition, JournalError> {
         if self.group.is_empty() && self.is_full() {
-            self.turn_over()?;
+            self.next_segment()?;
         }
         let place = self.staged.place;
         let header = Header::of(body, place, self.staged.chain, self.durable);
@@ -150,7 +150,7 @@ impl Journal {
         let offset = length
             .ok()
             .and_then(|length| place.offset.checked_add(length));
-        let offset = offset.filter(|_| (1..=frame::LONGEST).contains(&body.len()));
+        let offset = offset.filter(|_| (1..=frame::MAX_BODY_LEN).contains(&body.len()));
         let offset = offset.ok_or_else(|| io::Error::from(io::ErrorKind::FileTooLarge))?;
         self.group.extend_from_slice(&header.to_bytes());
         self.group.extend_from_slice(body);
@@ -159,7 +159,7 @@ impl Journal {
         Ok(place)
     }
 
-    /// Whether the log goes on in the next segment.
+    /// Whether to move on to the next segment.
     fn is_full(&self) -> bool {
         let next = self.end.place.segment.saturating_add(1);
         let prepared = self.segments.is_prepared(next);
@@ -171,9 +171,9 @@ impl Journal {
         self.grows
     }
 
-    /// Goes on in the next segment. The one before must be clean and durable first: after a loss of power the way to
-    /// the next one leads through it.
-    fn turn_over(&mut self) -> io::Result<()> {
+    /// Starts the next segment. The current one must be clean and durable first, because recovery reaches the next
+    /// segment by reading through it.
+    fn next_segment(&mut self) -> io::Result<()> {
         self.clean()?;
         self.sync()?;
         let number = self.end.place.segment.saturating_add(1);
@@ -187,22 +187,22 @@ impl Journal {
             offset: PREAMBLE,
         };
         self.staged = self.end;
-        self.soiled = 0;
+        self.dirty_end = 0;
         self.durable = 0;
-        self.file = Synced::new(file);
+        self.file = SharedSegment::new(file);
         self.synced = false;
         Ok(())
     }
 
-    /// Puts zeros in the place of what failed groups have left behind the end.
+    /// Overwrites the leftovers of failed groups with zeros.
     fn clean(&mut self) -> io::Result<()> {
         let end = u64::from(self.end.place.offset);
-        if u64::from(self.soiled) <= end {
+        if u64::from(self.dirty_end) <= end {
             return Ok(());
         }
-        // No more than there is: a disk that is full has no room for zeros either.
-        let soiled = self.file.file().size()?.min(self.soiled.into());
-        let left = usize::try_from(soiled.saturating_sub(end)).unwrap_or_default();
+        // Do not grow the file: the disk may be full.
+        let dirty_end = self.file.file().size()?.min(self.dirty_end.into());
+        let left = usize::try_from(dirty_end.saturating_sub(end)).unwrap_or_default();
         self.synced = false;
         self.file.file().write_at(&vec![0; left], end)
     }
@@ -218,15 +218,16 @@ impl Journal {
         self.file.file().write_at(&self.group, place)
     }
 
-    /// Whether all of it is durable.
+    /// Whether all written data is synced.
     pub(crate) fn is_synced(&self) -> bool {
         self.synced
     }
 
-    /// Makes durable whatever was written.
+    /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // A group on its way is not among what is kept: should a sync have failed for it, this one fails too.
+            // `unsynced` does not hold the staged group. If a sync failed after that was written, this one must fail
+            // too.
             if self.group.is_empty() {
                 self.file.mend(&self.unsynced)?;
             }
@@ -237,19 +238,19 @@ impl Journal {
         Ok(())
     }
 
-    /// Tries to write and sync where the next group comes, which leaves no trace.
+    /// Tests the disk by writing and syncing zeros after the end of the log.
     pub(crate) fn probe(&mut self) -> io::Result<()> {
         if self.is_full() {
-            self.turn_over()?;
+            self.next_segment()?;
         }
         self.file.mend(&self.unsynced)?;
-        let zeros = ZEROS.get(..PROBE).unwrap_or_default();
+        let zeros = ZEROS.get(..PROBE_BYTES).unwrap_or_default();
         let place = self.end.place.offset.into();
         self.file.file().write_at(zeros, place)?;
         self.file.sync()
     }
 
-    /// The staged group is part of the log from now on.
+    /// Commits the staged group to the log.
     pub(crate) fn accept(&mut self) {
         if !self.synced {
             self.unsynced.add(self.end.place.offset.into(), &self.group);
@@ -263,7 +264,7 @@ impl Journal {
 
     /// Forgets the staged group.
     pub(crate) fn abandon(&mut self) {
-        self.soiled = self.soiled.max(self.staged.place.offset);
+        self.dirty_end = self.dirty_end.max(self.staged.place.offset);
         self.staged = self.end;
         self.group.clear();
     }

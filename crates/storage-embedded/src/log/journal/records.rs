@@ -1,4 +1,4 @@
-//! Reading the log: record after record, from segment to segment, as far as they are whole.
+//! Sequential reading of records across segments, up to the first that is not intact.
 
 use std::io;
 use std::sync::Arc;
@@ -9,32 +9,32 @@ use super::{JournalError, Position, Segments};
 use crate::log::disk::Segment;
 use crate::log::frame::{HEADER, Header, RecordPosition};
 
-/// How much is read at once.
+/// Size of the read-ahead buffer.
 pub(super) const READ_AHEAD: usize = 256 << 10;
 
-/// A record on its way from the disk.
+/// A record read from a segment.
 #[derive(Debug)]
 pub(crate) struct Record {
     pub(crate) place: RecordPosition,
     pub(crate) body: Bytes,
-    /// Where the next one lies.
+    /// Position of the next record.
     pub(crate) next: Position,
 }
 
-/// Reads records one after the other, as far as they are whole.
+/// Sequential reader of intact records.
 #[derive(Debug)]
 pub(crate) struct Records<'a> {
     segments: &'a Segments,
     at: Position,
     file: Option<Arc<dyn Segment>>,
-    /// What was read ahead, from the place `at`.
+    /// Buffered bytes, starting at `at`.
     ahead: Bytes,
 }
 
 // === impl Segments ===
 
 impl Segments {
-    /// Reads on from a position.
+    /// Starts reading at a position.
     pub(crate) fn records(&self, from: Position) -> Records<'_> {
         Records {
             segments: self,
@@ -53,13 +53,13 @@ impl Records<'_> {
         self.at
     }
 
-    /// The next record; nothing at the end of the log.
+    /// The next record; `None` at the end of the log.
     pub(crate) fn next(&mut self) -> Result<Option<Record>, JournalError> {
         loop {
             if let Some(record) = self.here()? {
                 return Ok(Some(record));
             }
-            if !self.turn_over()? {
+            if !self.next_segment()? {
                 return Ok(None);
             }
         }
@@ -107,8 +107,8 @@ impl Records<'_> {
         Ok(())
     }
 
-    /// Goes on in the next segment, if it follows this one.
-    fn turn_over(&mut self) -> io::Result<bool> {
+    /// Moves to the next segment, if it continues this one.
+    fn next_segment(&mut self) -> io::Result<bool> {
         let number = self.at.place.segment;
         let later = self
             .segments
@@ -121,7 +121,7 @@ impl Records<'_> {
         let Some(beginning) = self.segments.beginning(next)? else {
             return Ok(false);
         };
-        // Between two segments that are not neighbours there were others, which are not needed any more.
+        // Check the chain only between consecutive numbers: compaction may have removed the segments in between.
         if beginning.chain != self.at.chain && next == number.saturating_add(1) {
             return Ok(false);
         }

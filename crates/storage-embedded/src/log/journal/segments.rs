@@ -1,4 +1,4 @@
-//! The files of the log, opened when somebody reads them, and prepared for who writes.
+//! Segment files: opened on demand for reads, and preallocated for the writer.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,18 +14,18 @@ use crate::log::disk::{Disk, Segment};
 use crate::log::frame::{self, HEADER, Header, PREAMBLE, RecordPosition};
 
 /// How many segments are kept open at most.
-const OPEN: usize = 256;
-/// How much of a new segment is synced at once, so that no sync that a caller waits for waits long for this one.
-const GENTLY: u64 = 256 << 10;
+const MAX_OPEN_SEGMENTS: usize = 256;
+/// Bytes preallocated per sync. Small, so that the syncs of appends are not delayed for long.
+const PREALLOCATION_SYNC_BYTES: u64 = 256 << 10;
 
-/// The segments, as those see them who read.
+/// The set of segment files, shared by readers and the writer.
 #[derive(Debug)]
 pub(crate) struct Segments {
     disk: Arc<dyn Disk>,
     open: Mutex<HashMap<u32, Arc<dyn Segment>>>,
     /// Held while a segment gets its number.
     naming: Mutex<()>,
-    /// How many bytes of zeros the file has that has no number yet.
+    /// Size of the zero-filled spare file, if it is ready.
     spare: Mutex<Option<u32>>,
     /// The last segment that was prepared.
     prepared: AtomicU32,
@@ -44,8 +44,10 @@ impl Segments {
         })
     }
 
-    /// Makes durable whatever is read from a position on; fails when it does not end where it seems to. What lies in the last segment is written again: a sync
-    /// may have failed for it before the process ended, and another one would not write it.
+    /// Makes all records from a position on durable, and fails if the apparent end is corruption.
+    ///
+    /// Rewrites the data in the last segment: if a sync failed before the process exited, another sync alone would
+    /// not write it.
     pub(crate) fn settle(&self, from: Position) -> Result<(), JournalError> {
         let mut records = self.records(from);
         while records.next()?.is_some() {}
@@ -80,7 +82,7 @@ impl Segments {
         self.disk.list()
     }
 
-    /// The segment, opened when somebody asks for it first.
+    /// Returns a segment, opening it on first use.
     pub(crate) fn get(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
         if let Some(file) = self.open.lock().get(&number) {
             return Ok(Arc::clone(file));
@@ -90,10 +92,10 @@ impl Segments {
         Ok(file)
     }
 
-    /// Keeps a segment open; when there are many, the others are closed as soon as nobody reads from them.
+    /// Caches an open segment. At the limit the cache is cleared, and the files close when their readers finish.
     fn keep_open(&self, number: u32, file: &Arc<dyn Segment>) {
         let mut open = self.open.lock();
-        if open.len() >= OPEN {
+        if open.len() >= MAX_OPEN_SEGMENTS {
             open.clear();
         }
         open.insert(number, Arc::clone(file));
@@ -127,7 +129,7 @@ impl Segments {
         Ok(header.length)
     }
 
-    /// The header of the record at a place; nothing when it cannot be one.
+    /// The header of the record at a position; `None` if it is invalid.
     pub(crate) fn header(&self, place: RecordPosition) -> io::Result<Option<Header>> {
         let mut bytes = [0; HEADER];
         let file = self.get(place.segment)?;
@@ -154,7 +156,7 @@ impl Segments {
         Ok(preamble)
     }
 
-    /// The position of the first record of a segment; nothing when the segment was never begun.
+    /// The position of a segment's first record; `None` if the segment was never started.
     pub(crate) fn beginning(&self, number: u32) -> io::Result<Option<Position>> {
         let preamble = self.preamble(number)?;
         Ok(
@@ -168,8 +170,8 @@ impl Segments {
         )
     }
 
-    /// Makes the segment of this number, if it is not there, with this many bytes of zeros. It gets its number when
-    /// all of them are written, so that nobody waits for that. Between pieces it asks whether to go on.
+    /// Preallocates a segment with `bytes` zeros, unless it exists. The file gets its number only when complete, so
+    /// the writer never waits for it. Stops early if `go_on` returns false.
     pub(crate) fn prepare(
         &self,
         number: u32,
@@ -184,7 +186,7 @@ impl Segments {
                 .spare()
                 .and_then(|file| fill(&*file, bytes, go_on));
             if !matches!(filled, Ok(true)) {
-                // Empty again: what there was no room for takes none.
+                // Truncate the incomplete file to free its space.
                 drop(self.disk.spare());
             }
             if !filled? {
@@ -206,17 +208,17 @@ impl Segments {
         self.prepared.load(Ordering::Acquire) == number
     }
 
-    /// Removes a segment. Who has it open reads on.
+    /// Removes a segment. Readers that have it open can continue.
     pub(crate) fn remove(&self, number: u32) -> io::Result<()> {
         self.open.lock().remove(&number);
         self.disk.remove(number)
     }
 
-    /// The segment to go on with: the one that was prepared, or a new one.
+    /// Opens the preallocated segment with this number, or creates one.
     pub(super) fn begin(&self, number: u32) -> io::Result<Arc<dyn Segment>> {
         let _naming = self.naming.lock();
         if self.list()?.contains(&number) {
-            // It may have got its name just before the server was killed.
+            // The server may have been killed before the rename was synced.
             self.disk.settle()?;
             return self.get(number);
         }
@@ -226,13 +228,13 @@ impl Segments {
     }
 }
 
-/// Fills a file with zeros, piece by piece. Whether it was let go on to the end.
+/// Fills a file with zeros in chunks. Returns false if `go_on` stopped it.
 fn fill(file: &dyn Segment, bytes: u32, go_on: impl Fn() -> bool) -> io::Result<bool> {
     let mut place = 0;
     while place < u64::from(bytes) {
         file.write_at(&ZEROS, place)?;
         place += ZEROS.len() as u64;
-        if place.is_multiple_of(GENTLY) {
+        if place.is_multiple_of(PREALLOCATION_SYNC_BYTES) {
             file.sync()?;
             if !go_on() {
                 return Ok(false);

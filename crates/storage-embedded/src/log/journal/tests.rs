@@ -241,7 +241,8 @@ impl Play {
         Ok(found)
     }
 
-    /// What was synced is there. Behind it may be a record that an earlier loss of power had taken away, in the place of one
+    /// What was synced is there. Behind it may be a record that an earlier loss of power had taken away, in the place
+    /// of one
     /// that nobody was told of either.
     fn compare(&self, found: &[(RecordPosition, Vec<u8>)]) -> Result<(), TestCaseError> {
         prop_assert_eq!(&found[..self.synced], &self.written[..self.synced]);
@@ -469,6 +470,6 @@ fn a_damaged_record_is_named() {
     let error = log.journal.segments.read(place).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "the record at 16 of segment 1 is damaged"
+        "the record at offset 16 of segment 1 is damaged"
     );
 }

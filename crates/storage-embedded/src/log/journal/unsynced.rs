@@ -1,5 +1,7 @@
-//! What was written and not synced: once a sync has failed, the system may take it for written although the disk
-//! does not have it, and syncs it no more. So it is kept, and written again.
+//! Recovery from failed syncs.
+//!
+//! After a failed sync the kernel may mark pages clean that never reached the disk. So unsynced bytes are kept in
+//! memory and written again.
 
 use std::io;
 use std::sync::Arc;
@@ -9,49 +11,49 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::log::disk::Segment;
 
-/// So much is kept at most; what would be more is synced first.
-const KEPT: usize = 1 << 20;
+/// Maximum unsynced bytes kept; more forces a sync.
+const MAX_UNSYNCED_BYTES: usize = 1 << 20;
 
-/// How long somebody waits for the next sync of the writer before he syncs himself: whoever appends waits for that too.
-const GRACE: Duration = Duration::from_millis(250);
+/// How long the indexer waits for the writer's next sync before it syncs itself, which would delay appends.
+const SYNC_GRACE_PERIOD: Duration = Duration::from_millis(250);
 
-/// A segment that several threads sync. The system tells only one of them that a sync has failed; all of them
-/// learn it from here.
+/// A segment that several threads sync. The kernel reports a sync failure to only one of them; this type reports it
+/// to all.
 #[derive(Debug)]
-pub(crate) struct Synced {
+pub(crate) struct SharedSegment {
     file: Arc<dyn Segment>,
-    syncs: Mutex<Syncs>,
-    /// Told of each sync.
+    syncs: Mutex<SyncState>,
+    /// Notified after each sync.
     done: Condvar,
 }
 
-/// What became of the syncs of a segment.
+/// Sync history of a segment.
 #[derive(Debug, Default)]
-struct Syncs {
-    /// One has failed, and what it was for is not written again yet.
+struct SyncState {
+    /// A sync failed and its data has not been rewritten yet.
     failed: bool,
-    /// How many have succeeded.
+    /// Number of successful syncs.
     count: u64,
 }
 
-/// What was written to a segment, and not synced by itself.
+/// Marks the writes made to a segment so far, which still need a sync.
 #[derive(Clone, Debug)]
-pub(crate) struct Written {
-    file: Arc<Synced>,
-    /// How many syncs had succeeded by then.
+pub(crate) struct PendingSync {
+    file: Arc<SharedSegment>,
+    /// Number of successful syncs when the mark was taken.
     count: u64,
 }
 
 /// The bytes at the end of the log that no sync has covered.
 #[derive(Debug, Default)]
-pub(super) struct Unsynced {
+pub(super) struct UnsyncedBytes {
     place: u64,
     bytes: Vec<u8>,
 }
 
-// === impl Synced ===
+// === impl SharedSegment ===
 
-impl Synced {
+impl SharedSegment {
     pub(crate) fn new(file: Arc<dyn Segment>) -> Arc<Self> {
         Arc::new(Self {
             file,
@@ -64,7 +66,7 @@ impl Synced {
         &*self.file
     }
 
-    /// Makes durable whatever was written; fails as long as that cannot be known.
+    /// Syncs the file. After a failure, keeps failing until the data has been rewritten.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.syncs.lock();
         if syncs.failed {
@@ -77,16 +79,16 @@ impl Synced {
         synced
     }
 
-    /// Everything that has been written by now.
-    pub(crate) fn written(self: &Arc<Self>) -> Written {
-        Written {
+    /// Marks all writes made so far.
+    pub(crate) fn written(self: &Arc<Self>) -> PendingSync {
+        PendingSync {
             file: Arc::clone(self),
             count: self.syncs.lock().count,
         }
     }
 
-    /// Writes again what a sync has failed for.
-    pub(super) fn mend(&self, unsynced: &Unsynced) -> io::Result<()> {
+    /// Rewrites the unsynced bytes if a sync has failed.
+    pub(super) fn mend(&self, unsynced: &UnsyncedBytes) -> io::Result<()> {
         let mut syncs = self.syncs.lock();
         if syncs.failed {
             self.file.write_at(&unsynced.bytes, unsynced.place)?;
@@ -96,14 +98,14 @@ impl Synced {
     }
 }
 
-// === impl Written ===
+// === impl PendingSync ===
 
-impl Written {
-    /// Makes it durable, unless a later sync of somebody else does that soon.
+impl PendingSync {
+    /// Waits briefly for another thread's sync to cover the marked writes, and otherwise syncs them.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
-        let is_open = |syncs: &mut Syncs| syncs.count <= self.count && !syncs.failed;
-        let waited = self.file.done.wait_while_for(&mut syncs, is_open, GRACE);
+        let is_open = |syncs: &mut SyncState| syncs.count <= self.count && !syncs.failed;
+        let waited = self.file.done.wait_while_for(&mut syncs, is_open, SYNC_GRACE_PERIOD);
         if !waited.timed_out() && !syncs.failed {
             return Ok(());
         }
@@ -112,10 +114,10 @@ impl Written {
     }
 }
 
-// === impl Unsynced ===
+// === impl UnsyncedBytes ===
 
-impl Unsynced {
-    /// These bytes follow, or are the first.
+impl UnsyncedBytes {
+    /// Appends bytes that were written at offset `place`.
     pub(super) fn add(&mut self, place: u64, bytes: &[u8]) {
         if self.bytes.is_empty() {
             self.place = place;
@@ -123,15 +125,15 @@ impl Unsynced {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// They are durable.
+    /// Drops the bytes after a successful sync.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
-        self.bytes.shrink_to(KEPT / 16);
+        self.bytes.shrink_to(MAX_UNSYNCED_BYTES / 16);
     }
 
-    /// Whether no more are to be kept.
+    /// Whether the buffer has reached its limit.
     pub(super) fn is_full(&self) -> bool {
-        self.bytes.len() >= KEPT
+        self.bytes.len() >= MAX_UNSYNCED_BYTES
     }
 }
 
@@ -167,7 +169,7 @@ mod tests {
     #[test]
     fn what_a_later_sync_has_taken_along_is_not_synced_again() {
         let segment = Arc::new(Counting::default());
-        let file = Synced::new(segment.clone());
+        let file = SharedSegment::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);
         let written = file.written();
         file.sync().unwrap();

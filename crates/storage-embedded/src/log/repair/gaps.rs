@@ -1,4 +1,4 @@
-//! Finding the places of a log at which there should be records and are none.
+//! Scans the segments for gaps: ranges where records are missing or damaged.
 
 use std::io;
 
@@ -6,52 +6,52 @@ use crate::log::filler;
 use crate::log::frame::{HEADER, Header, PREAMBLE, RecordPosition, preamble, read_preamble};
 use crate::log::journal::{JournalError, Position, Segments, first_byte};
 
-/// What a log was found to be.
+/// Result of scanning a whole log.
 #[derive(Debug, Default)]
-pub(crate) struct Scan {
+pub(crate) struct GapScan {
     /// How many records can be read.
     pub(crate) records: u64,
-    /// What cannot, in order.
+    /// The unreadable ranges, in order.
     pub(crate) gaps: Vec<Gap>,
-    /// Where it ends, if there is anything.
+    /// End of the log; `None` if it is empty.
     pub(crate) end: Option<Position>,
 }
 
 /// A part of a segment that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// Where the first record of it began, and the checksum of the one before.
+    /// Position of the first unreadable record, with the checksum of its predecessor.
     pub(crate) at: Position,
-    /// Where what can be read begins again.
+    /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The checksum that what can be read again says of the record before it.
+    /// The predecessor checksum that the next readable record expects.
     pub(crate) chain: u32,
-    /// The beginning of the segment is part of it.
+    /// Whether the gap includes the segment's preamble.
     pub(crate) preamble: bool,
-    /// Up to where records are lost: further than `to` when no more of the segment is there.
+    /// End offset of the lost records. Greater than `to` if the rest of the segment is missing.
     pub(crate) lost: u32,
 }
 
-/// A lost end of a segment is at least so long as to hold a filler.
-const SHORTEST: u32 = 64;
+/// Minimum length of a gap at the end of a segment, so that a filler fits.
+const MIN_GAP_LEN: u32 = 64;
 
-/// A segment on its way through.
-struct Through<'a> {
+/// State of the scan of one segment.
+struct SegmentScanner<'a> {
     bytes: &'a [u8],
     at: Position,
     preamble: bool,
-    /// Up to where it went, as far as something else says so, and the checksum of its last record if that is known.
+    /// The segment's expected end and last checksum, as far as the next segment or the index tells them.
     went: Option<(u32, Option<u32>)>,
-    scan: &'a mut Scan,
+    scan: &'a mut GapScan,
 }
 
-/// Reads everything. An index that contains the log up to `indexed` was made from what was there.
+/// Scans all segments. `indexed` is the index position, which the log must have reached.
 pub(crate) fn scan(
     segments: &Segments,
     list: &[u32],
     indexed: Option<Position>,
-) -> Result<Scan, JournalError> {
-    let mut scan = Scan::default();
+) -> Result<GapScan, JournalError> {
+    let mut scan = GapScan::default();
     let mut begun = Vec::new();
     for number in list {
         let bytes = read_all(segments, *number)?;
@@ -64,7 +64,7 @@ pub(crate) fn scan(
         let bytes = read_all(segments, *number)?;
         let next = begun.get(index + 1).copied();
         let went = match next {
-            // Between two segments that are not neighbours there were others, which are not needed any more.
+            // Not consecutive: compaction removed the segments in between.
             Some(next) if next == number.saturating_add(1) => {
                 let chain = segments.beginning(next)?.map(|beginning| beginning.chain);
                 Some((last_byte(&bytes), chain))
@@ -75,7 +75,7 @@ pub(crate) fn scan(
                 .map(|indexed| (indexed.place.offset, Some(indexed.chain))),
         };
         let stated = read_preamble(&bytes, *number);
-        let mut through = Through {
+        let mut through = SegmentScanner {
             at: Position {
                 place: RecordPosition {
                     segment: *number,
@@ -96,7 +96,7 @@ pub(crate) fn scan(
     Ok(scan)
 }
 
-/// A whole segment.
+/// Reads a whole segment.
 pub(crate) fn read_all(segments: &Segments, number: u32) -> Result<Vec<u8>, JournalError> {
     let file = segments.get(number)?;
     let mut bytes = vec![0; usize::try_from(file.size()?).unwrap_or(usize::MAX)];
@@ -108,7 +108,7 @@ pub(crate) fn read_all(segments: &Segments, number: u32) -> Result<Vec<u8>, Jour
 // === impl Gap ===
 
 impl Gap {
-    /// Its first byte.
+    /// Offset of the gap's first byte.
     pub(crate) fn from(&self) -> u64 {
         if self.preamble {
             0
@@ -125,7 +125,7 @@ impl Gap {
         }
     }
 
-    /// Puts a record that says nothing into the bytes of the segment.
+    /// Writes a filler record over the gap in the segment's bytes.
     pub(crate) fn fill(&self, bytes: &mut Vec<u8>) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = self.at.place;
         if self.preamble {
@@ -143,7 +143,7 @@ impl Gap {
         };
         let body = filler::body(header, self.at.place).ok_or_else(|| {
             io::Error::other(format!(
-                "nothing fits into the {length} bytes that are damaged at byte {offset} of segment {segment}"
+                "no filler record fits the {length} damaged bytes at byte {offset} of segment {segment}"
             ))
         })?;
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -162,10 +162,11 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
     }
 }
 
-// === impl Through ===
+// === impl SegmentScanner ===
 
-impl Through<'_> {
-    /// Goes to the end of the segment; if the log goes on elsewhere, everything whole in it belongs to the log.
+impl SegmentScanner<'_> {
+    /// Scans to the end of the segment. If a later segment exists (`goes_on`), every intact record belongs to the
+    /// log.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
@@ -189,14 +190,14 @@ impl Through<'_> {
         }
         let end = self.at.place.offset;
         let Some((to, chain)) = self.went else { return };
-        // The next segment says what the last record was, and the index where it ended.
+        // The next segment has the checksum of the last record, and the index has its end offset.
         let is_short = match chain {
             Some(chain) => chain != self.at.chain && (goes_on || to > end),
             None => to > end,
         };
         if is_short {
             let chain = chain.unwrap_or(!self.at.chain);
-            self.gap(to.max(end.saturating_add(SHORTEST)), chain);
+            self.gap(to.max(end.saturating_add(MIN_GAP_LEN)), chain);
             if let Some(gap) = self.scan.gaps.last_mut().filter(|_| goes_on) {
                 gap.lost = u32::MAX;
             }
@@ -221,7 +222,7 @@ impl Through<'_> {
         self.scan.records += 1;
     }
 
-    /// The next whole record behind this place that belongs to the log.
+    /// The next intact record from the current position that belongs to the log.
     fn next_whole(
         &self,
         belongs: impl Fn(&Header, RecordPosition) -> bool,
@@ -241,14 +242,14 @@ impl Through<'_> {
     }
 }
 
-/// Where the part of a segment ends that something was written to.
+/// Offset after the last non-zero byte.
 fn last_byte(bytes: &[u8]) -> u32 {
     let last = bytes.iter().rposition(|byte| *byte != 0);
     last.and_then(|last| u32::try_from(last + 1).ok())
         .unwrap_or_default()
 }
 
-/// The record at a place, if it is whole.
+/// The header of the record at a position, if the record is intact.
 fn whole(bytes: &[u8], place: RecordPosition) -> Option<Header> {
     let bytes = bytes.get(usize::try_from(place.offset).ok()?..)?;
     let header = Header::from_bytes(bytes)?;

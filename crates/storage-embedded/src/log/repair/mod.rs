@@ -1,8 +1,7 @@
-//! Looking through a log that no server uses, and going on without what of it cannot be read.
+//! Offline check and repair of the message log.
 //!
-//! `gaps.rs` finds where records are missing; what the index knows of them is in `index/lost.rs`. Instead of a gap the
-//! repaired segment has a record of the same length that says so (`../filler.rs`): all others keep their places, and the
-//! damaged file is kept beside it.
+//! `gaps.rs` finds missing records, and `index/lost.rs` the rows that were in them. A repair replaces each gap with a
+//! filler of the same length (`../filler.rs`), so other records keep their positions. The damaged file is kept.
 
 mod gaps;
 
@@ -21,16 +20,16 @@ use super::journal::{JournalError, Segments};
 use super::recover::RecoveryError;
 use crate::lock::StoreLock;
 use crate::open::OpenError;
-use gaps::{Gap, Scan};
+use gaps::{Gap, GapScan};
 
-/// What was found in a message log, and what of it is lost.
+/// Result of checking or repairing a message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogReport {
-    /// How many files it has.
+    /// Number of segment files.
     pub segments: usize,
     /// How many records can be read.
     pub records: u64,
-    /// What cannot.
+    /// The unreadable ranges.
     pub losses: Vec<Loss>,
 }
 
@@ -39,52 +38,54 @@ pub struct LogReport {
 pub struct Loss {
     /// The name of the file.
     pub file: String,
-    /// The first byte of it that cannot be read.
+    /// Offset of the first unreadable byte.
     pub from: u64,
-    /// How many bytes.
+    /// Length of the range in bytes.
     pub bytes: u64,
-    /// What is known to have been there.
+    /// The rows that the index has for this range.
     pub rows: Vec<LostRow>,
-    /// There may have been more than that: the index had not come so far.
+    /// Whether more rows may be lost, because the index had not reached the end of the range.
     pub uncertain: bool,
 }
 
 /// A row whose message cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostRow {
-    /// Whose.
+    /// The account whose log had the row.
     pub account: String,
     /// Its id.
     pub id: RowId,
     /// It was in the archive.
     pub archived: bool,
-    /// It was owed.
+    /// It had not been delivered.
     pub owed: bool,
 }
 
-/// Reads a whole message log and says what of it is damaged, without changing it.
+/// Reads a whole message log and reports any damage, without changing it.
 ///
 /// # Errors
 /// A server uses it, or its files cannot be opened.
 pub fn check_log(path: &Path) -> Result<LogReport, OpenError> {
-    let work = Work::begin(path)?;
+    let work = LogRepair::begin(path)?;
     work.report().map(|(report, _)| report)
 }
 
-/// Repairs a message log: what cannot be read is given up, so that a server can use it again. A damaged file is kept, with
-/// `.damaged` after its name. What an interrupted repair has left is found by the next, but not what the index knew of it.
+/// Repairs a message log by discarding unreadable records, so that a server can open it again.
+///
+/// Each damaged file is kept with the suffix `.damaged`. After an interruption, the next repair finds the remaining
+/// gaps, but can no longer list the rows that were in them.
 ///
 /// # Errors
 /// A server uses it, or its files cannot be opened or written.
 pub fn repair_log(path: &Path) -> Result<LogReport, OpenError> {
-    let mut work = Work::begin(path)?;
+    let mut work = LogRepair::begin(path)?;
     let (report, scan) = work.report()?;
     work.mend(&scan).map_err(|error| work.failed(error))?;
     Ok(report)
 }
 
-/// A log, and the lock on it.
-struct Work<'a> {
+/// A locked log that is being checked or repaired.
+struct LogRepair<'a> {
     path: &'a Path,
     connection: Connection,
     folder: Folder,
@@ -92,9 +93,9 @@ struct Work<'a> {
     _lock: StoreLock,
 }
 
-// === impl Work ===
+// === impl LogRepair ===
 
-impl<'a> Work<'a> {
+impl<'a> LogRepair<'a> {
     fn begin(path: &'a Path) -> Result<Self, OpenError> {
         let file = path.join(INDEX);
         let lock = StoreLock::take(&file).map_err(|error| OpenError::from_lock(&file, error))?;
@@ -102,7 +103,7 @@ impl<'a> Work<'a> {
         let known = segments.check_versions().map_err(RecoveryError::from);
         known.map_err(|error| error.into_open_error(&file))?;
         let connection = match index::open(&file) {
-            // The next start makes it again; until then, nothing is known of what is lost.
+            // The next start rebuilds the index. Until then, lost rows cannot be identified.
             Err(OpenError::Corrupt { .. }) => index::open(Path::new(":memory:"))?,
             other => other?,
         };
@@ -119,8 +120,8 @@ impl<'a> Work<'a> {
         error.into_open_error(&self.path.join(INDEX))
     }
 
-    /// What is lost, in the words of a report, and where.
-    fn report(&self) -> Result<(LogReport, Scan), OpenError> {
+    /// Scans the log, and returns the report and the gaps.
+    fn report(&self) -> Result<(LogReport, GapScan), OpenError> {
         let found = || -> Result<_, RecoveryError> {
             let list = self.segments.list().map_err(JournalError::from)?;
             let indexed = index::position(&self.connection)?;
@@ -153,7 +154,7 @@ impl<'a> Work<'a> {
         })
     }
 
-    /// A segment that rows refer to, and that is not there.
+    /// The loss of a whole segment that rows point to.
     fn missing(&self, number: u32) -> Result<Loss, RecoveryError> {
         let begin = RecordPosition {
             segment: number,
@@ -168,10 +169,10 @@ impl<'a> Work<'a> {
         })
     }
 
-    /// Has the index forget what was in the gaps, and puts fillers there. The index comes first: whoever is interrupted finds
-    /// the gaps again, and nobody asks for what was there meanwhile.
-    fn mend(&mut self, Scan { gaps, end, .. }: &Scan) -> Result<(), RecoveryError> {
-        // Its changes are durable before those of the files.
+    /// Deletes the index rows in the gaps, then writes the fillers. In this order an interrupted repair finds the
+    /// gaps again, and no row points into them.
+    fn mend(&mut self, GapScan { gaps, end, .. }: &GapScan) -> Result<(), RecoveryError> {
+        // Index changes must be durable before the segments change.
         self.connection.pragma_update(None, "synchronous", "FULL")?;
         for gap in gaps {
             index::give_up(&mut self.connection, gap.at, gap.lost)?;
@@ -223,7 +224,7 @@ impl fmt::Display for Loss {
             file, from, bytes, ..
         } = self;
         match bytes {
-            0 => writeln!(f, "{file}: the file, or what ended it, is missing")?,
+            0 => writeln!(f, "{file}: the file or its end is missing")?,
             _ => writeln!(
                 f,
                 "{file}: {bytes} bytes from byte {from} on cannot be read"
@@ -240,14 +241,14 @@ impl fmt::Display for Loss {
                 (true, true) => "archived and waiting for a client",
                 (true, false) => "archived",
                 (false, true) => "waiting for a client",
-                (false, false) => "kept for nothing any more",
+                (false, false) => "no longer archived or waiting",
             };
             writeln!(f, "{file}: {account} has lost message {id}, {kept}")?;
         }
         if self.uncertain {
             writeln!(
                 f,
-                "{file}: more may have been there than the index knows: messages of the last seconds before the end"
+                "{file}: more messages may be lost: those of the last seconds were not indexed yet"
             )?;
         }
         Ok(())

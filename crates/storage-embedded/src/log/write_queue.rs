@@ -1,6 +1,7 @@
 //! Admission to the writer's queue, which is bounded by jobs and by bytes. Callers wait for room in order.
 //!
-//! That is fair between entities, because each home has only a few jobs at a time. Confirmations have room of their own.
+//! That is fair between entities, because each home has only a few jobs at a time. Confirmations have room of their
+//! own.
 
 use std::sync::Arc;
 
@@ -9,72 +10,72 @@ use rookery_telemetry::Gauge;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::group::Job;
-use crate::queue::{Jobs, Queue, Refused};
+use crate::queue::{JobReceiver, Queue, SubmitError};
 
-/// How many rows may be confirmed by what waits, for each job that there is room for.
-const CONFIRMED: usize = 64;
+/// Confirmed rows that may be queued per job slot.
+const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
-/// Room for a number of jobs and of bytes.
-pub(crate) struct Entrance {
-    queue: Queue<(Job, Ticket)>,
-    everybody: Room,
+/// The writer's queue, with its limits on jobs and bytes.
+pub(crate) struct WriteQueue {
+    queue: Queue<(Job, QueuePermit)>,
+    everybody: Capacity,
     /// For confirmations; in place of bytes it counts rows.
-    confirmations: Room,
+    confirmations: Capacity,
 }
 
-/// How much may be inside.
+/// Semaphores that limit queued jobs and bytes.
 #[derive(Clone, Debug)]
-struct Room {
-    /// Held by the one who is next, so that nobody overtakes him.
+struct Capacity {
+    /// Held by the caller that is next, which keeps admission in FIFO order.
     turn: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     most_bytes: usize,
 }
 
-/// The room that a job takes, until it is dropped.
+/// A job's share of the queue capacity; released on drop.
 #[derive(Debug)]
-pub(crate) struct Ticket {
-    _room: Taken,
+pub(crate) struct QueuePermit {
+    _room: Permits,
 }
 
-type Taken = (OwnedSemaphorePermit, OwnedSemaphorePermit);
+type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
-// === impl Entrance ===
+// === impl WriteQueue ===
 
-impl Entrance {
-    /// Room for this many jobs and bytes, and the end at which the jobs come out.
-    pub(crate) fn new(jobs: usize, bytes: u32, waiting: Gauge) -> (Arc<Self>, Jobs<(Job, Ticket)>) {
+impl WriteQueue {
+    /// Creates a queue with these limits, and its receiver.
+    pub(crate) fn new(jobs: usize, bytes: u32, waiting: Gauge) -> (Arc<Self>, JobReceiver<(Job, QueuePermit)>) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        // Each kind of job has its own room, and the queue has as much as both.
+        // Confirmations have separate capacity, so the queue must hold both kinds.
         let (queue, receiver) = Queue::new("message log", jobs.saturating_mul(2), waiting);
-        let entrance = Self {
+        let write_queue = Self {
             queue,
-            everybody: Room::new(jobs, bytes),
-            confirmations: Room::new(jobs, jobs.saturating_mul(CONFIRMED)),
+            everybody: Capacity::new(jobs, bytes),
+            confirmations: Capacity::new(jobs, jobs.saturating_mul(CONFIRMED_ROWS_PER_JOB)),
         };
-        (Arc::new(entrance), receiver)
+        (Arc::new(write_queue), receiver)
     }
 
-    /// Queues a job of this many bytes as soon as there is room. One that is larger than all the room takes all of it.
+    /// Waits for capacity and queues a job. A job larger than the byte limit takes the whole limit.
     pub(crate) async fn enter(&self, job: Job, bytes: usize) -> Result<(), StoreError> {
         let room = self.everybody.take(bytes).await?;
-        Ok(self.queue.submit((job, Ticket { _room: room }))?)
+        Ok(self.queue.submit((job, QueuePermit { _room: room }))?)
     }
 
     /// Queues a confirmation of this many rows as soon as there is room.
     pub(crate) async fn enter_confirmation(&self, job: Job, rows: usize) -> Result<(), StoreError> {
         let room = self.confirmations.take(rows).await?;
-        Ok(self.queue.submit((job, Ticket { _room: room }))?)
+        Ok(self.queue.submit((job, QueuePermit { _room: room }))?)
     }
 
     /// Queues a job if there is room now. Returns whether there was.
     pub(crate) fn try_enter(&self, job: Job, bytes: usize) -> bool {
         let room = self.everybody.try_take(bytes);
-        room.is_some_and(|room| self.queue.submit((job, Ticket { _room: room })).is_ok())
+        room.is_some_and(|room| self.queue.submit((job, QueuePermit { _room: room })).is_ok())
     }
 
-    /// Lets nobody in any more; those who are in are served.
+    /// Rejects new jobs. Queued jobs still run.
     pub(crate) fn close(&self) {
         self.queue.close();
         self.everybody.close();
@@ -82,9 +83,9 @@ impl Entrance {
     }
 }
 
-// === impl Room ===
+// === impl Capacity ===
 
-impl Room {
+impl Capacity {
     fn new(jobs: usize, bytes: usize) -> Self {
         let most_bytes = bytes.min(Semaphore::MAX_PERMITS);
         Self {
@@ -95,15 +96,15 @@ impl Room {
         }
     }
 
-    async fn take(&self, bytes: usize) -> Result<Taken, StoreError> {
-        let closed = |_| StoreError::from(Refused::Closed);
+    async fn take(&self, bytes: usize) -> Result<Permits, StoreError> {
+        let closed = |_| StoreError::from(SubmitError::Closed);
         let _turn = self.turn.acquire().await.map_err(closed)?;
         let job = self.jobs.clone().acquire_owned().await.map_err(closed)?;
         let bytes = self.bytes.clone().acquire_many_owned(self.part(bytes));
         Ok((job, bytes.await.map_err(closed)?))
     }
 
-    fn try_take(&self, bytes: usize) -> Option<Taken> {
+    fn try_take(&self, bytes: usize) -> Option<Permits> {
         let _turn = self.turn.try_acquire().ok()?;
         let job = self.jobs.clone().try_acquire_owned().ok()?;
         let bytes = self.bytes.clone().try_acquire_many_owned(self.part(bytes));
@@ -137,33 +138,33 @@ mod tests {
         }
     }
 
-    fn entrance(jobs: usize) -> (Arc<Entrance>, Jobs<(Job, Ticket)>) {
+    fn write_queue(jobs: usize) -> (Arc<WriteQueue>, JobReceiver<(Job, QueuePermit)>) {
         let waiting = Registry::new().gauge("message_log_queue_writes", "How many?");
-        Entrance::new(jobs, 1 << 20, waiting)
+        WriteQueue::new(jobs, 1 << 20, waiting)
     }
 
     #[test]
     fn a_job_waits_for_room_and_no_later_one_overtakes_it() {
-        let (entrance, jobs) = entrance(32);
-        assert_eq!(entrance.enter(job(), 10).now_or_never(), Some(Ok(())));
-        let mut large = Box::pin(entrance.enter(job(), usize::MAX));
+        let (write_queue, jobs) = write_queue(32);
+        assert_eq!(write_queue.enter(job(), 10).now_or_never(), Some(Ok(())));
+        let mut large = Box::pin(write_queue.enter(job(), usize::MAX));
         assert_eq!((&mut large).now_or_never(), None);
-        assert_eq!(entrance.enter(job(), 10).now_or_never(), None);
+        assert_eq!(write_queue.enter(job(), 10).now_or_never(), None);
         drop(jobs.next());
         assert_eq!(large.now_or_never(), Some(Ok(())));
     }
 
     #[test]
     fn confirmations_have_room_of_their_own() {
-        let (entrance, _jobs) = entrance(2);
+        let (write_queue, _jobs) = write_queue(2);
         for _ in 0..2 {
-            let entered = entrance.enter(job(), 10).now_or_never();
+            let entered = write_queue.enter(job(), 10).now_or_never();
             assert_eq!(entered, Some(Ok(())));
         }
-        let full = entrance.enter(job(), 10).now_or_never();
+        let full = write_queue.enter(job(), 10).now_or_never();
         assert_eq!(full, None);
-        assert!(!entrance.try_enter(job(), 10));
-        let confirmed = entrance.enter_confirmation(job(), 10).now_or_never();
+        assert!(!write_queue.try_enter(job(), 10));
+        let confirmed = write_queue.enter_confirmation(job(), 10).now_or_never();
         assert_eq!(confirmed, Some(Ok(())));
     }
 }

@@ -1,4 +1,4 @@
-//! Has the next segment prepared while there is room in the present one, or soon if that one was not prepared.
+//! Background preallocation of the next segment.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,24 +10,25 @@ use super::journal::Segments;
 use crate::open::OpenError;
 use crate::store::Thread;
 
-/// From where on a segment that grows is worth leaving. A server that writes next to nothing has no prepared one.
-const SOON: u32 = 256 << 10;
-/// How long it rests after each piece, so that no sync that a caller waits for has to share the disk for long.
-const REST: Duration = Duration::from_millis(10);
+/// Offset at which a segment that was not preallocated gets a successor. A nearly idle server thus never
+/// preallocates.
+const EARLY_PREALLOCATION_OFFSET: u32 = 256 << 10;
+/// Sleep after each chunk, to leave the disk to the writer's syncs.
+const SLEEP_BETWEEN_CHUNKS: Duration = Duration::from_millis(10);
 
-/// Watches how far the log has come.
-pub(crate) struct Preparer {
+/// Requests the next segment when the current one is filling up.
+pub(crate) struct Preallocator {
     segment_bytes: u32,
-    /// The way to the thread that does the work.
+    /// Sends segment numbers to the preallocation thread.
     numbers: SyncSender<u32>,
     /// The last segment that was asked for.
     asked: u32,
     ended: Arc<AtomicBool>,
 }
 
-// === impl Preparer ===
+// === impl Preallocator ===
 
-impl Preparer {
+impl Preallocator {
     /// Starts its thread, which ends soon after this is dropped.
     pub(crate) fn start(
         segments: Arc<Segments>,
@@ -38,28 +39,28 @@ impl Preparer {
         let stop = Arc::clone(&ended);
         let work = move || prepare(&segments, segment_bytes, &asked, &stop);
         let thread = Thread::start("log-preparer", work)?;
-        let preparer = Self {
+        let preallocator = Self {
             segment_bytes,
             numbers,
             asked: 0,
             ended,
         };
-        Ok((preparer, thread))
+        Ok((preallocator, thread))
     }
 
-    /// Asks for the next segment when half of this one is full, or when it grows. When nobody makes it in time, the log
-    /// goes on in one that grows.
+    /// Requests the next segment when this one is half full, or earlier if it was not preallocated. If it is not
+    /// ready in time, the writer continues in a segment that grows.
     pub(crate) fn look(&mut self, end: RecordPosition, grows: bool) {
         let next = end.segment.saturating_add(1);
         let half = self.segment_bytes / 2;
-        let due = if grows { half.min(SOON) } else { half };
+        let due = if grows { half.min(EARLY_PREALLOCATION_OFFSET) } else { half };
         if self.asked < next && end.offset >= due && self.numbers.try_send(next).is_ok() {
             self.asked = next;
         }
     }
 }
 
-impl Drop for Preparer {
+impl Drop for Preallocator {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Release);
     }
@@ -68,11 +69,11 @@ impl Drop for Preparer {
 fn prepare(segments: &Segments, bytes: u32, numbers: &Receiver<u32>, stop: &AtomicBool) {
     for number in numbers {
         let go_on = || {
-            std::thread::park_timeout(REST);
+            std::thread::park_timeout(SLEEP_BETWEEN_CHUNKS);
             !stop.load(Ordering::Acquire)
         };
         if let Err(error) = segments.prepare(number, bytes, go_on) {
-            tracing::warn!(%error, "no segment of the message log could be prepared");
+            tracing::warn!(%error, "cannot preallocate the next message log segment");
         }
     }
 }

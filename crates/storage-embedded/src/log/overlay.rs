@@ -1,4 +1,4 @@
-//! What has happened to an account's log since the index was last written, so that no read waits for the index.
+//! Overlay of an account's unindexed changes, so that reads never wait for the indexer.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use super::index::{Change, FoundRow};
 
 /// The changes of one account's log that its index does not contain.
 #[derive(Debug, Default)]
-pub(crate) struct Fresh {
-    /// Whether the log was erased: nothing counts that the index has of it.
+pub(crate) struct Overlay {
+    /// Whether the log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
     /// The epoch, if the log was opened.
     pub(crate) epoch: Option<u64>,
-    rows: BTreeMap<RowId, FreshRow>,
+    rows: BTreeMap<RowId, UnindexedRow>,
     /// Rows of the index that are not owed any more.
     confirmed: HashSet<RowId>,
-    /// Rows of the index whose records were written again: from where, and to where.
+    /// Indexed rows whose records were rewritten, as (old position, new position).
     moved: HashMap<RowId, Vec<(RecordPosition, RecordPosition)>>,
 }
 
 /// A row that the index does not have.
 #[derive(Debug)]
-pub(crate) struct FreshRow {
+pub(crate) struct UnindexedRow {
     pub(crate) found: FoundRow,
     pub(crate) ingress: IngressId,
     received: u64,
@@ -33,10 +33,10 @@ pub(crate) struct FreshRow {
     origin: Option<u32>,
 }
 
-// === impl Fresh ===
+// === impl Overlay ===
 
-impl Fresh {
-    /// What these changes come to for an account whose index contains all that lies before `indexed`.
+impl Overlay {
+    /// Folds the changes for an account whose index is complete before `indexed`.
     pub(crate) fn of(
         account: &str,
         changes: &[Arc<Change>],
@@ -69,7 +69,7 @@ impl Fresh {
         for row in message.rows.iter().filter(|row| row.account == account) {
             let id = row.id();
             let Some(from) = message.instead.map(RecordPosition::from) else {
-                self.rows.insert(id, FreshRow::of(place, message, row));
+                self.rows.insert(id, UnindexedRow::of(place, message, row));
                 continue;
             };
             match self.rows.get_mut(&id) {
@@ -89,7 +89,7 @@ impl Fresh {
     }
 
     /// The rows that the index does not have, oldest first.
-    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &FreshRow> {
+    pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &UnindexedRow> {
         self.rows.values()
     }
 
@@ -98,17 +98,17 @@ impl Fresh {
         self.rows.get(&id).map(|row| row.found)
     }
 
-    /// The last id that was given.
+    /// The id of the newest unindexed row.
     pub(crate) fn last(&self) -> Option<RowId> {
         self.rows.keys().next_back().copied()
     }
 
-    /// The rows that the index may have as owed, and that are not.
+    /// Rows that were confirmed but may still be owed in the index.
     pub(crate) fn confirmed(&self) -> &HashSet<RowId> {
         &self.confirmed
     }
 
-    /// What became of a row of the index.
+    /// Applies the unindexed changes to an indexed row.
     pub(crate) fn amend(&self, mut found: FoundRow) -> FoundRow {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {
@@ -118,9 +118,9 @@ impl Fresh {
     }
 }
 
-// === impl FreshRow ===
+// === impl UnindexedRow ===
 
-impl FreshRow {
+impl UnindexedRow {
     fn of(place: RecordPosition, message: &MessageEntry, row: &RowEntry) -> Self {
         Self {
             found: FoundRow {
@@ -151,7 +151,7 @@ impl FreshRow {
         self.found.archived && with && filter.contains(self.received)
     }
 
-    /// Whether it was exchanged with this bare address, from whichever resource.
+    /// Whether the correspondent is this bare JID, with any resource.
     pub(crate) fn is_with(&self, bare: &str) -> bool {
         let own = self.with.split_once('/');
         own.map_or(self.with.as_str(), |(own, _)| own) == bare

@@ -1,35 +1,35 @@
-//! Before a segment goes: its last rows are written again at the end of the log, and what it says of whole logs, so that
-//! an index which is made again does not forget it.
+//! Segment compaction: copies live rows to the end of the log before a segment is removed.
+//!
+//! Open and erase events are copied too, so that a rebuilt index still sees them.
 
 use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::entrance::Entrance;
+use super::write_queue::WriteQueue;
 use super::entry::{Entry, Erased, Event, MessageEntry, RowEntry};
 use super::failure;
 use super::frame::RecordPosition;
 use super::group::Job;
-use super::index::{FoundRow, Standing};
+use super::index::{FoundRow, IndexedAccount};
 use super::journal::{JournalError, Position, Record, Segments};
 
-/// How many messages are moved at once: the writer looks each of them up while others wait.
-const AT_ONCE: usize = 256;
+/// Messages copied per step. Limited because the writer looks each one up while appends wait.
+const MESSAGES_PER_STEP: usize = 256;
 
-/// What the writer says to having said something again.
-pub(crate) type Answer = oneshot::Receiver<Result<(), StoreError>>;
+/// Receives the writer's result for an event that is carried forward.
+pub(crate) type PendingWrite = oneshot::Receiver<Result<(), StoreError>>;
 
-/// Has the writer append again some messages of a segment that rows refer to. From where to go on; nothing when
-/// that was the rest of the segment.
+/// Queues copies of the next live messages of a segment. Returns the position to resume at, or `None` at its end.
 pub(crate) fn submit(
     connection: &Connection,
     segments: &Segments,
-    entrance: &Entrance,
+    write_queue: &WriteQueue,
     from: Position,
 ) -> Result<Option<Position>, StoreError> {
     let number = from.place.segment;
     let mut records = segments.records(from);
-    for _ in 0..AT_ONCE {
+    for _ in 0..MESSAGES_PER_STEP {
         let before = records.position();
         let found = loop {
             let record = records.next().map_err(failure::of_journal)?;
@@ -41,14 +41,14 @@ pub(crate) fn submit(
             }
         };
         let bytes = found.payload.len();
-        if !entrance.try_enter(Job::Move(found), bytes) {
+        if !write_queue.try_enter(Job::Move(found), bytes) {
             return Ok(Some(before));
         }
     }
     Ok(Some(records.position()))
 }
 
-/// The message of a record, with those of its rows that refer to it; nothing when there are none.
+/// A record's message with only the rows that still point to it; `None` if there are none.
 fn survivors(connection: &Connection, record: Record) -> Result<Option<MessageEntry>, StoreError> {
     let place = record.place;
     let Event::Message(mut message) = Entry::read(record.body)? else {
@@ -65,26 +65,26 @@ fn survivors(connection: &Connection, record: Record) -> Result<Option<MessageEn
     Ok(Some(message).filter(|message| !message.rows.is_empty()))
 }
 
-/// What the index knows of a row of the record at a place, if the row refers to it still.
+/// The index entry of a row, if it still points to the record at `place`.
 pub(crate) fn referring(
     connection: &Connection,
     row: &RowEntry,
     place: RecordPosition,
 ) -> Result<Option<FoundRow>, StoreError> {
-    let standing = Standing::read(connection, &row.account);
-    let found = standing.and_then(|standing| standing.by_id(connection, row.id()));
+    let indexed_account = IndexedAccount::read(connection, &row.account);
+    let found = indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));
     let found = found.map_err(failure::of_sqlite)?;
     Ok(found.filter(|found| found.place == place))
 }
 
-/// Has the writer say again what a segment says of whole logs: who their homes are, and which were erased although
-/// records of them are left. The answers; nothing when there was no room.
+/// Queues copies of a segment's open events, and of its erase events whose records may still exist. Returns the
+/// pending replies, or `None` if the queue is full.
 pub(crate) fn keep(
     segments: &Segments,
-    entrance: &Entrance,
+    write_queue: &WriteQueue,
     number: u32,
     oldest: u32,
-) -> Result<Option<Vec<Answer>>, StoreError> {
+) -> Result<Option<Vec<PendingWrite>>, StoreError> {
     let beginning = segments.beginning(number).map_err(JournalError::from);
     let mut answers = Vec::new();
     let Some(beginning) = beginning.map_err(failure::of_journal)? else {
@@ -110,7 +110,7 @@ pub(crate) fn keep(
             _ => continue,
         };
         let (caller, answer) = oneshot::channel();
-        if !entrance.try_enter(Job::Keep { event, caller }, 0) {
+        if !write_queue.try_enter(Job::Keep { event, caller }, 0) {
             return Ok(None);
         }
         answers.push(answer);

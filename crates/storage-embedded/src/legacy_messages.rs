@@ -1,4 +1,4 @@
-//! Messages that an earlier version kept for accounts that are away, in a table of its own: into the message log, once.
+//! One-time migration of offline messages from a legacy table into the message log.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +15,24 @@ use crate::accounts::count;
 use crate::failure::Failure;
 use crate::store::EmbeddedStore;
 
-/// Messages that are moved at once.
-const PAGE: usize = 256;
+/// Messages migrated per batch.
+const MIGRATION_BATCH: usize = 256;
 
-/// What all ids begin with of messages that are moved: by them the next attempt recognises what an interrupted one has moved.
-const SESSION: u64 = u64::from_be_bytes(*b"offline:");
+/// Session id given to migrated messages, so that a retry recognises those that are already in the log.
+const MIGRATION_SESSION: u64 = u64::from_be_bytes(*b"offline:");
 
-/// A row of the table.
+/// A row of the legacy `offline_messages` table.
 #[derive(Debug)]
-struct Earlier {
+struct LegacyRow {
     /// The number of the account, and the position of the message in its queue.
     place: (i64, i64),
     account: BareJid,
-    kept: EarlierMessage,
+    kept: LegacyMessage,
 }
 
-/// The record of such a message.
+/// Stored form of a legacy offline message.
 #[derive(Clone, PartialEq, Message)]
-struct EarlierMessage {
+struct LegacyMessage {
     /// When the server received it, in milliseconds since 1970-01-01T00:00:00Z.
     #[prost(uint64, tag = "1")]
     received: u64,
@@ -44,11 +44,11 @@ struct EarlierMessage {
 // === impl EmbeddedStore ===
 
 impl EmbeddedStore {
-    /// Moves them all, in order, and removes the table; once it is gone, that costs one question. To be
-    /// done before anything else is appended for their accounts.
+    /// Migrates all legacy offline messages in order and drops their table; after that it costs one query. Call it
+    /// before anything else is appended to the log.
     ///
     /// # Errors
-    /// The store or the log failed, or a message cannot be read. Another attempt goes on where this one ended.
+    /// The store or the log failed, or a message cannot be read. A retry resumes where this attempt stopped.
     pub async fn move_earlier_messages(&self, log: &dyn MessageLog) -> Result<(), StoreError> {
         let mut is_first = true;
         while let Some(mut page) = self.read(read).await? {
@@ -61,7 +61,7 @@ impl EmbeddedStore {
                 append(page, log).await?;
                 tracing::info!(
                     messages,
-                    "messages of an earlier version were moved into the message log"
+                    "migrated offline messages of an earlier version into the message log"
                 );
             }
             self.write(move |connection| remove(connection, last))
@@ -72,7 +72,7 @@ impl EmbeddedStore {
 }
 
 /// The next messages, those of an account together and in order; `None` when the table is gone.
-fn read(connection: &Connection) -> Result<Option<Vec<Earlier>>, Failure> {
+fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
     let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     if !connection.prepare(sql)?.exists([])? {
         return Ok(None);
@@ -80,38 +80,38 @@ fn read(connection: &Connection) -> Result<Option<Vec<Earlier>>, Failure> {
     let sql = "SELECT account, position, host, local, record FROM offline_messages
                JOIN accounts ON accounts.id = account ORDER BY account, position LIMIT ?1";
     let mut statement = connection.prepare(sql)?;
-    let mut rows = statement.query([count(PAGE)])?;
+    let mut rows = statement.query([count(MIGRATION_BATCH)])?;
     let mut page = Vec::new();
     while let Some(row) = rows.next()? {
         let (host, local): (String, String) = (row.get(2)?, row.get(3)?);
         let account = BareJid::from_parts(Some(&local), &host)
-            .map_err(|error| StoreError::Corrupt(format!("an account's name: {error}")))?;
+            .map_err(|error| StoreError::Corrupt(format!("invalid account JID: {error}")))?;
         let record = row.get_ref(4)?.as_blob().map_err(rusqlite::Error::from)?;
-        page.push(Earlier {
+        page.push(LegacyRow {
             place: (row.get(0)?, row.get(1)?),
             account,
-            kept: EarlierMessage::from_record(record)?,
+            kept: LegacyMessage::from_record(record)?,
         });
     }
     Ok(Some(page))
 }
 
-/// Leaves out what is in the log already: an attempt may have been interrupted before it removed it here. The log itself
-/// recognises what is repeated within an hour, and these messages are as old as they were when they came.
-async fn leave_out_moved(page: &mut Vec<Earlier>, log: &dyn MessageLog) -> Result<(), StoreError> {
+/// Skips messages that an interrupted attempt has already appended. The log's own deduplication covers only the last
+/// hour, and these messages keep their original receive time.
+async fn leave_out_moved(page: &mut Vec<LegacyRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
     let mut moved: BTreeMap<BareJid, u64> = BTreeMap::new();
     for account in page.chunk_by(|one, next| one.account == next.account) {
-        let Some(Earlier { account, .. }) = account.first() else {
+        let Some(LegacyRow { account, .. }) = account.first() else {
             continue;
         };
         let mut after = None;
         loop {
-            let rows = log.read_owed(account, after, PAGE).await?;
+            let rows = log.read_owed(account, after, MIGRATION_BATCH).await?;
             let Some(last) = rows.last() else { break };
             after = Some(last.id);
             let ingress = rows.iter().map(|row| row.ingress);
             let counts = ingress
-                .filter(|it| it.session == SESSION)
+                .filter(|it| it.session == MIGRATION_SESSION)
                 .map(|it| it.count);
             if let Some(highest) = counts.max() {
                 moved.insert(account.clone(), highest);
@@ -123,7 +123,7 @@ async fn leave_out_moved(page: &mut Vec<Earlier>, log: &dyn MessageLog) -> Resul
 }
 
 /// Appends messages to the logs of their accounts.
-async fn append(page: Vec<Earlier>, log: &dyn MessageLog) -> Result<(), StoreError> {
+async fn append(page: Vec<LegacyRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
     let mut rows: Vec<NewRow> = Vec::with_capacity(page.len());
     let mut writer = LogWriter::default();
     for earlier in page {
@@ -136,7 +136,7 @@ async fn append(page: Vec<Earlier>, log: &dyn MessageLog) -> Result<(), StoreErr
     log.append(rows).await.map(drop)
 }
 
-/// Removes the messages up to this place or, when there are none, the table.
+/// Deletes the messages up to `last`, or drops the table if `last` is `None`.
 fn remove(connection: &Connection, last: Option<(i64, i64)>) -> rusqlite::Result<()> {
     let Some((account, position)) = last else {
         return connection.execute_batch("DROP TABLE offline_messages");
@@ -146,15 +146,15 @@ fn remove(connection: &Connection, last: Option<(i64, i64)>) -> rusqlite::Result
     Ok(())
 }
 
-// === impl Earlier ===
+// === impl LegacyRow ===
 
-impl Earlier {
-    /// What it is recognised by among those of its account.
+impl LegacyRow {
+    /// Its sequence number within the account, for deduplication.
     fn count(&self) -> u64 {
         self.place.1.unsigned_abs()
     }
 
-    /// A message that is owed, and in no archive: an earlier version had none.
+    /// Converts to an owed, unarchived message: the earlier version had no archive.
     fn into_message(self) -> NewMessage {
         let count = self.count();
         let Self { account, kept, .. } = self;
@@ -163,7 +163,7 @@ impl Earlier {
         let origin = id.map(Origin::of);
         NewMessage {
             ingress: IngressId {
-                session: SESSION,
+                session: MIGRATION_SESSION,
                 count,
             },
             received: kept.received,
@@ -177,9 +177,9 @@ impl Earlier {
     }
 }
 
-// === impl EarlierMessage ===
+// === impl LegacyMessage ===
 
-impl Record for EarlierMessage {
+impl Record for LegacyMessage {
     const NAME: &'static str = "offline message";
     const VERSION: u32 = 1;
 
@@ -209,8 +209,8 @@ mod tests {
     const HOUR: u64 = 60 * 60 * 1000;
 
     /// One came every hour.
-    fn message(number: u64) -> EarlierMessage {
-        EarlierMessage {
+    fn message(number: u64) -> LegacyMessage {
+        LegacyMessage {
             received: number * HOUR,
             xml: format!("<message from='romeo@example.com/o' id='{number}'/>").into_bytes(),
         }
@@ -218,12 +218,12 @@ mod tests {
 
     #[test]
     fn a_record_of_an_earlier_version_is_read() {
-        let kept = EarlierMessage {
+        let kept = LegacyMessage {
             received: 1_000_000,
             xml: b"<message/>".to_vec(),
         };
         assert_eq!(kept.to_record(), RECORD);
-        assert_eq!(EarlierMessage::from_record(RECORD), Ok(kept));
+        assert_eq!(LegacyMessage::from_record(RECORD), Ok(kept));
     }
 
     /// A store with 500 messages for juliet and 100 for her nurse, as an earlier version has left it.

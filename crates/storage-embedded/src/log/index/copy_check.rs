@@ -1,5 +1,4 @@
-//! Whether an index can be used as it is found at a start. It cannot when its files are damaged, or were copied one after the
-//! other while a server wrote them.
+//! Startup check of the index. It is unusable if it is damaged, or if its files were copied from a running server.
 
 use std::fs;
 use std::io;
@@ -10,18 +9,18 @@ use std::time::UNIX_EPOCH;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::checkpoint;
-use crate::open::{self, OpenError, Thoroughness};
+use crate::open::{self, OpenError, CheckDepth};
 
-/// What an index says of the server that had it last.
+/// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Use {
-    /// It closed the index, or was killed: the file is what SQLite has made of it.
-    Whole,
-    /// It had the index in use, and that was another file than this.
+pub(crate) enum IndexFileState {
+    /// The server closed this file or was killed, so SQLite guarantees its consistency.
+    Original,
+    /// The file is a copy of an index that was in use.
     Copied,
 }
 
-/// What tells a file from its copies.
+/// Inode and creation time, which distinguish a file from its copies.
 fn identity(path: &Path) -> io::Result<String> {
     let metadata = fs::metadata(path)?;
     let created = metadata.created().ok();
@@ -30,27 +29,27 @@ fn identity(path: &Path) -> io::Result<String> {
     Ok(format!("{} {created}", metadata.ino()))
 }
 
-impl Use {
-    /// Reads what the index at `path` says.
+impl IndexFileState {
+    /// Determines the state of the index at `path`.
     pub(crate) fn found(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
         let file = connection.query_row("SELECT file FROM state", [], |row| row.get(0));
         let file: Option<String> = file.optional()?.flatten();
         let is_here = |file: String| identity(path).is_ok_and(|here| here == file);
         Ok(if file.is_none_or(is_here) {
-            Self::Whole
+            Self::Original
         } else {
             Self::Copied
         })
     }
 
-    /// A server uses the index from now on. That reaches the file before anything else does.
+    /// Marks the index as in use, and checkpoints the mark before any other change.
     pub(crate) fn begin(connection: &Connection, path: &Path) -> rusqlite::Result<()> {
         let file = identity(path).unwrap_or_default();
         connection.execute("UPDATE state SET file = ?1", [file])?;
         checkpoint(connection).map(drop)
     }
 
-    /// It uses the index no more, once all else is in the file.
+    /// Checkpoints, then clears the in-use mark.
     pub(crate) fn end(connection: &Connection) -> rusqlite::Result<()> {
         checkpoint(connection)?;
         connection.execute("UPDATE state SET file = NULL", [])?;
@@ -58,13 +57,13 @@ impl Use {
     }
 }
 
-/// Looks for damage, unless the file is too large for that. A copy that is too large cannot be used.
-pub(crate) fn check(path: &Path, found: Use) -> Result<(), OpenError> {
+/// Checks for corruption, unless the file is too large. A copy that is too large to check is rejected.
+pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), OpenError> {
     let reader = open::open_reader(path)?;
-    if found == Use::Whole {
-        return open::check(path, &reader, Thoroughness::Pages).map(drop);
+    if found == IndexFileState::Original {
+        return open::check(path, &reader, CheckDepth::Pages).map(drop);
     }
-    let is_checked = open::check(path, &reader, Thoroughness::Contents)?;
+    let is_checked = open::check(path, &reader, CheckDepth::Contents)?;
     // Each segment counts the rows that refer to it.
     let sql = "SELECT (SELECT total(live) FROM segments) = count(*)
             AND (SELECT total(live * number) FROM segments) = total(segment) FROM rows";
@@ -75,6 +74,6 @@ pub(crate) fn check(path: &Path, found: Use) -> Result<(), OpenError> {
     }
     Err(OpenError::Corrupt {
         path: path.to_owned(),
-        finding: "it was copied while a server used it".to_owned(),
+        finding: "it was copied while a server was using it".to_owned(),
     })
 }
