@@ -1,4 +1,4 @@
-//! The port of accounts.
+//! `AccountStore` implementation.
 
 use async_trait::async_trait;
 use futures_util::future::try_join_all;
@@ -7,15 +7,15 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use rookery_storage::{AccountStore, Created, Credentials, Entity, StoreError};
 
-use crate::directory::{self, List};
-use crate::queue::Crowded;
+use crate::directory::{self, HostList};
+use crate::queue::WhenFull;
 use crate::store::RedisStore;
 use crate::{reply, terms};
 
-/// How many accounts are created at once.
-const AT_ONCE: usize = 64;
-/// How often the removal of an account is begun again because it got records of another kind meanwhile.
-const ROUNDS: usize = 8;
+/// Number of accounts created concurrently.
+const CONCURRENT_CREATES: usize = 64;
+/// Attempts to delete an account that keeps gaining records of a new kind.
+const MAX_ATTEMPTS: usize = 8;
 
 #[async_trait]
 impl AccountStore for RedisStore {
@@ -75,11 +75,11 @@ impl AccountStore for RedisStore {
 impl RedisStore {
     async fn create(&self, entities: Vec<(BareJid, Entity)>) -> Result<Vec<Created>, StoreError> {
         let mut created = Vec::with_capacity(entities.len());
-        for some in entities.chunks(AT_ONCE) {
-            // First into the list: an account that is in it and does not exist is passed over.
+        for some in entities.chunks(CONCURRENT_CREATES) {
+            // List the account first: readers skip listed accounts that do not exist.
             let listed = some
                 .iter()
-                .map(|(account, _)| directory::enter(&self.wire, List::Accounts, account));
+                .map(|(account, _)| directory::enter(&self.wire, HostList::Accounts, account));
             try_join_all(listed).await?;
             let made = some
                 .iter()
@@ -99,7 +99,7 @@ impl RedisStore {
         command
             .arg(entity.to_record())
             .arg(format!("{:016x}", rand::random::<u64>()));
-        let answer = reply::one(self.wire.write(&keys, vec![command], Crowded::Wait).await?)?;
+        let answer = reply::one(self.wire.write(&keys, vec![command], WhenFull::Wait).await?)?;
         Ok(if reply::int(&answer)? == 1 {
             Created::New
         } else {
@@ -125,7 +125,7 @@ impl RedisStore {
         }
         let answer = reply::one(
             self.wire
-                .write(&keys, vec![command], Crowded::Refuse)
+                .write(&keys, vec![command], WhenFull::Refuse)
                 .await?,
         )?;
         Ok(reply::int(&answer)? == 1)
@@ -144,26 +144,26 @@ impl RedisStore {
         if existed {
             self.delete_keys(account).await?;
         }
-        // Also when there was none: its removal may have ended here.
+        // Also if the account does not exist: an earlier deletion may have stopped here.
         terms::settle(&self.wire, account, &[]).await?;
-        directory::leave(&self.wire, List::Accounts, account).await?;
-        // Somebody may have created it again meanwhile.
+        directory::leave(&self.wire, HostList::Accounts, account).await?;
+        // The account may have been created again in the meantime.
         if self.exists(account).await? {
-            directory::enter(&self.wire, List::Accounts, account).await?;
+            directory::enter(&self.wire, HostList::Accounts, account).await?;
         }
         Ok(existed)
     }
 
-    /// Removes all that has the account as its tag, but for its log.
+    /// Deletes all keys with the account's hash tag, except those of its message log.
     async fn delete_keys(&self, account: &BareJid) -> Result<(), StoreError> {
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ATTEMPTS {
             let kinds = self.kinds(account).await?;
             if self.delete_with(account, &kinds).await? {
                 return Ok(());
             }
         }
         Err(StoreError::Unavailable(
-            "the account is being changed".to_owned(),
+            "the account is being modified concurrently; try again".to_owned(),
         ))
     }
 
@@ -189,7 +189,7 @@ impl RedisStore {
         command.arg(kinds.len());
         let answer: Value = reply::one(
             self.wire
-                .write(&keys, vec![command], Crowded::Refuse)
+                .write(&keys, vec![command], WhenFull::Refuse)
                 .await?,
         )?;
         Ok(reply::int(&answer)? == 1)
@@ -204,7 +204,7 @@ impl RedisStore {
         let (mut found, mut after) = (Vec::new(), after.map(str::to_owned));
         while found.len() < limit {
             let page =
-                directory::page(&self.wire, List::Accounts, host, after.as_deref(), limit).await?;
+                directory::page(&self.wire, HostList::Accounts, host, after.as_deref(), limit).await?;
             let last = page
                 .last()
                 .map(|account| account.local().unwrap_or_default().to_owned());

@@ -1,10 +1,9 @@
-//! Where a server is: `redis://host:port`, or `rediss://host:port` for TLS.
+//! Server addresses: `redis://host:port`, or `rediss://host:port` for TLS.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 
-/// The port where none is named.
-const PORT: u16 = 6379;
+const DEFAULT_PORT: u16 = 6379;
 
 /// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -13,37 +12,37 @@ pub struct Address {
     pub host: String,
     /// The port.
     pub port: u16,
-    /// Whether TLS is spoken there.
+    /// Whether the server uses TLS.
     pub tls: bool,
 }
 
-/// A text that is not an address.
+/// Why a server URL is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// Neither scheme.
+    /// The scheme is neither `redis` nor `rediss`.
     #[error("must begin with redis:// or rediss://")]
     Scheme,
-    /// A user or a password in it.
-    #[error("must not have a user or a password in it; use user and password_file")]
+    /// The URL contains a user name or a password.
+    #[error("must not contain a user or a password; use user and password_file")]
     User,
-    /// A path or a query.
-    #[error("must end after the port; use database for its number")]
+    /// The URL has a path or a query.
+    #[error("must end after the port; use the database setting for the database number")]
     Path,
-    /// No name.
+    /// The host is missing or invalid.
     #[error("must name a host")]
     Host,
-    /// A port that is none.
-    #[error("must have a port of 1 to 65535")]
+    /// The port is invalid.
+    #[error("must have a port between 1 and 65535")]
     Port,
 }
 
 // === impl Address ===
 
 impl Address {
-    /// Reads an address.
+    /// Parses a server URL.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the URL is invalid.
     pub fn parse(url: &str) -> Result<Self, AddressError> {
         let (tls, rest) = match (url.strip_prefix("redis://"), url.strip_prefix("rediss://")) {
             (Some(rest), _) => (false, rest),
@@ -58,7 +57,7 @@ impl Address {
             return Err(AddressError::Path);
         }
         let address = Self::of(rest, tls)?;
-        // Whatever else has a colon in it may be a password.
+        // Any other host with a colon may contain a password.
         if address.host.contains(':') && address.host.parse::<Ipv6Addr>().is_err() {
             return Err(AddressError::Host);
         }
@@ -83,7 +82,7 @@ impl Address {
             return Err(AddressError::Host);
         }
         let port = match port.map(str::parse) {
-            None => PORT,
+            None => DEFAULT_PORT,
             Some(Ok(0) | Err(_)) => return Err(AddressError::Port),
             Some(Ok(port)) => port,
         };

@@ -1,4 +1,4 @@
-//! Accounts as a backup reads them, and as they are put back.
+//! Export and import of accounts for backups.
 
 use std::collections::BTreeSet;
 
@@ -11,20 +11,20 @@ use rookery_storage::record::Record;
 use rookery_storage::{AccountStore, Created, Datum, Entity, StoreError};
 
 use crate::dial;
-use crate::directory::{self, List};
+use crate::directory::{self, HostList};
 use crate::failure::Failure;
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::store::RedisStore;
-use crate::terms::{self, Entry, Terms};
+use crate::terms::{self, TermEntry, Terms};
 use crate::{reply, rosters};
 
-/// How many keys a server looks at in one step of a search.
-const SCANNED: usize = 1000;
-/// How often an account is read again because it got records of another kind meanwhile.
-const ROUNDS: usize = 8;
+/// `COUNT` argument of each `SCAN` call.
+const SCAN_COUNT: usize = 1000;
+/// Attempts to read an account that keeps gaining records of a new kind.
+const MAX_ATTEMPTS: usize = 8;
 
-/// What a record is found by, as it is stored ([`Terms`]).
+/// Stored form of a record's search terms ([`Terms`]).
 #[derive(Clone, PartialEq, Message)]
 struct TermsMessage {
     #[prost(message, repeated, tag = "1")]
@@ -44,7 +44,7 @@ impl ExportAccounts for RedisStore {
     async fn hosts(&self) -> Result<Vec<String>, StoreError> {
         let mut hosts = Vec::new();
         for host in self.listed_hosts().await? {
-            // Accounts may be in the list that do not exist.
+            // The list may contain accounts that do not exist.
             if !self.list_accounts(&host, None, 1).await?.is_empty() {
                 hosts.push(host);
             }
@@ -63,7 +63,7 @@ impl ExportAccounts for RedisStore {
 
     async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError> {
         let mut kinds = Vec::new();
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ATTEMPTS {
             let (now, copy) = self.read_account(account, &kinds).await?;
             if now == kinds || copy.is_none() {
                 return Ok(copy);
@@ -71,7 +71,7 @@ impl ExportAccounts for RedisStore {
             kinds = now;
         }
         Err(StoreError::Unavailable(
-            "the account is being changed".to_owned(),
+            "the account is being modified concurrently; try again".to_owned(),
         ))
     }
 }
@@ -84,7 +84,7 @@ impl ImportAccounts for RedisStore {
 }
 
 impl RedisStore {
-    /// The hosts that have a list of accounts: no key has all of them.
+    /// Scans for the hosts that have an account list. No single key lists them.
     async fn listed_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
         let prefix = &self.wire.dialer.config().prefix;
         let (before, after) = (format!("{prefix}:{{"), "}:accounts");
@@ -98,7 +98,7 @@ impl RedisStore {
             loop {
                 let mut scan = Pipeline::new();
                 scan.cmd("SCAN").arg(&cursor).arg("MATCH").arg(&pattern);
-                scan.arg("COUNT").arg(SCANNED);
+                scan.arg("COUNT").arg(SCAN_COUNT);
                 let answer = dial::ask(&mut connection, &scan).await;
                 let answer = reply::one(answer.map_err(Failure::into_error)?)?;
                 let [next, keys] = reply::exactly(reply::list(answer)?)?;
@@ -119,7 +119,7 @@ impl RedisStore {
         Ok(hosts)
     }
 
-    /// The kinds of records that an account has, and the account with its records of `kinds`, all as of one moment.
+    /// Reads an account's record kinds, and the account with its records of `kinds`, in one transaction.
     async fn read_account(
         &self,
         account: &BareJid,
@@ -156,26 +156,26 @@ impl RedisStore {
         let keys = self.wire.keys(account);
         let mut kinds: Vec<&str> = copy.data.iter().map(|it| it.datum.kind.as_str()).collect();
         kinds.dedup();
-        let mut entries: BTreeSet<Entry> = BTreeSet::new();
+        let mut entries: BTreeSet<TermEntry> = BTreeSet::new();
         for DatumCopy { datum, terms } in &copy.data {
             let terms = Terms::read(&written(terms))?;
             entries.extend(terms.entries(&datum.kind, &datum.name));
         }
-        directory::enter(&self.wire, List::Accounts, account).await?;
+        directory::enter(&self.wire, HostList::Accounts, account).await?;
         terms::enter(&self.wire, account, &entries).await?;
         let request = format!("{:016x}", rand::random::<u64>());
         let command = putting(&copy, &keys, &kinds, &request);
-        let answer = self.wire.write(&keys, vec![command], Crowded::Wait).await?;
+        let answer = self.wire.write(&keys, vec![command], WhenFull::Wait).await?;
         if reply::int(&reply::one(answer)?)? == 1 {
             return Ok(Created::New);
         }
-        // What leads to records that were not written goes again.
+        // Remove the index entries of the records that were not written.
         terms::settle(&self.wire, account, &kinds).await?;
         Ok(Created::Exists)
     }
 }
 
-/// Asks for an account, and for its records of these kinds.
+/// Builds the transaction that reads an account and its records of these kinds.
 fn reading(keys: &Keys, kinds: &[String]) -> Vec<Cmd> {
     let ask = |name: &str, key: String| {
         let mut command = cmd(name);
@@ -227,7 +227,7 @@ fn records(kind: &str, data: Value, terms: Value) -> Result<Vec<DatumCopy>, Stor
     Ok(records)
 }
 
-/// Terms as they are stored.
+/// Encodes search terms for storage.
 fn written(terms: &[(String, String)]) -> Vec<u8> {
     let message = |(field, text): &(String, String)| TermMessage {
         field: field.clone(),
@@ -237,7 +237,7 @@ fn written(terms: &[(String, String)]) -> Vec<u8> {
     TermsMessage { terms }.encode_to_vec()
 }
 
-/// What creates an account with all that it had.
+/// Builds the script call that creates an account with its roster and records.
 fn putting(copy: &AccountCopy, keys: &Keys, kinds: &[&str], request: &str) -> Cmd {
     let AccountCopy { roster, data, .. } = copy;
     let mut names: Vec<String> = ["account", "kinds", "roster", "tombstones"]

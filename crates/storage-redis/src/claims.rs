@@ -8,7 +8,7 @@ use redis::{Value, cmd};
 use rookery_storage::{ClaimStore, StoreError};
 
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -24,10 +24,10 @@ impl ClaimStore for RedisStore {
         put.arg(&key).arg(value).arg("NX");
         let mut get = cmd("GET");
         get.arg(&key);
-        // Carried out twice it changes nothing: the value is there then.
+        // Idempotent: a retry finds the value already set.
         let answers = self
             .wire
-            .write(&keys, vec![put, get], Crowded::Refuse)
+            .write(&keys, vec![put, get], WhenFull::Refuse)
             .await?;
         let [_, now] = reply::exactly(answers)?;
         reply::text(now)
@@ -47,7 +47,7 @@ impl ClaimStore for RedisStore {
         let keys = self.claims();
         let mut remove = self.wire.scripts.release_claim.call(&[keys.key(name)]);
         remove.arg(value);
-        let removed = self.wire.write(&keys, vec![remove], Crowded::Refuse).await;
+        let removed = self.wire.write(&keys, vec![remove], WhenFull::Refuse).await;
         removed.map(drop)
     }
 
@@ -68,7 +68,7 @@ impl ClaimStore for RedisStore {
         list.arg(keys.key(ANNOUNCED)).arg(name);
         let written = self
             .wire
-            .write(&keys, vec![put, list], Crowded::Refuse)
+            .write(&keys, vec![put, list], WhenFull::Refuse)
             .await;
         written.map(drop)
     }
@@ -101,7 +101,7 @@ impl ClaimStore for RedisStore {
         }
         if !removals.is_empty() {
             // If this fails, the next reader tries again.
-            drop(self.wire.write(&keys, removals, Crowded::Refuse).await);
+            drop(self.wire.write(&keys, removals, WhenFull::Refuse).await);
         }
         Ok(all)
     }

@@ -1,4 +1,4 @@
-//! What can be set about the store in Redis.
+//! Settings of the Redis store.
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
@@ -9,54 +9,56 @@ use serde::{Deserialize, Serialize};
 
 use crate::address::Address;
 
-/// `[store.redis]`: servers that speak the protocol of Redis, 6.2 or later.
+/// `[store.redis]`: Redis 6.2 or later, or a compatible server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// How the servers are found. `standalone`: `urls` has the one server. `sentinel`: `urls` has Sentinels, which know
-    /// the server that is the primary at the moment. `cluster`: `urls` has some servers of a cluster, which know the
-    /// others.
+    /// Redis topology. `standalone`: `urls` names the single server. `sentinel`: `urls` names Sentinels, which report
+    /// the current primary. `cluster`: `urls` names some Redis Cluster nodes, from which the others are discovered.
     pub mode: Mode,
-    /// Where the servers are, as `redis://host:port`, or `rediss://host:port` for TLS. Users and passwords are set
-    /// below.
+    /// Server addresses, as `redis://host:port`, or `rediss://host:port` for TLS. Set the user and passwords with the
+    /// settings below.
     pub urls: Vec<String>,
-    /// The name of the primary, as the Sentinels know it.
+    /// Name of the primary in the Sentinel configuration.
     pub sentinel_master: String,
-    /// The number of the database; 0 in a cluster.
+    /// Database number. Must be 0 for Redis Cluster.
     pub database: u32,
-    /// What every key begins with, so that several deployments can share a server: letters, digits, `.`, `_`, `-`.
+    /// Prefix of all keys, so that several deployments can share a server. Allowed: letters, digits, `.`, `_`, `-`.
     pub prefix: String,
-    /// The user to log in as (ACL); the default user if it is left out and there is a password.
+    /// ACL user name. If unset, the password authenticates the default user.
     pub user: Option<String>,
-    /// A file with the password.
+    /// File that contains the password.
     pub password_file: Option<PathBuf>,
-    /// A file with the password of the Sentinels, if these have one.
+    /// File that contains the Sentinel password, if the Sentinels require one.
     pub sentinel_password_file: Option<PathBuf>,
-    /// What a confirmed write survives. `wait`: at least `replicas` replicas have it, so that it outlives the primary.
-    /// `waitaof`: besides, primary and replicas have it on disk (Redis 7.2 or later, with `appendfsync always`). `waitmemory`:
-    /// as `wait`, for services that have no append-only file: a primary that restarts before a replica takes over comes back
-    /// empty, and its replicas follow it. `reply`: the primary has it in memory, for development: whatever Redis has not saved or
-    /// replicated when its primary is lost is lost although it was confirmed. Each start warns of what the last two can lose.
+    /// When a write is acknowledged.
+    /// `wait`: at least `replicas` replicas have it, so it survives the loss of the primary. `waitaof`: the primary
+    /// and the replicas also have it on disk (Redis 7.2 or later, with `appendfsync always`). `waitmemory`: like
+    /// `wait`, for services without an append-only file; a primary that restarts before a replica takes over comes
+    /// back empty, and its replicas copy that state. `reply`: the primary has it in memory; for development, because
+    /// acknowledged writes that Redis has not saved or replicated are lost with the primary. The last two log a
+    /// data-loss warning at every start.
     pub durability: Durability,
-    /// How many replicas have to have a write before it is confirmed; `reply` waits for none.
+    /// Number of replicas that must have a write before it is acknowledged. Ignored with `reply`.
     pub replicas: u32,
-    /// How long is waited for the replicas, and then for disks, in milliseconds; then the write is tried again, and is not
-    /// confirmed.
+    /// Timeout for replication, and again for the disk sync, in milliseconds. After a timeout the write is not
+    /// acknowledged and is retried.
     pub wait_ms: NonZeroU32,
-    /// How long a connection may take, in milliseconds.
+    /// Connect timeout, in milliseconds.
     pub connect_timeout_ms: NonZeroU32,
-    /// How long an answer may take beside the wait for replicas, in milliseconds. What is not answered may have been
-    /// carried out: it is tried again, and never counts twice.
+    /// Response timeout, in milliseconds, on top of the wait for replicas. A command that times out may have run; it
+    /// is retried, and never takes effect twice.
     pub response_timeout_ms: NonZeroU32,
-    /// How long an operation is tried, in milliseconds, through reconnections and a change of the primary; then its
-    /// caller is told to try again later.
+    /// Total time to retry an operation across reconnects and failovers, in milliseconds. After that the caller gets
+    /// a temporary error.
     pub patience_ms: NonZeroU32,
-    /// How many writes may wait for one server, and how many reads may be under way in all. When as many wait, messages
-    /// wait in front, and their senders are not read from; everybody else is told to try again later. Accounts take turns.
+    /// Maximum queued writes per server, and maximum concurrent reads in total. At the limit, messages still queue
+    /// and the node stops reading from their senders; other operations get a temporary error. Accounts are served
+    /// round-robin.
     pub queue: NonZeroUsize,
-    /// How many writes go to a server at once at most, with one wait for its replicas.
+    /// Maximum writes sent to a server in one pipeline, which waits once for replication.
     pub batch: NonZeroUsize,
-    /// TLS.
+    /// TLS settings.
     pub tls: Tls,
 }
 
@@ -64,47 +66,47 @@ pub struct Config {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Tls {
-    /// A file with the authorities that the servers' certificates come from; those of the system if it is left out.
+    /// File with the CA certificates that verify the servers. If unset, the system's trust store is used.
     pub ca: Option<PathBuf>,
-    /// A file with the certificate to show, if the servers ask for one.
+    /// File with the client certificate, if the servers require one.
     pub certificate: Option<PathBuf>,
-    /// A file with its key.
+    /// File with the private key of the client certificate.
     pub key: Option<PathBuf>,
 }
 
-/// How the servers are found.
+/// Redis topology.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// There is one.
+    /// A single server.
     #[default]
     Standalone,
-    /// Sentinels know it.
+    /// Sentinels report the primary.
     Sentinel,
-    /// They are a cluster.
+    /// Redis Cluster.
     Cluster,
 }
 
-/// What a confirmed write survives.
+/// Which failures an acknowledged write survives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Durability {
-    /// The loss of the primary: replicas have it.
+    /// Survives the loss of the primary: replicas have the write.
     #[default]
     Wait,
-    /// The loss of power as well: it is on disk.
+    /// Also survives a power loss: the write is on disk.
     WaitAof,
-    /// The loss of the primary, if a replica takes over before it restarts.
+    /// Survives the loss of the primary if a replica takes over before the primary restarts.
     WaitMemory,
-    /// Nothing in particular.
+    /// No guarantee: only the primary's memory has the write.
     Reply,
 }
 
-/// A value that is not allowed.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
 pub struct ConfigError {
-    /// The key.
+    /// Name of the setting.
     pub key: &'static str,
     /// What is wrong, and what to do.
     pub what: String,
@@ -113,10 +115,10 @@ pub struct ConfigError {
 // === impl Config ===
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first value that is wrong.
+    /// The first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.validate_servers()?;
         let letter = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
@@ -141,7 +143,7 @@ impl Config {
         check(
             together,
             "tls.certificate",
-            "and tls.key need each other; set both or none",
+            "and tls.key must be set together",
         )
     }
 
@@ -152,12 +154,12 @@ impl Config {
             "must name at least one server",
         )?;
         for (nth, url) in (1..).zip(&self.urls) {
-            // The address is not shown: it may have a password in it, wherever that was put.
+            // Do not show the URL: any part of it may contain a password.
             Address::parse(url).map_err(|error| ConfigError {
                 key: "urls",
                 what: match self.urls.len() {
                     1 => error.to_string(),
-                    _ => format!("{error}; number {nth} does not"),
+                    _ => format!("{error} (entry {nth})"),
                 },
             })?;
         }
@@ -178,7 +180,7 @@ impl Config {
         )
     }
 
-    /// How long is waited for replicas, and then for disks.
+    /// Longest wait for replication plus disk sync.
     pub(crate) fn wait(&self) -> Duration {
         let once = Duration::from_millis(u64::from(self.wait_ms.get()));
         match self.durability {
@@ -188,17 +190,17 @@ impl Config {
         }
     }
 
-    /// How long an answer may take, the wait for replicas included.
+    /// Response timeout, including the wait for replicas.
     pub(crate) fn response(&self) -> Duration {
         self.wait() + Duration::from_millis(u64::from(self.response_timeout_ms.get()))
     }
 
-    /// How long an operation is tried.
+    /// Total time to retry an operation.
     pub fn patience(&self) -> Duration {
         Duration::from_millis(u64::from(self.patience_ms.get()))
     }
 
-    /// The addresses, which were checked.
+    /// The parsed `urls`, which `validate` has checked.
     pub(crate) fn addresses(&self) -> Vec<Address> {
         let addresses = self.urls.iter().map(|url| Address::parse(url));
         addresses.filter_map(Result::ok).collect()
@@ -264,7 +266,7 @@ mod tests {
         );
         assert!(said(|config| config.replicas = 0).starts_with("replicas must be"));
         assert!(said(|config| config.prefix = "a{b}".to_owned()).starts_with("prefix must be"));
-        assert!(said(|config| config.tls.key = Some("k".into())).contains("need each other"));
+        assert!(said(|config| config.tls.key = Some("k".into())).contains("must be set together"));
         let words = said(|config| {
             config.mode = Mode::Cluster;
             config.database = 3;
@@ -294,7 +296,7 @@ mod tests {
                 config.urls.push(url.to_owned());
             });
             assert!(one.starts_with("urls must "), "{one}");
-            assert!(second.ends_with("; number 2 does not"), "{second}");
+            assert!(second.ends_with(" (entry 2)"), "{second}");
             assert!(!(one + &second).contains("swordfish"), "{url}");
         }
     }

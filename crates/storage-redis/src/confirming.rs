@@ -1,25 +1,25 @@
-//! When a write is confirmed: after it something is written that always changes the data, the mark, and then as many
-//! replicas have to have that as the configuration says.
+//! Write acknowledgement. Each batch ends with a write that always changes data (the mark), followed by a wait until
+//! the configured number of replicas have it.
 //!
-//! `WAIT` and `WAITAOF` speak of what their own connection wrote last, and of all before that. What was there already, and
-//! was written by another connection, is not among it; on a connection that has written nothing they answer at once.
-//! So without its mark a wait says nothing.
+//! `WAIT` and `WAITAOF` cover the last write of their own connection and everything before it. They do not cover
+//! existing data that another connection wrote later, and they return at once on a connection that has written
+//! nothing. Without the mark, a wait therefore proves nothing.
 
 use redis::{Pipeline, Value};
 
 use crate::config::{Config, Durability};
 
-/// What has to be so before a write is confirmed.
+/// The conditions for acknowledging a write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Demand {
+pub(crate) struct AckRequirement {
     durability: Durability,
     replicas: u32,
     wait_ms: u32,
 }
 
-// === impl Demand ===
+// === impl AckRequirement ===
 
-impl Demand {
+impl AckRequirement {
     pub(crate) fn of(config: &Config) -> Self {
         Self {
             durability: config.durability,
@@ -28,10 +28,10 @@ impl Demand {
         }
     }
 
-    /// Adds the wait for what this connection has written last.
+    /// Appends the commands that wait for this connection's last write.
     ///
-    /// A replica that is asked for its disk answers with what it had synced before it was asked, and then says nothing
-    /// for a second. So it is waited for first, and asked when it has synced.
+    /// A replica answers `WAITAOF` with the offset it had synced before the request, and then stays silent for a
+    /// second. So `WAIT` goes first, and `WAITAOF` follows when the replica has synced.
     pub(crate) fn wait(self, pipe: &mut Pipeline) {
         let Self {
             durability,
@@ -46,21 +46,21 @@ impl Demand {
         }
     }
 
-    /// What is missing, by the answer to the last command of a wait.
+    /// Describes the unmet condition, if any, given the reply to the last wait command.
     pub(crate) fn missing(self, waited: &Value) -> Option<String> {
         let enough = i64::from(self.replicas);
         let short = |had: i64| {
-            let text = format!("{had} of {enough} replicas have what was written");
+            let text = format!("{had} of {enough} replicas acknowledged the write");
             (had < enough).then_some(text)
         };
         match (self.durability, waited) {
             (Durability::Wait | Durability::WaitMemory, Value::Int(had)) => short(*had),
             (Durability::WaitAof, Value::Array(synced)) => match synced.as_slice() {
                 [Value::Int(1..), Value::Int(had)] => short(*had),
-                _ => Some("the primary has not synced what was written".to_owned()),
+                _ => Some("the primary has not synced the write to disk".to_owned()),
             },
             (Durability::Reply, _) => None,
-            _ => Some("the wait for replicas has no answer".to_owned()),
+            _ => Some("unexpected reply to WAIT or WAITAOF".to_owned()),
         }
     }
 }
@@ -69,8 +69,8 @@ impl Demand {
 mod tests {
     use super::*;
 
-    fn demand(durability: Durability, replicas: u32) -> Demand {
-        Demand::of(&Config {
+    fn demand(durability: Durability, replicas: u32) -> AckRequirement {
+        AckRequirement::of(&Config {
             durability,
             replicas,
             ..Config::default()
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn disks_are_asked_for_when_the_replicas_have_it() {
-        let wait = |demand: Demand| {
+        let wait = |demand: AckRequirement| {
             let mut pipe = Pipeline::new();
             demand.wait(&mut pipe);
             let packed = String::from_utf8(pipe.get_packed_pipeline()).unwrap();

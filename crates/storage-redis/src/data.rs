@@ -1,4 +1,4 @@
-//! The port of records of features.
+//! `DataStore` implementation: the records that features keep for an account.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ use rookery_storage::{
 use crate::directory;
 use crate::fence::digits;
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::store::RedisStore;
-use crate::terms::{self, Entry, Terms};
+use crate::terms::{self, TermEntry, Terms};
 use crate::{reply, rosters};
 
-/// How many records are looked at together in a search.
-const AT_ONCE: usize = 32;
+/// Number of search candidates fetched concurrently.
+const CONCURRENT_FETCHES: usize = 32;
 
 #[async_trait]
 impl DataStore for RedisStore {
@@ -127,7 +127,7 @@ impl RedisStore {
         kinds.dedup();
         let (command, mut entries) = self.updating(&update, fence, &keys, &kinds);
         terms::enter(&self.wire, account, &entries).await?;
-        let answer = self.wire.write(&keys, vec![command], Crowded::Refuse);
+        let answer = self.wire.write(&keys, vec![command], WhenFull::Refuse);
         let answer = reply::one(answer.await?)?;
         let written = match answer {
             Value::Int(-1) => Ok(DataWritten::NoSuchAccount),
@@ -142,21 +142,21 @@ impl RedisStore {
                 Ok(DataWritten::Done)
             }
         };
-        // The entries of records that were not written are stale, and so are the former ones of those that were.
+        // Stale index entries: the new ones if the write failed, the previous ones if it succeeded.
         if !entries.is_empty() {
             Box::pin(terms::settle_entries(&self.wire, account, &entries)).await?;
         }
         written
     }
 
-    /// What makes the changes, and the entries that are to lead to the records afterwards.
+    /// Builds the script call for an update, and the index entries that its records need.
     fn updating(
         &self,
         update: &DataUpdate,
         fence: Fence,
         keys: &Keys,
         kinds: &[&'static str],
-    ) -> (Cmd, BTreeSet<Entry>) {
+    ) -> (Cmd, BTreeSet<TermEntry>) {
         let mut names = vec![keys.key("account"), keys.key("kinds")];
         for kind in kinds {
             names.extend([keys.of_kind("data", kind), keys.of_kind("terms", kind)]);
@@ -203,7 +203,7 @@ impl RedisStore {
         let looked_at = candidates.into_iter().map(|(local, name)| async move {
             self.look_at(host, &local, (kind, name), terms).await
         });
-        let mut looked_at = stream::iter(looked_at).buffered(AT_ONCE);
+        let mut looked_at = stream::iter(looked_at).buffered(CONCURRENT_FETCHES);
         let mut found = Vec::new();
         while found.len() < limit
             && let Some(next) = looked_at.next().await
@@ -213,7 +213,7 @@ impl RedisStore {
         Ok(found)
     }
 
-    /// The record that a list has led to, if it has all these terms.
+    /// Fetches a search candidate, and returns it if it matches all terms.
     async fn look_at(
         &self,
         host: &str,

@@ -1,4 +1,4 @@
-//! Makes connections: finds the primary, logs in, makes the scripts known.
+//! Connection setup: finds the primary, authenticates and loads the scripts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use crate::failure::{self, Failure};
 use crate::scripts::Scripts;
 use crate::{preflight, reply, tls};
 
-/// The key that names the password of the Sentinels.
+/// Name of the setting for the Sentinel password.
 const SENTINEL_PASSWORD: &str = "sentinel_password_file";
 
-/// Why the store cannot be opened. That no server answers is no reason: that is told by its health.
+/// Why the store cannot be opened. Unreachable servers are reported by the health check instead.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A setting is wrong.
@@ -30,14 +30,14 @@ pub enum OpenError {
     /// A file cannot be used.
     #[error("store.redis.{key}: {} {what}", path.display())]
     File {
-        /// The key that names it.
+        /// The setting that names the file.
         key: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is the matter with it.
+        /// What is wrong with the file.
         what: String,
     },
-    /// The library does not take an address.
+    /// The Redis client library rejects an address.
     #[error("store.redis.urls cannot be used: {0}")]
     Address(String),
     /// Tasks cannot be started.
@@ -50,11 +50,11 @@ pub enum OpenError {
 pub(crate) enum Target {
     /// The one at this address.
     At(Address),
-    /// The one that the Sentinels name.
+    /// The primary that the Sentinels report.
     Primary,
 }
 
-/// What makes connections.
+/// Opens connections to Redis servers.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     config: Arc<Config>,
@@ -64,7 +64,7 @@ pub(crate) struct Dialer {
 // === impl Dialer ===
 
 impl Dialer {
-    /// Looks whether what is needed is there.
+    /// Validates the settings and the password and TLS files.
     pub(crate) async fn prepare(
         config: Arc<Config>,
         scripts: Arc<Scripts>,
@@ -75,7 +75,7 @@ impl Dialer {
             dialer.secret(key).await?;
         }
         if dialer.config.addresses().iter().any(|address| address.tls) {
-            // Only looks at the certificates.
+            // Only validates the certificates; does not connect.
             let nowhere = Address {
                 host: "localhost".to_owned(),
                 port: 1,
@@ -94,7 +94,7 @@ impl Dialer {
         &self.scripts
     }
 
-    /// A connection that is logged in, to a primary, which has the scripts.
+    /// Opens an authenticated connection to a primary and loads the scripts.
     pub(crate) async fn dial(&self, target: &Target) -> Result<MultiplexedConnection, Failure> {
         let address = match target {
             Target::At(address) => address.clone(),
@@ -111,14 +111,14 @@ impl Dialer {
         let info = reply::text(info.unwrap_or_default()).map_err(Failure::Refused)?;
         match preflight::role(&info) {
             Some("master") => Ok(connection),
-            Some(_) => Err(Failure::Lost(format!("{address} is no primary"))),
+            Some(_) => Err(Failure::Lost(format!("{address} is not a primary"))),
             None => Err(Failure::Lost(format!(
-                "{address} does not say whether it is a primary"
+                "{address} does not report its replication role"
             ))),
         }
     }
 
-    /// A connection that is logged in, to any server.
+    /// Opens an authenticated connection to any server.
     pub(crate) async fn connect(
         &self,
         address: &Address,
@@ -141,15 +141,15 @@ impl Dialer {
             Ok(connection)
         };
         connected.await.map_err(|failure: Failure| {
-            failure.said(|text| match &password {
-                // Whoever answers there may repeat what it was told.
+            failure.map_text(|text| match &password {
+                // The server may echo the password in its error.
                 Some(password) => format!("{address}: {}", text.replace(password, "...")),
                 None => format!("{address}: {text}"),
             })
         })
     }
 
-    /// The first commands of a connection. The library would not tell why a server refuses them.
+    /// Builds `AUTH` and `SELECT`. The library's own handshake would hide why a server rejects them.
     fn login(&self, key: &str, password: Option<&str>) -> Pipeline {
         // Sentinels have no databases, and users of their own.
         let is_sentinel = key == SENTINEL_PASSWORD;
@@ -167,7 +167,7 @@ impl Dialer {
         pipe
     }
 
-    /// What makes connections to a server.
+    /// Creates the library's client for a server.
     async fn client(&self, address: &Address) -> Result<Client, OpenError> {
         let (host, port) = (address.host.clone(), address.port);
         if !address.tls {
@@ -184,9 +184,9 @@ impl Dialer {
         tls::client(info(to)?, certificates, &self.config.tls)
     }
 
-    /// Asks the Sentinels in turn who the primary is.
+    /// Asks each Sentinel in turn for the primary's address.
     async fn primary(&self) -> Result<Address, Failure> {
-        let mut last = Failure::Lost("no sentinel is known".to_owned());
+        let mut last = Failure::Lost("no Sentinel is configured".to_owned());
         for sentinel in self.config.addresses() {
             match self.ask_sentinel(&sentinel).await {
                 Ok(address) => return Ok(address),
@@ -212,7 +212,7 @@ impl Dialer {
             [host, port] => {
                 let port = port
                     .parse()
-                    .map_err(|_| Failure::Lost("the primary has no port".to_owned()))?;
+                    .map_err(|_| Failure::Lost("the Sentinel reported an invalid port for the primary".to_owned()))?;
                 Ok(Address {
                     host: host.clone(),
                     port,
@@ -220,17 +220,17 @@ impl Dialer {
                 })
             }
             _ => Err(Failure::Lost(format!(
-                "the sentinel at {sentinel} knows no {name:?}"
+                "the Sentinel at {sentinel} has no primary named {name:?}"
             ))),
         }
     }
 
-    /// The servers of the cluster: from which slot to which, and where.
+    /// Fetches the cluster's slot map as (first slot, last slot, primary).
     pub(crate) async fn slots(
         &self,
         known: &[Address],
     ) -> Result<Vec<(u16, u16, Address)>, Failure> {
-        let mut last = Failure::Lost("no server of the cluster is known".to_owned());
+        let mut last = Failure::Lost("no Redis Cluster node is configured".to_owned());
         for address in known {
             let asked = async {
                 let mut connection = self.connect(address, "password_file").await?;
@@ -238,12 +238,12 @@ impl Dialer {
                 pipe.add_command(cluster("SLOTS"));
                 pipe.add_command(cluster("INFO"));
                 let mut answers = send(&mut connection, &pipe).await?;
-                // It may be cut off from the others, and not know who has its slots now. Who may not ask for that does not learn
-                // it.
+                // A partitioned node may have a stale slot map. The check is skipped if the user may not run `CLUSTER
+                // INFO`.
                 let state = answers.pop().map(reply::text).and_then(Result::ok);
                 if state.is_some_and(|state| state.contains("cluster_state:fail")) {
                     return Err(Failure::Later(format!(
-                        "{address} says that its cluster is down"
+                        "{address} reports that its cluster is down"
                     )));
                 }
                 if let Some(failure) = failure::among(&answers) {
@@ -256,7 +256,7 @@ impl Dialer {
             };
             match asked.await {
                 Ok(ranges) if ranges.is_empty() => {
-                    last = Failure::Later(format!("{address} knows no slots"));
+                    last = Failure::Later(format!("{address} reports no slot assignments"));
                 }
                 Ok(ranges) => return Ok(ranges),
                 Err(failure) => last = failure,
@@ -265,7 +265,7 @@ impl Dialer {
         Err(last)
     }
 
-    /// The first line of the file that a key names.
+    /// Reads the first line of the password file that the setting `key` names.
     async fn secret(&self, key: &'static str) -> Result<Option<String>, OpenError> {
         let path = match key {
             "password_file" => &self.config.password_file,
@@ -285,13 +285,13 @@ impl Dialer {
         }
     }
 
-    /// Whether servers are found as a cluster.
+    /// Whether the mode is Redis Cluster.
     pub(crate) fn is_cluster(&self) -> bool {
         self.config.mode == Mode::Cluster
     }
 }
 
-/// Sends commands and waits for all answers; the first that is an error is the failure.
+/// Sends commands and waits for all replies. Fails with the first error reply.
 pub(crate) async fn ask(
     connection: &mut MultiplexedConnection,
     pipe: &Pipeline,
@@ -303,7 +303,7 @@ pub(crate) async fn ask(
     }
 }
 
-/// Sends commands and waits for all answers, among which may be errors.
+/// Sends commands and waits for all replies, which may include errors.
 pub(crate) async fn send(
     connection: &mut MultiplexedConnection,
     pipe: &Pipeline,
@@ -314,16 +314,16 @@ pub(crate) async fn send(
         Ok(values)
     } else {
         Err(Failure::Lost(format!(
-            "{} answers to {count} commands",
+            "received {} replies to {count} commands",
             values.len()
         )))
     }
 }
 
-/// How a server is connected to.
+/// Builds the connection parameters for a server.
 fn info(to: ConnectionAddr) -> Result<ConnectionInfo, OpenError> {
-    // What a connection has not sent when it is given up must not arrive later: it is sent again on another one, and newer
-    // things after it.
+    // Discard unsent data when a connection is dropped. It is resent on a new connection, followed by newer writes,
+    // and must not arrive after them.
     let tcp = TcpSettings::default()
         .set_nodelay(true)
         .set_linger_time(Duration::ZERO);
@@ -363,7 +363,7 @@ fn ranges(
         let port = primary.next().map(|port| reply::int(&port)).transpose()?;
         let short = |number| u16::try_from(number).unwrap_or_default();
         let address = Address {
-            // A server that does not know its own name means the one that it was asked by.
+            // A server that does not know its own host name means the host that we connected to.
             host: if host.is_empty() || host == "?" {
                 asked.host.clone()
             } else {

@@ -1,28 +1,28 @@
-//! The lists of a host: its accounts, and the accounts that have a log. Each list is cut into parts, so that no one server
-//! has all of it.
+//! Per-host lists of accounts and of message logs. Each list is partitioned, so that no single server holds all of
+//! it.
 
 use futures_util::future::try_join_all;
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
-use crate::keys::{self, PARTS};
-use crate::queue::Crowded;
+use crate::keys::{self, PARTITIONS};
+use crate::queue::WhenFull;
 use crate::reply;
-use crate::wire::Wire;
+use crate::wire::Dispatcher;
 
-/// A list.
+/// Selects one of the per-host lists.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum List {
-    /// The accounts of a host. Some may be in it that do not exist.
+pub(crate) enum HostList {
+    /// The accounts of a host. May include accounts that do not exist.
     Accounts,
-    /// Those that have a log.
+    /// The accounts that have a message log.
     Logs,
 }
 
-// === impl List ===
+// === impl HostList ===
 
-impl List {
+impl HostList {
     fn name(self) -> &'static str {
         match self {
             Self::Accounts => "accounts",
@@ -31,38 +31,38 @@ impl List {
     }
 }
 
-/// Puts accounts into a list.
-pub(crate) async fn enter(wire: &Wire, list: List, account: &BareJid) -> Result<(), StoreError> {
+/// Adds an account to a list.
+pub(crate) async fn enter(wire: &Dispatcher, list: HostList, account: &BareJid) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
     let part = wire.part(account.domain(), keys::part(local));
     let mut command = cmd("ZADD");
     command.arg(part.key(list.name())).arg(0).arg(local);
-    wire.write(&part, vec![command], Crowded::Wait)
+    wire.write(&part, vec![command], WhenFull::Wait)
         .await
         .map(drop)
 }
 
 /// Takes an account out of a list.
-pub(crate) async fn leave(wire: &Wire, list: List, account: &BareJid) -> Result<(), StoreError> {
+pub(crate) async fn leave(wire: &Dispatcher, list: HostList, account: &BareJid) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
     let part = wire.part(account.domain(), keys::part(local));
     let mut command = cmd("ZREM");
     command.arg(part.key(list.name())).arg(local);
-    wire.write(&part, vec![command], Crowded::Wait)
+    wire.write(&part, vec![command], WhenFull::Wait)
         .await
         .map(drop)
 }
 
 /// Up to `limit` accounts of a list, in the order of their localparts, those after `after`.
 pub(crate) async fn page(
-    wire: &Wire,
-    list: List,
+    wire: &Dispatcher,
+    list: HostList,
     host: &str,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Vec<BareJid>, StoreError> {
     let from = after.map_or_else(|| "-".to_owned(), |after| format!("({after}"));
-    let parts = (0..PARTS).map(|part| {
+    let parts = (0..PARTITIONS).map(|part| {
         let keys = wire.part(host, part);
         let mut command = cmd("ZRANGEBYLEX");
         command.arg(keys.key(list.name())).arg(&from).arg("+");
@@ -80,7 +80,7 @@ pub(crate) async fn page(
     locals.iter().map(|local| address(host, local)).collect()
 }
 
-/// The account of this name.
+/// Builds the JID of a list entry.
 pub(crate) fn address(host: &str, local: &str) -> Result<BareJid, StoreError> {
     let text = if local.is_empty() {
         host.to_owned()
@@ -88,5 +88,5 @@ pub(crate) fn address(host: &str, local: &str) -> Result<BareJid, StoreError> {
         format!("{local}@{host}")
     };
     BareJid::parse(&text)
-        .map_err(|error| StoreError::Corrupt(format!("the name of an account: {error}")))
+        .map_err(|error| StoreError::Corrupt(format!("invalid JID in the account list: {error}")))
 }

@@ -1,33 +1,33 @@
-//! What an error of a server, or of the way to it, means to whoever asked.
+//! Classification of Redis and connection errors.
 
 use redis::{ErrorKind, RedisError, ServerError, ServerErrorKind, Value};
 use rookery_storage::StoreError;
 
-/// What went wrong with a request, in the terms that it is dealt with.
+/// A failed request, classified by how to handle it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The connection is gone or is not to be trusted any more. Whatever was under way may have been carried out.
+    /// The connection is lost or unusable. Commands in flight may have run.
     Lost(String),
-    /// The server cannot do it at the moment; the connection is sound.
+    /// Temporary server error; the connection is still usable.
     Later(String),
-    /// The slot is on another server: look where.
+    /// `MOVED`: the slot is on another server. Refresh the slot map.
     Moved,
-    /// This slot moves: ask this server, just now.
+    /// `ASK`: the slot is migrating. Send only this request to the given server.
     Ask(String),
-    /// It will not be done, and trying again changes nothing.
+    /// Permanent error; a retry does not help.
     Refused(StoreError),
 }
 
 // === impl Failure ===
 
 impl Failure {
-    /// Whether the same server may do it when it is asked again.
-    pub(crate) fn may_pass(&self) -> bool {
+    /// Whether a retry on the same server may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
         matches!(self, Self::Lost(_) | Self::Later(_))
     }
 
-    /// The same in other words, if it has any.
-    pub(crate) fn said(self, say: impl FnOnce(String) -> String) -> Self {
+    /// Maps the error text, if there is one.
+    pub(crate) fn map_text(self, say: impl FnOnce(String) -> String) -> Self {
         match self {
             Self::Lost(text) => Self::Lost(say(text)),
             Self::Later(text) => Self::Later(say(text)),
@@ -38,12 +38,12 @@ impl Failure {
         }
     }
 
-    /// What is said when it was tried for as long as it may be.
+    /// Converts to the error that the caller gets when retries are exhausted.
     pub(crate) fn into_error(self) -> StoreError {
         match self {
             Self::Lost(text) | Self::Later(text) => StoreError::Unavailable(text),
             Self::Moved | Self::Ask(_) => {
-                StoreError::Unavailable("the cluster moves its slots".to_owned())
+                StoreError::Unavailable("Redis Cluster is migrating slots".to_owned())
             }
             Self::Refused(error) => error,
         }
@@ -65,7 +65,7 @@ impl From<&ServerError> for Failure {
                     .and_then(|details| details.split(' ').nth(1));
                 to.map_or(Self::Moved, |to| Self::Ask(to.to_owned()))
             }
-            // The primary has become a replica, or does not have the scripts (any more): dial anew.
+            // The primary has become a replica or lacks the scripts: reconnect.
             Some(ServerErrorKind::ReadOnly | ServerErrorKind::NoScript) => Self::Lost(text),
             Some(
                 ServerErrorKind::BusyLoading
@@ -74,9 +74,9 @@ impl From<&ServerError> for Failure {
                 | ServerErrorKind::MasterDown,
             ) => Self::Later(text),
             _ if error.code() == "NOREPLICAS" || error.code() == "BUSY" => Self::Later(text),
-            // It closes the connection, and takes one when another client has gone.
+            // The server closes the connection, and accepts a new one when another client has left.
             _ if text.contains("max number of clients") => Self::Lost(text),
-            // It became a replica while it waited; before 7.0 an error within a script is within the text.
+            // The server became a replica during the wait. Before 7.0, a script's error code is inside the text.
             _ if error.code() == "UNBLOCKED" || text.contains("-READONLY ") => Self::Lost(text),
             _ if text.contains("-NOREPLICAS ") => Self::Later(text),
             _ => Self::Refused(StoreError::Unavailable(text)),
@@ -103,7 +103,7 @@ impl From<RedisError> for Failure {
     }
 }
 
-/// Who does not know a command repeats it with its arguments, which may be a password or a message.
+/// Strips the arguments that an "unknown command" error echoes: they may contain a password or a message.
 fn without_arguments(mut text: String) -> String {
     if let Some(end) = text.find(", with args beginning with") {
         text.truncate(end);
@@ -111,7 +111,7 @@ fn without_arguments(mut text: String) -> String {
     text
 }
 
-/// Whether one of the answers says that the connection is not to be trusted any more.
+/// Whether any reply makes the connection unusable.
 pub(crate) fn is_lost(values: &[Value]) -> bool {
     let mut answers = values.iter();
     answers.any(|one| matches!(among(std::slice::from_ref(one)), Some(Failure::Lost(_))))

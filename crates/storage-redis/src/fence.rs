@@ -1,8 +1,8 @@
-//! Epochs of homes, as scripts compare them.
+//! Encoding of home epochs for comparison in Lua scripts.
 
 use data_encoding::HEXLOWER;
 
-/// 16 digits.
+/// Formats an epoch as 16 hex digits.
 pub(crate) fn digits(epoch: u64) -> String {
     HEXLOWER.encode(&epoch.to_be_bytes())
 }

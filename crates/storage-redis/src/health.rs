@@ -1,4 +1,4 @@
-//! Has the servers judged again and again, and says what came of it.
+//! Periodic health check of the Redis servers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,16 +12,16 @@ use crate::config::Durability;
 use crate::dial::{self, Dialer};
 use crate::failure::{self, Failure};
 use crate::metrics::{Backend, Metrics};
-use crate::preflight::{self, Findings};
+use crate::preflight::{self, HealthReport};
 use crate::reply;
 use crate::route::{Routes, Server};
 
-/// How often servers are judged.
-const PERIOD: Duration = Duration::from_secs(5);
-/// How soon again while they are not fit.
-const SOON: Duration = Duration::from_secs(1);
+/// Check interval while the servers are healthy.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Check interval while a server is unhealthy.
+const UNHEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is known of the servers.
+/// Result of the latest health check.
 #[derive(Debug)]
 pub(crate) struct Health {
     fault: Mutex<Option<String>>,
@@ -35,7 +35,7 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn new(metrics: Metrics) -> Arc<Self> {
         Arc::new(Self {
-            fault: Mutex::new(Some("nobody has asked the servers yet".to_owned())),
+            fault: Mutex::new(Some("the Redis servers have not been checked yet".to_owned())),
             warned: Mutex::default(),
             metrics,
             ended: Notify::new(),
@@ -49,13 +49,13 @@ impl Health {
         }
     }
 
-    /// Has the watch end.
+    /// Stops the periodic check.
     pub(crate) fn end(&self) {
         self.ended.notify_one();
     }
 
-    fn note(&self, findings: Findings) {
-        let Findings {
+    fn note(&self, findings: HealthReport) {
+        let HealthReport {
             mut faults,
             warnings,
             bytes,
@@ -95,24 +95,24 @@ impl Health {
     }
 }
 
-/// Judges all servers, from time to time.
+/// Checks all servers periodically.
 pub(crate) async fn watch(dialer: Arc<Dialer>, routes: Arc<Routes>, health: Arc<Health>) {
     loop {
-        let pause = if health.check().is_ok() { PERIOD } else { SOON };
+        let pause = if health.check().is_ok() { CHECK_INTERVAL } else { UNHEALTHY_CHECK_INTERVAL };
         tokio::select! {
-            () = tokio::time::sleep(pause) => look(&dialer, &routes, &health).await,
+            () = tokio::time::sleep(pause) => check_all(&dialer, &routes, &health).await,
             () = health.ended.notified() => return,
         }
     }
 }
 
-/// Judges all servers once.
-pub(crate) async fn look(dialer: &Dialer, routes: &Arc<Routes>, health: &Health) {
-    let mut findings = Findings::default();
+/// Checks all servers once.
+pub(crate) async fn check_all(dialer: &Dialer, routes: &Arc<Routes>, health: &Health) {
+    let mut findings = HealthReport::default();
     match routes.all().await {
         Ok(servers) => {
             for server in servers {
-                let found = judge(dialer, &server).await;
+                let found = check_server(dialer, &server).await;
                 findings.bytes += found.bytes;
                 findings.faults.extend(found.faults);
                 for warning in found.warnings {
@@ -127,26 +127,26 @@ pub(crate) async fn look(dialer: &Dialer, routes: &Arc<Routes>, health: &Health)
     health.note(findings);
 }
 
-/// Judges one server.
-async fn judge(dialer: &Dialer, server: &Server) -> Findings {
+/// Checks one server.
+async fn check_server(dialer: &Dialer, server: &Server) -> HealthReport {
     let findings = ask(dialer, server).await;
-    let findings = findings.unwrap_or_else(|failure| Findings {
+    let findings = findings.unwrap_or_else(|failure| HealthReport {
         faults: vec![unreachable(failure)],
-        ..Findings::default()
+        ..HealthReport::default()
     });
     if !findings.faults.is_empty() {
-        // Perhaps another one is the primary by now.
+        // A failover may have happened: reconnect.
         server.reads.renew();
     }
     findings
 }
 
-async fn ask(dialer: &Dialer, server: &Server) -> Result<Findings, Failure> {
+async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> {
     let config = dialer.config();
     let mut connection = server.reading(dialer).await?;
     let mut pipe = Pipeline::new();
     pipe.cmd("INFO");
-    // Whether it may be asked to wait.
+    // Check that the user may run the wait command.
     let wait = match config.durability {
         Durability::Reply => None,
         Durability::Wait | Durability::WaitMemory => {
@@ -166,12 +166,12 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<Findings, Failure> {
     }
     let info = reply::text(info).map_err(Failure::Refused)?;
     if preflight::role(&info) != Some("master") {
-        // Whoever makes it a replica may leave its clients connected.
-        return Err(Failure::Lost("it is no primary any more".to_owned()));
+        // A primary that is demoted to a replica may keep its clients connected.
+        return Err(Failure::Lost("the server is no longer a primary".to_owned()));
     }
-    let mut findings = preflight::judge(&info, config);
+    let mut findings = preflight::check_info(&info, config);
     match (wait, failure::among(answers.next().as_slice())) {
-        // An old server has no such command, and its version is named already.
+        // An old server lacks the command, but then its version is already reported as a fault.
         (Some(wait), Some(Failure::Refused(why))) if findings.faults.is_empty() => {
             findings.refuses(wait, &why);
         }
@@ -179,7 +179,7 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<Findings, Failure> {
         _ => {}
     }
     if config.durability == Durability::WaitAof {
-        // Who may not ask for that does not learn it.
+        // The policy stays unknown if the user may not run `CONFIG GET`.
         let policy = answers.next().and_then(|answer| reply::pairs(answer).ok());
         let policy = policy.and_then(|policy| reply::text(policy.into_iter().next()?.1).ok());
         findings.sync(policy.as_deref());
@@ -190,6 +190,6 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<Findings, Failure> {
 fn unreachable(failure: Failure) -> String {
     let why = failure.into_error();
     format!(
-        "no server can be used: {why}; look after store.redis.urls, user, password_file and tls"
+        "no usable Redis server: {why}; check store.redis.urls, user, password_file and tls"
     )
 }

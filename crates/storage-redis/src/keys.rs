@@ -1,7 +1,7 @@
 //! The names of all keys (docs/adr/0023-keys-in-redis.md).
 //!
-//! What belongs to an account has the account as its hash tag, so that all of it is in one slot, and one script can
-//! change it in one step. What goes over many accounts is cut into parts that are in slots of their own.
+//! An account's keys use its JID as hash tag, so they share a slot and one script can change them atomically. Lists
+//! that span many accounts are partitioned over slots of their own.
 
 use std::sync::Arc;
 
@@ -9,38 +9,38 @@ use rookery_stanza::BareJid;
 
 use crate::slot;
 
-/// Into how many parts the lists of a host are cut.
-pub(crate) const PARTS: u8 = 16;
+/// Number of partitions of a host's lists.
+pub(crate) const PARTITIONS: u8 = 16;
 
-/// The keys of one account, or of one part of a host's lists.
+/// The keys of one account, or of one partition of a host's lists.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
-    /// Everything up to the name: `rookery:{romeo@example.net}:`.
+    /// Common key prefix: `rookery:{romeo@example.net}:`.
     pub(crate) stem: Arc<str>,
-    /// The slot that they all are in.
+    /// The cluster slot of all these keys.
     pub(crate) slot: u16,
 }
 
 // === impl Keys ===
 
 impl Keys {
-    /// Those of an account.
+    /// The keys of an account.
     pub(crate) fn of(prefix: &str, account: &BareJid) -> Self {
         Self::tagged(prefix, &slot::tag(account.as_str()))
     }
 
-    /// Those of one part of a host's lists.
+    /// The keys of one partition of a host's lists.
     pub(crate) fn of_part(prefix: &str, host: &str, part: u8) -> Self {
-        // No account has a slash in it, so that no account's keys are these.
+        // A bare JID has no slash, so these cannot collide with an account's keys.
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
 
-    /// Those of claims, which belong to no host.
+    /// The keys of claims, which belong to no host.
     pub(crate) fn of_claims(prefix: &str) -> Self {
         Self::tagged(prefix, "/claims")
     }
 
-    /// Those of a mark, which belong to no account; each tag is in another slot.
+    /// The keys of a batch mark, which belong to no account. The tag selects the slot.
     pub(crate) fn of_mark(prefix: &str, tag: usize) -> Self {
         Self::tagged(prefix, &format!("/{tag}"))
     }
@@ -57,15 +57,15 @@ impl Keys {
         [&*self.stem, name].concat()
     }
 
-    /// The key of this name that is for one kind of records.
+    /// The key with this name for one record kind.
     pub(crate) fn of_kind(&self, name: &str, kind: &str) -> String {
         format!("{}{name}:{kind}", self.stem)
     }
 }
 
-/// The part of its host's lists that a name is in.
+/// The list partition of a localpart.
 pub(crate) fn part(local: &str) -> u8 {
-    let part = slot::of_tag(local) % u16::from(PARTS);
+    let part = slot::of_tag(local) % u16::from(PARTITIONS);
     u8::try_from(part).unwrap_or_default()
 }
 

@@ -1,9 +1,11 @@
-//! A way of the writes to one server: whatever waits goes there in one pipeline, with one wait for its replicas. There are two,
-//! so that the server works for one while the other waits; what is written for an account goes one way at a time.
+//! Write lane: a connection that sends queued writes to one server in a pipeline, with one wait for replication.
 //!
-//! An answer is given only when the replicas have what was written on this very connection (`confirming.rs`). When they
-//! have not, or the connection is lost, or a command timed out, what was in the pipeline is sent again, in the same order
-//! and before anything that came later: every write is made so that it counts once.
+//! Each server has two lanes, so that it can execute one batch while the other waits. An account's writes use one
+//! lane at a time.
+//!
+//! A caller gets its reply only when the replicas have what this connection wrote (`confirming.rs`). If they do not,
+//! or the connection is lost, or a command times out, the batch is resent in the same order and before any later
+//! write. Every write is idempotent.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,61 +16,59 @@ use redis::{Cmd, Pipeline, Value};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::confirming::Demand;
+use crate::confirming::AckRequirement;
 use crate::dial::{self, Dialer, Target};
 use crate::failure::{self, Failure};
 use crate::metrics::{Backend, Metrics};
 use crate::queue::{self, Queue};
-use crate::reads::Reads;
+use crate::reads::ReadConnection;
 use crate::route::Routes;
 
-/// The first pause after a failure; each further one is twice as long.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Initial retry delay; doubles after each failure.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How often more a connection waits for replicas that are late. Then another one is made: the primary may have been replaced,
-/// and not know.
-const WAITS: usize = 2;
+/// Extra waits for lagging replicas before reconnecting. The primary may have been replaced without knowing it.
+const MAX_EXTRA_WAITS: usize = 2;
 
-/// How many ways lead to each server.
-pub(crate) const LANES: queue::Number = 2;
+/// Number of write lanes per server.
+pub(crate) const LANES: queue::LaneNumber = 2;
 
-/// What is answered to a request: an answer for each command.
-pub(crate) type Answer = Result<Vec<Value>, Failure>;
+/// Result of a request: one reply per command.
+pub(crate) type Replies = Result<Vec<Value>, Failure>;
 
-/// A request for a server.
+/// A queued write request.
 #[derive(Debug)]
-pub(crate) struct Job {
+pub(crate) struct WriteJob {
     pub(crate) commands: Vec<Cmd>,
-    /// What the keys begin with that are written: whoever has the same waits in one row.
+    /// Prefix of the written keys. Jobs with the same prefix are executed in order.
     pub(crate) stem: Arc<str>,
-    /// Until when it is tried.
+    /// When retries stop.
     pub(crate) deadline: Instant,
-    pub(crate) caller: oneshot::Sender<Answer>,
+    pub(crate) caller: oneshot::Sender<Replies>,
 }
 
-/// A way to one server.
-pub(crate) struct Lane {
-    pub(crate) number: queue::Number,
+/// One write connection to a server, with its retry loop.
+pub(crate) struct WriteLane {
+    pub(crate) number: queue::LaneNumber,
     pub(crate) target: Target,
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) queue: Arc<Queue>,
-    pub(crate) reads: Arc<Reads>,
+    pub(crate) reads: Arc<ReadConnection>,
     pub(crate) metrics: Metrics,
     pub(crate) connection: Option<MultiplexedConnection>,
     /// Whether there was a connection before.
     pub(crate) connected: bool,
-    pub(crate) mark: Mark,
+    pub(crate) mark: BatchMark,
 }
 
-/// The key that is written after each batch. It is one that the server has whatever is in the batch.
+/// The key written after each batch. It is in a slot that this server owns, whatever the batch contains.
 #[derive(Debug, Default)]
-pub(crate) struct Mark {
-    /// None as long as the server has no slot.
+pub(crate) struct BatchMark {
+    /// `None` while the server owns no slot.
     key: Option<String>,
-    /// How many could not be written, since their slots moved.
+    /// Number of mark keys rejected because their slots moved.
     refused: usize,
 }
 
@@ -76,22 +76,22 @@ pub(crate) struct Mark {
 #[derive(Default)]
 struct Batch {
     pipe: Pipeline,
-    asked: Vec<Asked>,
+    asked: Vec<SentRequest>,
 }
 
 /// A request that was sent.
-struct Asked {
-    /// Which of the commands are its own.
+struct SentRequest {
+    /// Positions of its commands in the pipeline.
     commands: Range<usize>,
     stem: Arc<str>,
     deadline: Instant,
-    caller: oneshot::Sender<Answer>,
+    caller: oneshot::Sender<Replies>,
 }
 
-// === impl Lane ===
+// === impl WriteLane ===
 
-impl Lane {
-    /// Carries requests until nobody can make any more.
+impl WriteLane {
+    /// Sends batches until the queue is closed and empty.
     pub(crate) async fn run(mut self) {
         let most = self.dialer.config().batch.get();
         self.choose_mark();
@@ -103,17 +103,17 @@ impl Lane {
             let accounts: Vec<_> = jobs.iter().map(|job| Arc::clone(&job.stem)).collect();
             let now = Instant::now();
             let (jobs, late): (Vec<_>, Vec<_>) =
-                jobs.into_iter().partition(|job: &Job| now < job.deadline);
-            late.into_iter().for_each(Job::give_up);
+                jobs.into_iter().partition(|job: &WriteJob| now < job.deadline);
+            late.into_iter().for_each(WriteJob::give_up);
             let batch = self.finish(Batch::of(jobs));
             self.carry(batch).await;
             self.queue.done(&accounts);
         }
     }
 
-    /// Sends a batch until everything in it is answered.
+    /// Sends a batch, with retries, until every request has a result.
     async fn carry(&mut self, mut batch: Batch) {
-        let mut pause = PAUSE;
+        let mut pause = INITIAL_BACKOFF;
         while !batch.asked.is_empty() {
             let started = Instant::now();
             let left = match self.attempt(&batch.pipe).await {
@@ -132,19 +132,19 @@ impl Lane {
             }
             batch = self.finish(left);
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
     /// Sends everything once, and waits for the replicas.
-    async fn attempt(&mut self, pipe: &Pipeline) -> Answer {
+    async fn attempt(&mut self, pipe: &Pipeline) -> Replies {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => self.dial().await?,
         };
         let mut values = dial::send(&mut connection, pipe).await?;
         let mut is_short = self.is_short(&values);
-        for _ in 0..WAITS {
+        for _ in 0..MAX_EXTRA_WAITS {
             if !is_short {
                 break;
             }
@@ -154,17 +154,17 @@ impl Lane {
             values.extend(dial::send(&mut connection, &wait).await?);
             is_short = self.is_short(&values);
         }
-        // Only a connection that is sound is kept.
+        // Keep the connection only if it is still usable.
         let is_lost = is_short || failure::is_lost(&values);
         self.connection = (!is_lost).then_some(connection);
         Ok(values)
     }
 
-    fn demand(&self) -> Demand {
-        Demand::of(self.dialer.config())
+    fn demand(&self) -> AckRequirement {
+        AckRequirement::of(self.dialer.config())
     }
 
-    /// Whether the last answer says that too few replicas have what was written.
+    /// Whether the last reply shows that too few replicas have the batch.
     fn is_short(&self, values: &[Value]) -> bool {
         let last = values.last();
         let is_short = last.is_some_and(|last| self.demand().missing(last).is_some());
@@ -179,10 +179,10 @@ impl Lane {
             self.metrics.reconnects.of(Backend::Redis).increment();
         }
         let connection = self.dialer.dial(&self.target).await.inspect_err(
-            |failure| tracing::debug!(?failure, target = ?self.target, "no connection for writes"),
+            |failure| tracing::debug!(?failure, target = ?self.target, "cannot open the Redis write connection"),
         )?;
         self.connected = true;
-        // It may be to another server than before, which takes the writes from now on: reads have to see them.
+        // After a failover this is another server, and reads must go there to see the writes.
         self.reads.renew();
         Ok(connection)
     }
@@ -191,17 +191,17 @@ impl Lane {
         self.mark.key = self.routes.mark_at(&self.target, self.mark.refused);
     }
 
-    /// Ends a batch: with the mark, and the wait until replicas have it.
+    /// Appends the mark and the wait for replication to a batch.
     fn finish(&self, mut batch: Batch) -> Batch {
         let Some(first) = batch.asked.first() else {
             return batch;
         };
         let mark = self.mark.key.clone().unwrap_or_else(|| {
-            // What is asked of a server that has no slot is to be written there all the same.
+            // A server that owns no slot yet must still accept the mark.
             batch.pipe.cmd("ASKING");
             format!("{}mark", first.stem)
         });
-        // Also where nothing is waited for: a primary that has become a replica refuses it.
+        // Write the mark even without a wait: a primary that has become a replica rejects it.
         batch
             .pipe
             .add_command(self.dialer.scripts().mark.call(&[mark]));
@@ -209,7 +209,7 @@ impl Lane {
         batch
     }
 
-    /// Answers what can be answered; what is left has to be sent again.
+    /// Completes the requests that have a final result, and returns those to resend.
     fn answer(&mut self, batch: Batch, mut values: Vec<Value>) -> Batch {
         let now = Instant::now();
         let commands = batch.asked.last().map_or(0, |last| last.commands.end);
@@ -220,11 +220,11 @@ impl Lane {
         for asked in batch.asked {
             let answers: Vec<Value> = values.by_ref().take(asked.commands.len()).collect();
             let own = failure::among(&answers);
-            // In a cluster that is so as long as its slot moves: the others do not wait for that.
+            // In a cluster this lasts as long as the slot migrates. Do not hold up the other requests.
             let is_stuck = self.dialer.is_cluster() && matches!(own, Some(Failure::Later(_)));
             match own.or_else(|| confirmed.clone().err()) {
                 None => asked.say(Ok(answers)),
-                Some(failure) if failure.may_pass() && !is_stuck && now < asked.deadline => {
+                Some(failure) if failure.is_transient() && !is_stuck && now < asked.deadline => {
                     left.keep(asked, &batch.pipe);
                 }
                 Some(failure) => asked.say(Err(failure)),
@@ -233,14 +233,14 @@ impl Lane {
         left
     }
 
-    /// Whether enough replicas have what was written, by the answers to the end of a batch.
+    /// Checks the replies to the mark and the wait: do enough replicas have the batch?
     fn look(&mut self, end: &[Value]) -> Result<(), Failure> {
         match failure::among(end) {
             None => {}
             Some(Failure::Moved | Failure::Ask(_)) => {
                 self.mark.refused += 1;
                 self.choose_mark();
-                return Err(Failure::Later("the cluster moves its slots".to_owned()));
+                return Err(Failure::Later("Redis Cluster is migrating slots".to_owned()));
             }
             Some(failure) => return Err(failure),
         }
@@ -249,13 +249,13 @@ impl Lane {
     }
 }
 
-// === impl Job ===
+// === impl WriteJob ===
 
-impl Job {
-    /// It has waited for too long.
+impl WriteJob {
+    /// Fails a job whose deadline passed in the queue.
     fn give_up(self) {
-        let late = Failure::Later("the store takes too long".to_owned());
-        // Whoever asked may have gone.
+        let late = Failure::Later("the write timed out in the Redis queue".to_owned());
+        // The caller may have dropped the receiver.
         drop(self.caller.send(Err(late)));
     }
 }
@@ -263,14 +263,14 @@ impl Job {
 // === impl Batch ===
 
 impl Batch {
-    fn of(jobs: Vec<Job>) -> Self {
+    fn of(jobs: Vec<WriteJob>) -> Self {
         let mut batch = Self::default();
         for job in jobs {
             let begin = batch.pipe.len();
             for command in job.commands {
                 batch.pipe.add_command(command);
             }
-            batch.asked.push(Asked {
+            batch.asked.push(SentRequest {
                 commands: begin..batch.pipe.len(),
                 stem: job.stem,
                 deadline: job.deadline,
@@ -281,7 +281,7 @@ impl Batch {
     }
 
     /// Takes over a request that has to be sent again.
-    fn keep(&mut self, mut asked: Asked, sent: &Pipeline) {
+    fn keep(&mut self, mut asked: SentRequest, sent: &Pipeline) {
         let begin = self.pipe.len();
         let own = sent.cmd_iter().skip(asked.commands.start);
         for command in own.take(asked.commands.len()) {
@@ -291,12 +291,12 @@ impl Batch {
         self.asked.push(asked);
     }
 
-    /// Nothing was answered: what is left has to be sent again.
+    /// Handles a failure of the whole batch, and returns the requests to resend.
     fn fail(self, failure: &Failure) -> Self {
         let now = Instant::now();
         let mut left = Self::default();
         for asked in self.asked {
-            if failure.may_pass() && now < asked.deadline {
+            if failure.is_transient() && now < asked.deadline {
                 left.keep(asked, &self.pipe);
             } else {
                 asked.say(Err(failure.clone()));
@@ -305,7 +305,7 @@ impl Batch {
         left
     }
 
-    /// The slots are elsewhere.
+    /// Fails all requests with `Moved`: another server now owns the slots.
     fn give_back(self) {
         for asked in self.asked {
             asked.say(Err(Failure::Moved));
@@ -313,11 +313,11 @@ impl Batch {
     }
 }
 
-// === impl Asked ===
+// === impl SentRequest ===
 
-impl Asked {
-    fn say(self, answer: Answer) {
-        // Whoever asked may have gone; what was written is written.
+impl SentRequest {
+    fn say(self, answer: Replies) {
+        // The caller may have dropped the receiver; the write stands anyway.
         drop(self.caller.send(answer));
     }
 }

@@ -1,18 +1,17 @@
-//! The store in Redis, or any server that speaks its protocol: one server, one behind Sentinel, or a cluster.
+//! Store on Redis or a compatible server: standalone, behind Sentinel, or Redis Cluster.
 //!
-//! * `config.rs` is what can be set, `address.rs` how an address is written;
-//! * `dial.rs` makes connections: user, scripts; `tls.rs` reads their certificates; `route.rs` knows which server has which
-//!   slot; `slot.rs` how a key has its slot;
-//! * `queue.rs` is what waits for the way of all writes to one server, `lane.rs` that way: whatever waits goes there in
-//!   one pipeline, with one `WAIT`; `confirming.rs` says what that confirms; `reads.rs` is the connection that reads; `wire.rs` is what the
-//!   ports ask through, and tries again what may be tried again;
-//! * `reply.rs` reads answers, `failure.rs` says what an error means;
-//! * `preflight.rs` judges a server, `health.rs` has it judged again and again;
-//! * `keys.rs` names every key, `scripts.rs` every script;
-//! * `accounts.rs`, `rosters.rs`, `data.rs`, `terms.rs`, `claims.rs` and `log` are the ports; `backup.rs`, here and in `log`, is
-//!   what backups read and put back.
+//! * `config.rs`, `address.rs`: settings and server URLs.
+//! * `dial.rs`, `tls.rs`: connection setup. `route.rs`, `slot.rs`: mapping of keys to slots and servers.
+//! * `wire.rs`: entry point for all commands, with retries. `reads.rs`: the shared read connection.
+//! * `queue.rs`: write queue per server. `lane.rs`: sends queued writes in one pipeline with one `WAIT`.
+//!   `confirming.rs`: when a write is acknowledged.
+//! * `reply.rs`, `failure.rs`: reply parsing and error classification.
+//! * `preflight.rs`, `health.rs`: server checks, and their periodic repetition.
+//! * `keys.rs`, `scripts.rs`: all key names and Lua scripts.
+//! * `accounts.rs`, `rosters.rs`, `data.rs`, `terms.rs`, `claims.rs`, `log`: the storage traits. `backup.rs`, here
+//!   and in `log`: export and import.
 //!
-//! This crate does not know what a stanza means, or who may read what.
+//! This crate does not interpret stanzas or check permissions.
 
 mod accounts;
 mod address;
@@ -49,7 +48,7 @@ pub use dial::OpenError;
 pub use metrics::Backend;
 pub use store::RedisStore;
 
-/// Has the registry know all metrics of this store, for the reference.
+/// Registers all metrics of this store, for the generated metrics reference.
 pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::register(registry);
     let no_store = std::sync::Arc::new(());

@@ -31,29 +31,29 @@ impl Metrics {
             gauges: Gauges::register(registry),
             reconnects: registry.counters(
                 "store_reconnects_total",
-                "How often is a connection to the store made anew?",
+                "Reconnections to the store.",
             ),
             degraded: registry.counters(
                 "store_degraded_writes_total",
-                "How often did fewer replicas have a write than have to?",
+                "Waits for replication that ended with fewer replicas than required.",
             ),
             rows: registry.counter(
                 "message_log_rows_total",
-                "How many rows are appended to the logs of all accounts?",
+                "Rows appended to the message logs of all accounts.",
             ),
             commits: registry.histogram(
                 "message_log_commit_duration_seconds",
-                "How long does it take to write and sync a group of rows?",
+                "Time to write and sync a batch of message log rows.",
             ),
         }
     }
 
-    /// Rows were appended.
+    /// Counts appended rows.
     pub(crate) fn appended(&self, rows: u64) {
         self.rows.add(rows);
     }
 
-    /// A batch of writes was confirmed.
+    /// Records the duration of an acknowledged batch.
     pub(crate) fn committed(&self, duration: Duration) {
         self.commits.observe(duration);
     }

@@ -1,4 +1,4 @@
-//! Judges whether a server is fit to keep what must not be lost, by its answer to `INFO`.
+//! Checks a server's `INFO` reply for settings and states that could lose data.
 
 use std::collections::HashMap;
 
@@ -7,25 +7,25 @@ use rookery_storage::StoreError;
 use crate::config::{Config, Durability, Mode};
 
 /// The oldest version that has all commands.
-const OLDEST: (u32, u32) = (6, 2);
-/// The oldest version that can be asked to wait for disks.
-const OLDEST_WITH_WAITAOF: (u32, u32) = (7, 2);
+const MIN_VERSION: (u32, u32) = (6, 2);
+/// The oldest version that has `WAITAOF`.
+const MIN_WAITAOF_VERSION: (u32, u32) = (7, 2);
 
-/// What is the matter with a server.
+/// Result of checking a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Findings {
+pub(crate) struct HealthReport {
     /// Why it cannot be used.
     pub(crate) faults: Vec<String>,
-    /// What its operator should know.
+    /// Warnings for the operator.
     pub(crate) warnings: Vec<String>,
-    /// Bytes that its data takes.
+    /// Memory in use, in bytes.
     pub(crate) bytes: u64,
 }
 
-/// From when on is warned that its memory becomes full.
+/// Memory usage at which a warning is logged.
 const FULL_PERCENT: u64 = 85;
 
-/// Whether a server is a `master` or a `slave`, if it says so.
+/// The server's role (`master` or `slave`), if it reports one.
 pub(crate) fn role(info: &str) -> Option<&str> {
     fields(info).find_map(|(name, value)| (name == "role").then_some(value))
 }
@@ -35,33 +35,33 @@ fn fields(info: &str) -> impl Iterator<Item = (&str, &str)> {
     lines.filter_map(|line| line.split_once(':'))
 }
 
-/// Judges a server by what it says of itself.
-pub(crate) fn judge(info: &str, config: &Config) -> Findings {
+/// Checks a server's `INFO` reply against the settings.
+pub(crate) fn check_info(info: &str, config: &Config) -> HealthReport {
     let fields: HashMap<&str, &str> = fields(info).collect();
     let field = |name: &str| fields.get(name).copied().unwrap_or_default();
     let number = |name| field(name).parse().unwrap_or_default();
-    let mut findings = Findings {
+    let mut findings = HealthReport {
         bytes: number("used_memory"),
-        ..Findings::default()
+        ..HealthReport::default()
     };
     findings.version(field("redis_version"), config.durability);
     let is_clustered = field("cluster_enabled") == "1";
     if is_clustered != (config.mode == Mode::Cluster) {
         findings.fault(if is_clustered {
-            "it belongs to a Redis Cluster; set store.redis.mode = \"cluster\"".to_owned()
+            "the server is part of a Redis Cluster; set store.redis.mode = \"cluster\"".to_owned()
         } else {
-            "it belongs to no Redis Cluster, and store.redis.mode is \"cluster\"".to_owned()
+            "the server is not part of a Redis Cluster, but store.redis.mode is \"cluster\"".to_owned()
         });
     }
     findings.eviction(fields.get("maxmemory_policy").copied());
     findings.persistence(field("aof_enabled") == "1", config.durability);
     let appends = field("aof_enabled") == "1";
     if field("aof_last_write_status") == "err" {
-        findings.fault("it cannot write to its disk; look after the disk and its log".to_owned());
+        findings.fault("Redis cannot write to its disk; check the disk and the Redis log".to_owned());
     }
     if field("rdb_last_bgsave_status") == "err" {
-        let text = "it could not save its last snapshot; look after its disk, memory and log";
-        // Its file is what counts, if it has one.
+        let text = "Redis could not save its last snapshot; check its disk, memory and log";
+        // With an append-only file, snapshots are not needed for durability.
         if appends {
             findings.warnings.push(text.to_owned());
         } else {
@@ -73,16 +73,16 @@ pub(crate) fn judge(info: &str, config: &Config) -> Findings {
     if config.durability != Durability::Reply && replicas < config.replicas {
         let wanted = config.replicas;
         findings.fault(format!(
-            "it has {replicas} replicas and writes wait for {wanted}; add replicas, lower store.redis.replicas, \
+            "Redis has {replicas} replicas and writes wait for {wanted}; add replicas, lower store.redis.replicas, \
              or choose another store.redis.durability"
         ));
     }
     findings
 }
 
-// === impl Findings ===
+// === impl HealthReport ===
 
-impl Findings {
+impl HealthReport {
     fn fault(&mut self, text: String) {
         self.faults.push(text);
     }
@@ -95,63 +95,63 @@ impl Findings {
             numbers.next().unwrap_or_default(),
             numbers.next().unwrap_or_default(),
         );
-        if has < OLDEST {
-            self.fault(format!("it is Redis {version}; 6.2 or later is needed"));
-        } else if durability == Durability::WaitAof && has < OLDEST_WITH_WAITAOF {
+        if has < MIN_VERSION {
+            self.fault(format!("the server runs Redis {version}; 6.2 or later is needed"));
+        } else if durability == Durability::WaitAof && has < MIN_WAITAOF_VERSION {
             self.fault(format!(
-                "it is Redis {version}, and store.redis.durability = \"waitaof\" needs 7.2 or later; upgrade it, or \
+                "the server runs Redis {version}, and store.redis.durability = \"waitaof\" needs 7.2 or later; upgrade it, or \
                  choose \"wait\""
             ));
         }
     }
 
-    /// How often it syncs its append-only file, if it says so, for those who wait for disks. One that does every second has
-    /// them wait for that, and some versions do not even wait.
+    /// Checks `appendfsync` for `waitaof`. With `everysec`, each write waits for the next sync, and some Redis
+    /// versions do not wait at all.
     pub(crate) fn sync(&mut self, policy: Option<&str>) {
         let needs = "store.redis.durability = \"waitaof\" needs appendfsync always";
         match policy {
             Some("always") => {}
             Some(policy) => self.fault(format!(
-                "its appendfsync is \"{policy}\", and {needs}; set that on it and on its replicas, or choose \"wait\""
+                "Redis appendfsync is \"{policy}\", and {needs}; set it on the primary and its replicas, or choose \"wait\""
             )),
             None => self.warnings.push(format!(
-                "{needs}, and the server does not say whether it has that; allow its user +config|get"
+                "{needs}, but the setting cannot be read; allow its user +config|get"
             )),
         }
     }
 
-    /// Some services do not say what they do when their memory is full.
+    /// Checks the eviction policy. Some managed services do not report it.
     fn eviction(&mut self, policy: Option<&str>) {
         match policy {
             Some("noeviction") => {}
             Some(policy) => self.fault(format!(
-                "it throws data away when its memory is full (maxmemory-policy is \"{policy}\"); set maxmemory-policy noeviction"
+                "Redis evicts keys when its memory is full (maxmemory-policy is \"{policy}\"); set maxmemory-policy noeviction"
             )),
             None => self.warnings.push(
-                "it does not say whether it throws data away when its memory is full; see to it that its policy is noeviction"
+                "Redis does not report maxmemory-policy and may evict keys; make sure that its policy is noeviction"
                     .to_owned(),
             ),
         }
     }
 
-    /// It does not do what each write has to wait for.
+    /// Records that the server rejects the wait command that every write needs.
     pub(crate) fn refuses(&mut self, command: &str, why: &StoreError) {
         self.fault(format!(
-            "it refuses {command} ({why}); allow that to its user, or choose another store.redis.durability"
+            "Redis refuses {command} ({why}); allow the command in the user's ACL, or choose another store.redis.durability"
         ));
     }
 
-    /// With more than `most` bytes it writes no more; 0: it takes whatever there is. Buffers for replicas and files do not count.
+    /// Checks usage against `maxmemory` (`most`; 0 is unlimited). Replication and AOF buffers do not count.
     fn memory(&mut self, most: u64, not_counted: u64) {
         let taken = self.bytes.saturating_sub(not_counted);
         if most > 0 && taken > most {
             self.fault(
-                "its memory is full, and it writes nothing; raise maxmemory, or add servers"
+                "Redis memory is full and writes are rejected; raise maxmemory, or add servers"
                     .to_owned(),
             );
         } else if most > 0 && taken >= most / 100 * FULL_PERCENT {
             self.warnings.push(format!(
-                "more than {FULL_PERCENT} % of its memory are taken; when it is full it writes nothing: raise maxmemory, or add \
+                "Redis uses more than {FULL_PERCENT} % of its memory and rejects writes when full; raise maxmemory, or add \
                  servers"
             ));
         }
@@ -161,18 +161,17 @@ impl Findings {
         match (appends, durability) {
             (true, Durability::Wait | Durability::WaitAof | Durability::WaitMemory) => {}
             (false, Durability::Wait | Durability::WaitAof) => self.fault(
-                "it keeps no append-only file: a primary that restarts is empty, and its replicas follow it; set \
+                "Redis has no append-only file: a primary that restarts is empty, and its replicas follow it; set \
                  appendonly yes, or choose store.redis.durability = \"waitmemory\" for a service that has no such file"
                     .to_owned(),
             ),
             (false, Durability::WaitMemory) => self.warnings.push(
-                "store.redis.durability is \"waitmemory\", and it keeps no append-only file: when a primary restarts before \
+                "store.redis.durability is \"waitmemory\", and Redis has no append-only file: when a primary restarts before \
                  a replica takes over, everything is lost, although clients were told that it is kept"
                     .to_owned(),
             ),
             (_, Durability::Reply) => self.warnings.push(
-                "store.redis.durability is \"reply\": what is confirmed is in the memory of one server; when that is \
-                 lost, so is whatever it had not saved or replicated, although clients were told that it is kept"
+                "store.redis.durability is \"reply\": acknowledged writes are only in the primary's memory; if it fails, unsaved and unreplicated data is lost, although clients were told that it is kept"
                     .to_owned(),
             ),
         }
@@ -189,16 +188,16 @@ mod tests {
     fn faults(info: &str, change: impl FnOnce(&mut Config)) -> Vec<String> {
         let mut config = Config::default();
         change(&mut config);
-        judge(info, &config).faults
+        check_info(info, &config).faults
     }
 
     #[test]
     fn a_fit_server_has_no_faults() {
         assert_eq!(
-            judge(FIT, &Config::default()),
-            Findings {
+            check_info(FIT, &Config::default()),
+            HealthReport {
                 bytes: 1024,
-                ..Findings::default()
+                ..HealthReport::default()
             }
         );
         assert!(faults(FIT, |config| config.durability = Durability::WaitAof).is_empty());
@@ -218,7 +217,7 @@ mod tests {
             (
                 "slaves:1",
                 "slaves:0",
-                "it has 0 replicas and writes wait for 1",
+                "Redis has 0 replicas and writes wait for 1",
             ),
         ] {
             let faults = faults(&FIT.replace(before, after), |_| {});
@@ -237,11 +236,11 @@ mod tests {
     #[test]
     fn waiting_for_disks_needs_files_that_are_always_synced() {
         let said = |policy| {
-            let mut findings = Findings::default();
+            let mut findings = HealthReport::default();
             findings.sync(policy);
             findings
         };
-        assert_eq!(said(Some("always")), Findings::default());
+        assert_eq!(said(Some("always")), HealthReport::default());
         assert!(said(Some("everysec")).faults[0].contains("needs appendfsync always"));
         assert!(said(None).warnings[0].contains("allow its user +config|get"));
     }
@@ -255,7 +254,7 @@ mod tests {
             durability: Durability::Reply,
             ..Config::default()
         };
-        let findings = judge(&alone, &config);
+        let findings = check_info(&alone, &config);
         assert!(findings.faults.is_empty());
         assert!(
             findings.warnings[0].contains("although clients were told"),
@@ -269,13 +268,13 @@ mod tests {
             durability: Durability::WaitMemory,
             ..Config::default()
         };
-        let findings = judge(&FIT.replace("aof_enabled:1", "aof_enabled:0"), &config);
+        let findings = check_info(&FIT.replace("aof_enabled:1", "aof_enabled:0"), &config);
         assert!(findings.faults.is_empty(), "{findings:?}");
         assert!(
             findings.warnings[0].contains("everything is lost"),
             "{findings:?}"
         );
-        assert_eq!(judge(FIT, &config).warnings, [""; 0]);
+        assert_eq!(check_info(FIT, &config).warnings, [""; 0]);
     }
 
     #[test]
@@ -284,9 +283,9 @@ mod tests {
             let info =
                 format!("{FIT}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n");
             let info = info.replace("used_memory:1024", &format!("used_memory:{used}"));
-            let Findings {
+            let HealthReport {
                 faults, warnings, ..
-            } = judge(&info, &Config::default());
+            } = check_info(&info, &Config::default());
             (faults.len(), warnings.len())
         };
         assert_eq!(said(1001, 0), (1, 0));
@@ -296,7 +295,7 @@ mod tests {
         assert_eq!(said(3000, 2200), (0, 0));
     }
 
-    /// What a database of Redis Cloud has told of itself, but for figures that nobody asks for.
+    /// `INFO` reply of a Redis Cloud database, without the unused fields.
     const CLOUD: &str = "redis_version:6.2.6\r\nredis_mode:standalone\r\nused_memory:2391376\r\nloading:0\r\n\
                          rdb_last_bgsave_status:ok\r\naof_enabled:0\r\naof_last_write_status:ok\r\nrole:master\r\n\
                          connected_slaves:0\r\ncluster_enabled:0\r\n";
@@ -307,9 +306,9 @@ mod tests {
             durability: Durability::Reply,
             ..Config::default()
         };
-        let Findings {
+        let HealthReport {
             faults, warnings, ..
-        } = judge(CLOUD, &config);
+        } = check_info(CLOUD, &config);
         assert_eq!((role(CLOUD), faults), (Some("master"), Vec::new()));
         assert!(
             warnings[0].contains("its policy is noeviction"),

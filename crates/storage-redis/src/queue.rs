@@ -1,6 +1,7 @@
-//! What waits for the ways of the writes: in order for each account, and the accounts in turn, so that one for which very
-//! much is written waits for itself, and others do not wait for it. As long as a lane has requests of an account, no other
-//! lane gets any of them.
+//! Write queue that is fair between accounts.
+//!
+//! Each account's writes stay in order, and accounts are served round-robin, so a busy account delays only itself.
+//! While one lane has requests of an account, no other lane gets any.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -9,45 +10,45 @@ use parking_lot::Mutex;
 use rookery_telemetry::Gauge;
 use tokio::sync::Notify;
 
-use crate::lane::Job;
+use crate::lane::WriteJob;
 
-/// How many times as many as may wait otherwise may wait in front: those whose senders are not read from meanwhile.
-const IN_FRONT: usize = 16;
+/// Multiplier of the queue limit for writes whose senders are under backpressure.
+const BACKPRESSURE_FACTOR: usize = 16;
 
-/// What to do when too much waits.
+/// What to do with a write when the queue is at its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Crowded {
-    /// Wait in front.
+pub(crate) enum WhenFull {
+    /// Queue it anyway, up to a higher limit.
     Wait,
-    /// Refuse.
+    /// Reject it.
     Refuse,
 }
 
-/// Why nothing more is taken.
+/// Why the queue rejected a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// Too much waits.
-    Crowded,
-    /// It is closed.
+pub(crate) enum PushError {
+    /// The queue is full.
+    Full,
+    /// The queue is closed.
     Closed,
 }
 
-/// Which of the lanes.
-pub(crate) type Number = usize;
+/// Index of a lane.
+pub(crate) type LaneNumber = usize;
 
 /// The queue in front of the lanes of a server.
 #[derive(Debug)]
 pub(crate) struct Queue {
     most: usize,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<QueueState>,
     ready: Notify,
     gauge: Gauge,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    accounts: HashMap<Arc<str>, Row>,
-    /// Whose turn it is.
+struct QueueState {
+    accounts: HashMap<Arc<str>, AccountQueue>,
+    /// Accounts with queued jobs, in round-robin order.
     turns: VecDeque<Arc<str>>,
     count: usize,
     closed: bool,
@@ -55,12 +56,12 @@ struct Waiting {
 
 /// The requests of an account.
 #[derive(Debug, Default)]
-struct Row {
-    jobs: VecDeque<Job>,
-    /// It is among the turns.
+struct AccountQueue {
+    jobs: VecDeque<WriteJob>,
+    /// Whether the account is in `turns`.
     queues: bool,
-    /// The lane that has requests of it.
-    lane: Option<Number>,
+    /// The lane that is sending requests of this account.
+    lane: Option<LaneNumber>,
 }
 
 // === impl Queue ===
@@ -76,17 +77,17 @@ impl Queue {
     }
 
     /// Puts a request behind those of its account.
-    pub(crate) fn push(&self, job: Job, crowded: Crowded) -> Result<(), Refused> {
+    pub(crate) fn push(&self, job: WriteJob, crowded: WhenFull) -> Result<(), PushError> {
         let most = match crowded {
-            Crowded::Wait => self.most.saturating_mul(IN_FRONT),
-            Crowded::Refuse => self.most,
+            WhenFull::Wait => self.most.saturating_mul(BACKPRESSURE_FACTOR),
+            WhenFull::Refuse => self.most,
         };
         let mut waiting = self.waiting.lock();
         if waiting.closed {
-            return Err(Refused::Closed);
+            return Err(PushError::Closed);
         }
         if waiting.count >= most {
-            return Err(Refused::Crowded);
+            return Err(PushError::Full);
         }
         waiting.push(job);
         drop(waiting);
@@ -95,17 +96,17 @@ impl Queue {
         Ok(())
     }
 
-    /// Waits for requests that this lane may have, and takes up to `most`; none when it is closed and there are none.
-    pub(crate) async fn take(&self, lane: Number, most: usize) -> Vec<Job> {
+    /// Waits for requests available to this lane and takes up to `most`. Returns none once closed and drained.
+    pub(crate) async fn take(&self, lane: LaneNumber, most: usize) -> Vec<WriteJob> {
         loop {
             let (jobs, is_closed, more) = {
                 let mut waiting = self.waiting.lock();
                 let next = || waiting.pop(lane);
-                let jobs: Vec<Job> = std::iter::from_fn(next).take(most).collect();
+                let jobs: Vec<WriteJob> = std::iter::from_fn(next).take(most).collect();
                 (jobs, waiting.closed, !waiting.turns.is_empty())
             };
             if more || is_closed {
-                // Another lane shall look, too.
+                // Wake another lane too.
                 self.ready.notify_one();
             }
             if !jobs.is_empty() || is_closed {
@@ -117,7 +118,7 @@ impl Queue {
         }
     }
 
-    /// The lane has done what it had of these accounts.
+    /// Releases these accounts after a lane has finished their requests.
     pub(crate) fn done(&self, accounts: &[Arc<str>]) {
         let mut waiting = self.waiting.lock();
         for account in accounts {
@@ -128,17 +129,17 @@ impl Queue {
         }
     }
 
-    /// Takes no more.
+    /// Rejects all further writes.
     pub(crate) fn close(&self) {
         self.waiting.lock().closed = true;
         self.ready.notify_one();
     }
 }
 
-// === impl Waiting ===
+// === impl QueueState ===
 
-impl Waiting {
-    fn push(&mut self, job: Job) {
+impl QueueState {
+    fn push(&mut self, job: WriteJob) {
         self.count += 1;
         let stem = Arc::clone(&job.stem);
         let row = self.accounts.entry(Arc::clone(&stem)).or_default();
@@ -150,14 +151,14 @@ impl Waiting {
     }
 
     /// The next request that this lane may have.
-    fn pop(&mut self, lane: Number) -> Option<Job> {
+    fn pop(&mut self, lane: LaneNumber) -> Option<WriteJob> {
         loop {
             let account = self.turns.pop_front()?;
             let Some(row) = self.accounts.get_mut(&account) else {
                 continue;
             };
             row.queues = false;
-            // It queues again when the other lane has done what it has.
+            // The account rejoins `turns` when the other lane releases it.
             if row.lane.is_some_and(|other| other != lane) {
                 continue;
             }
@@ -196,8 +197,8 @@ mod tests {
 
     use super::*;
 
-    fn job(stem: &str, number: usize) -> Job {
-        Job {
+    fn job(stem: &str, number: usize) -> WriteJob {
+        WriteJob {
             commands: vec![redis::cmd("PING"); number],
             stem: stem.into(),
             deadline: Instant::now(),
@@ -210,8 +211,8 @@ mod tests {
         (Queue::new(most, gauge.clone()), gauge)
     }
 
-    fn names(jobs: &[Job]) -> Vec<String> {
-        let name = |job: &Job| format!("{}{}", job.stem, job.commands.len());
+    fn names(jobs: &[WriteJob]) -> Vec<String> {
+        let name = |job: &WriteJob| format!("{}{}", job.stem, job.commands.len());
         jobs.iter().map(name).collect()
     }
 
@@ -219,7 +220,7 @@ mod tests {
     async fn accounts_take_turns_and_each_keeps_its_order() {
         let (queue, gauge) = queue(100);
         for (stem, number) in [("a", 1), ("a", 2), ("a", 3), ("b", 1), ("c", 1), ("c", 2)] {
-            queue.push(job(stem, number), Crowded::Refuse).unwrap();
+            queue.push(job(stem, number), WhenFull::Refuse).unwrap();
         }
         assert_eq!(names(&queue.take(1, 4).await), ["a1", "b1", "c1", "a2"]);
         assert_eq!(gauge.get(), 2);
@@ -230,16 +231,16 @@ mod tests {
     async fn a_lane_gets_nothing_of_accounts_that_another_has() {
         let (queue, _) = queue(100);
         for (stem, number) in [("a", 1), ("a", 2), ("b", 1)] {
-            queue.push(job(stem, number), Crowded::Refuse).unwrap();
+            queue.push(job(stem, number), WhenFull::Refuse).unwrap();
         }
         assert_eq!(names(&queue.take(1, 1).await), ["a1"]);
-        queue.push(job("a", 3), Crowded::Refuse).unwrap();
+        queue.push(job("a", 3), WhenFull::Refuse).unwrap();
         assert_eq!(names(&queue.take(2, 100).await), ["b1"]);
         queue.done(&["a".into()]);
         assert_eq!(names(&queue.take(2, 100).await), ["a2", "a3"]);
-        queue.push(job("a", 4), Crowded::Refuse).unwrap();
+        queue.push(job("a", 4), WhenFull::Refuse).unwrap();
         queue.close();
-        // Who has the account finds the rest of it.
+        // The lane that holds the account picks up its remaining jobs.
         assert!(queue.take(1, 100).await.is_empty());
         queue.done(&["a".into(), "b".into()]);
         assert_eq!(names(&queue.take(2, 100).await), ["a4"]);
@@ -251,21 +252,21 @@ mod tests {
     #[tokio::test]
     async fn what_is_too_much_is_refused_and_what_waits_is_done_after_the_end() {
         let (queue, _) = queue(1);
-        queue.push(job("a", 1), Crowded::Refuse).unwrap();
+        queue.push(job("a", 1), WhenFull::Refuse).unwrap();
         assert_eq!(
-            queue.push(job("b", 1), Crowded::Refuse),
-            Err(Refused::Crowded)
+            queue.push(job("b", 1), WhenFull::Refuse),
+            Err(PushError::Full)
         );
-        for _ in 1..IN_FRONT {
-            queue.push(job("b", 1), Crowded::Wait).unwrap();
+        for _ in 1..BACKPRESSURE_FACTOR {
+            queue.push(job("b", 1), WhenFull::Wait).unwrap();
         }
         assert_eq!(
-            queue.push(job("b", 1), Crowded::Wait),
-            Err(Refused::Crowded)
+            queue.push(job("b", 1), WhenFull::Wait),
+            Err(PushError::Full)
         );
         queue.close();
-        assert_eq!(queue.push(job("c", 1), Crowded::Wait), Err(Refused::Closed));
-        assert_eq!(queue.take(1, 100).await.len(), IN_FRONT);
+        assert_eq!(queue.push(job("c", 1), WhenFull::Wait), Err(PushError::Closed));
+        assert_eq!(queue.take(1, 100).await.len(), BACKPRESSURE_FACTOR);
         assert!(queue.take(1, 100).await.is_empty());
     }
 }

@@ -1,37 +1,37 @@
-//! The connection on which everybody reads from one server.
+//! The shared read connection to one server.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
-use tokio::sync::Mutex as Turn;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 use crate::dial::{Dialer, Target};
 use crate::failure::Failure;
 
-/// How long a failed connection counts as new.
-const NEW: Duration = Duration::from_millis(200);
+/// How long a connect failure is returned without a new attempt.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
-/// The connection, which is made when somebody reads.
+/// A read connection that is opened on first use.
 #[derive(Debug, Default)]
-pub(crate) struct Reads {
-    /// How often it was to be made anew.
+pub(crate) struct ReadConnection {
+    /// Number of reconnects requested.
     renewed: AtomicU64,
-    made: Turn<Made>,
+    made: AsyncMutex<ConnectionState>,
 }
 
 #[derive(Debug, Default)]
-struct Made {
-    /// With the number of renewals before it.
+struct ConnectionState {
+    /// The connection, with the value of `renewed` when it was opened.
     connection: Option<(u64, MultiplexedConnection)>,
     failed: Option<(Instant, Failure)>,
 }
 
-// === impl Reads ===
+// === impl ReadConnection ===
 
-impl Reads {
-    /// The connection; a new one if it was to be renewed since the last one was made.
+impl ReadConnection {
+    /// Returns the connection, reconnecting first if that was requested.
     pub(crate) async fn connection(
         &self,
         dialer: &Dialer,
@@ -45,7 +45,7 @@ impl Reads {
             return Ok(connection.clone());
         }
         if let Some((at, failure)) = &made.failed
-            && at.elapsed() < NEW
+            && at.elapsed() < RECONNECT_DELAY
         {
             return Err(failure.clone());
         }
@@ -56,7 +56,7 @@ impl Reads {
         dialed
     }
 
-    /// Whoever reads from now on does so on a new connection.
+    /// Makes later reads use a new connection.
     pub(crate) fn renew(&self) {
         self.renewed.fetch_add(1, Ordering::AcqRel);
     }

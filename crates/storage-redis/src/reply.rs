@@ -1,9 +1,9 @@
-//! Reads the answers of a server.
+//! Parsing of Redis replies.
 
 use redis::Value;
 use rookery_storage::StoreError;
 
-/// An answer of another kind than the command gives.
+/// The error for a reply of an unexpected type.
 pub(crate) fn odd(value: &Value) -> StoreError {
     let kind = match value {
         Value::Nil => "nothing",
@@ -12,10 +12,9 @@ pub(crate) fn odd(value: &Value) -> StoreError {
         Value::Array(_) => "a list",
         _ => "something else",
     };
-    StoreError::Corrupt(format!("the server answered with {kind}"))
+    StoreError::Corrupt(format!("unexpected reply from Redis: {kind}"))
 }
 
-/// A number.
 pub(crate) fn int(value: &Value) -> Result<u64, StoreError> {
     match value {
         Value::Int(number) => u64::try_from(*number).map_err(|_| odd(value)),
@@ -23,7 +22,7 @@ pub(crate) fn int(value: &Value) -> Result<u64, StoreError> {
     }
 }
 
-/// Bytes, if there are any.
+/// Parses a string reply that may be nil.
 pub(crate) fn maybe_bytes(value: Value) -> Result<Option<Vec<u8>>, StoreError> {
     match value {
         Value::BulkString(bytes) => Ok(Some(bytes)),
@@ -33,15 +32,13 @@ pub(crate) fn maybe_bytes(value: Value) -> Result<Option<Vec<u8>>, StoreError> {
     }
 }
 
-/// Bytes.
 pub(crate) fn bytes(value: Value) -> Result<Vec<u8>, StoreError> {
     maybe_bytes(value)?.ok_or_else(|| odd(&Value::Nil))
 }
 
-/// Text.
 pub(crate) fn text(value: Value) -> Result<String, StoreError> {
     let bytes = bytes(value)?;
-    String::from_utf8(bytes).map_err(|_| StoreError::Corrupt("a text is not UTF-8".to_owned()))
+    String::from_utf8(bytes).map_err(|_| StoreError::Corrupt("a Redis reply is not valid UTF-8".to_owned()))
 }
 
 /// A number that was stored as text; 0 if there is none.
@@ -51,12 +48,12 @@ pub(crate) fn stored(value: Value) -> Result<u64, StoreError> {
         Some(bytes) => {
             let text = std::str::from_utf8(&bytes).ok();
             let number = text.and_then(|text| text.parse().ok());
-            number.ok_or_else(|| StoreError::Corrupt("a number is none".to_owned()))
+            number.ok_or_else(|| StoreError::Corrupt("a stored number is invalid".to_owned()))
         }
     }
 }
 
-/// A list.
+/// Parses an array; nil counts as empty.
 pub(crate) fn list(value: Value) -> Result<Vec<Value>, StoreError> {
     match value {
         Value::Array(values) => Ok(values),
@@ -78,7 +75,7 @@ pub(crate) fn pairs(value: Value) -> Result<Vec<(Value, Value)>, StoreError> {
 /// The answers of a request that has this many commands.
 pub(crate) fn exactly<const N: usize>(values: Vec<Value>) -> Result<[Value; N], StoreError> {
     let count = values.len();
-    let odd = |_| StoreError::Corrupt(format!("the server gave {count} answers instead of {N}"));
+    let odd = |_| StoreError::Corrupt(format!("Redis sent {count} replies instead of {N}"));
     values.try_into().map_err(odd)
 }
 

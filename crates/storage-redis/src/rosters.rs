@@ -1,4 +1,4 @@
-//! The port of rosters.
+//! `RosterStore` implementation.
 
 use async_trait::async_trait;
 use redis::Value;
@@ -9,7 +9,7 @@ use rookery_storage::{
 };
 
 use crate::fence::digits;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -35,7 +35,7 @@ impl RosterStore for RedisStore {
         }
         let answer = reply::one(
             self.wire
-                .write(&keys, vec![command], Crowded::Refuse)
+                .write(&keys, vec![command], WhenFull::Refuse)
                 .await?,
         )?;
         match reply::int(&answer)? {
@@ -60,7 +60,7 @@ pub(crate) fn read(
     let tombstones = reply::pairs(tombstones)?.into_iter().map(|(jid, removed)| {
         let jid = BareJid::parse(&reply::text(jid)?);
         Ok(Tombstone {
-            jid: jid.map_err(|error| StoreError::Corrupt(format!("a tombstone: {error}")))?,
+            jid: jid.map_err(|error| StoreError::Corrupt(format!("invalid roster tombstone: {error}")))?,
             removed: reply::stored(removed)?,
         })
     });

@@ -1,4 +1,4 @@
-//! Which server has which slot, and the ways to it.
+//! Mapping of slots to servers, and the connections to each server.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use redis::aio::MultiplexedConnection;
 use rookery_lifecycle::TaskScope;
-use rookery_storage::metrics::Threads;
-use tokio::sync::Mutex as Turn;
+use rookery_storage::metrics::QueueKind;
+use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::Instant;
 
 use crate::address::Address;
@@ -16,44 +16,44 @@ use crate::config::Mode;
 use crate::dial::{Dialer, Target};
 use crate::failure::Failure;
 use crate::keys::Keys;
-use crate::lane::{LANES, Lane, Mark};
+use crate::lane::{LANES, WriteLane, BatchMark};
 use crate::metrics::{Backend, Metrics};
 use crate::queue::Queue;
-use crate::reads::Reads;
+use crate::reads::ReadConnection;
 use crate::slot::SLOTS;
 
-/// How long a map of the slots counts as new.
-const NEW: Duration = Duration::from_millis(200);
+/// Minimum interval between refreshes of the slot map.
+const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// How many keys are looked at for one that a server has: enough for one that has a single slot.
-const MARKS: usize = 200_000;
+/// Number of hash tags tried to find a mark key on a server. Enough for a server with a single slot.
+const MAX_MARK_TAGS: usize = 200_000;
 
-/// All servers that are known.
+/// The known servers and the slot map.
 #[derive(Debug)]
 pub(crate) struct Routes {
     dialer: Arc<Dialer>,
     scope: TaskScope,
     metrics: Metrics,
-    table: RwLock<Table>,
-    /// When it was last asked for the map, and what came of that; held meanwhile.
-    mapped: Turn<Option<(Instant, Result<(), Failure>)>>,
+    table: RwLock<RoutingTable>,
+    /// Time and result of the last slot map refresh. Locked during a refresh.
+    mapped: AsyncMutex<Option<(Instant, Result<(), Failure>)>>,
     closed: Mutex<bool>,
 }
 
 #[derive(Debug, Default)]
-struct Table {
+struct RoutingTable {
     servers: HashMap<Option<Address>, Arc<Server>>,
     ranges: Vec<(u16, u16, Address)>,
 }
 
-/// A server, with the ways to it.
+/// A server's write queue and read connection.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) target: Target,
-    /// The way to the lanes of the writes.
+    /// Feeds the write lanes.
     pub(crate) queue: Arc<Queue>,
-    /// The connection that reads.
-    pub(crate) reads: Arc<Reads>,
+    /// The shared read connection.
+    pub(crate) reads: Arc<ReadConnection>,
 }
 
 // === impl Routes ===
@@ -65,7 +65,7 @@ impl Routes {
             scope,
             metrics,
             table: RwLock::default(),
-            mapped: Turn::default(),
+            mapped: AsyncMutex::default(),
             closed: Mutex::default(),
         })
     }
@@ -147,7 +147,7 @@ impl Routes {
             .metrics
             .gauges
             .waiting
-            .of(Backend::Redis, Threads::Writer)
+            .of(Backend::Redis, QueueKind::Writer)
             .clone();
         let most = self.dialer.config().queue.get();
         let server = Arc::new(Server {
@@ -156,7 +156,7 @@ impl Routes {
             reads: Arc::default(),
         });
         for number in 0..LANES {
-            let lane = Lane {
+            let lane = WriteLane {
                 number,
                 target: server.target.clone(),
                 dialer: Arc::clone(&self.dialer),
@@ -166,7 +166,7 @@ impl Routes {
                 metrics: self.metrics.clone(),
                 connection: None,
                 connected: false,
-                mark: Mark::default(),
+                mark: BatchMark::default(),
             };
             self.scope
                 .spawn("redis-writes", lane.run())
@@ -176,11 +176,11 @@ impl Routes {
         Ok(server)
     }
 
-    /// Asks the cluster who has which slots, unless that was just asked.
+    /// Refreshes the slot map, unless it was just refreshed.
     pub(crate) async fn map(&self) -> Result<(), Failure> {
         let mut mapped = self.mapped.lock().await;
         if let Some((at, result)) = &*mapped
-            && at.elapsed() < NEW
+            && at.elapsed() < SLOT_MAP_TTL
         {
             return result.clone();
         }
@@ -225,7 +225,7 @@ impl Routes {
         !table.ranges.iter().any(|(_, _, other)| other == address)
     }
 
-    /// A key that a server has whoever asks for it, after `nth` others of that kind; none if it has no slot.
+    /// The `nth` mark key in a slot that this server owns; `None` if it owns no slot.
     pub(crate) fn mark_at(&self, target: &Target, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
             Target::At(address) if self.dialer.is_cluster() => {
@@ -238,13 +238,13 @@ impl Routes {
         if own.is_empty() {
             return None;
         }
-        let all = (0..MARKS).map(|tag| Keys::of_mark(&self.dialer.config().prefix, tag));
+        let all = (0..MAX_MARK_TAGS).map(|tag| Keys::of_mark(&self.dialer.config().prefix, tag));
         let has = |slot| own.iter().any(|(from, to)| (*from..=*to).contains(&slot));
         let mark = all.filter(|keys| has(keys.slot)).nth(nth);
         mark.map(|keys| keys.key("mark"))
     }
 
-    /// Takes no more work: the lanes end when they have done what waits.
+    /// Rejects further work. The lanes exit when their queues are drained.
     pub(crate) fn close(&self) {
         *self.closed.lock() = true;
         for server in std::mem::take(&mut self.table.write().servers).into_values() {
@@ -256,7 +256,7 @@ impl Routes {
 // === impl Server ===
 
 impl Server {
-    /// The connection that reads.
+    /// The shared read connection.
     pub(crate) async fn reading(&self, dialer: &Dialer) -> Result<MultiplexedConnection, Failure> {
         self.reads.connection(dialer, &self.target).await
     }

@@ -1,13 +1,13 @@
-//! The scripts that change or read the keys of one account in one step.
+//! Lua scripts that read or change an account's keys atomically.
 //!
-//! Each touches the keys of one hash tag only, all of which it is told, and can be carried out twice without harm:
-//! a command that timed out may have been carried out all the same.
+//! Each script receives all its keys as arguments, and they share one hash tag. Each is idempotent, because a command
+//! that timed out may still have run.
 
 use data_encoding::HEXLOWER;
 use redis::{Cmd, ToRedisArgs};
 use sha1::{Digest, Sha1};
 
-/// A script and its name.
+/// A Lua script and its SHA-1 digest.
 #[derive(Debug)]
 pub(crate) struct Script {
     source: &'static str,
@@ -56,7 +56,7 @@ impl Script {
         cmd
     }
 
-    /// What makes the script known to a server.
+    /// Builds the `SCRIPT LOAD` command.
     pub(crate) fn load(&self) -> Cmd {
         let mut cmd = redis::cmd("SCRIPT");
         cmd.arg("LOAD").arg(self.source);
@@ -90,7 +90,6 @@ impl Scripts {
         }
     }
 
-    /// All of them.
     pub(crate) fn all(&self) -> [&Script; 18] {
         [
             &self.mark,

@@ -8,7 +8,7 @@ pub(crate) fn of_tag(tag: &str) -> u16 {
     crc16(tag.as_bytes()) % SLOTS
 }
 
-/// CRC16-CCITT in the variant of XMODEM: polynomial 0x1021, beginning with 0. The eight steps of each byte are made in one.
+/// CRC16-CCITT (XMODEM): polynomial 0x1021, initial value 0. Processes a whole byte per step.
 fn crc16(bytes: &[u8]) -> u16 {
     bytes.iter().fold(0, |crc: u16, byte| {
         let high = (crc >> 8) ^ u16::from(*byte);
@@ -17,8 +17,7 @@ fn crc16(bytes: &[u8]) -> u16 {
     })
 }
 
-/// A text as a hash tag: without the characters that have a meaning in keys, so that every tag is taken whole, whatever
-/// is in an address.
+/// Escapes braces and `%`, so that Redis uses the whole text as hash tag, whatever the JID contains.
 pub(crate) fn tag(text: &str) -> String {
     let mut tag = String::with_capacity(text.len());
     for character in text.chars() {

@@ -1,4 +1,4 @@
-//! The store as its users see it: open, ask, close.
+//! The public handle of the Redis store: open, health and close.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use crate::health::{self, Health};
 use crate::metrics::Metrics;
 use crate::route::Routes;
 use crate::scripts::Scripts;
-use crate::wire::Wire;
+use crate::wire::Dispatcher;
 
-/// One lane for each server of a cluster, and the watch over them.
-const TASKS: usize = 1024;
+/// Task limit: the write lanes of every server, plus the health check.
+const MAX_TASKS: usize = 1024;
 
-/// The store in Redis: all ports of the store, and the message log.
+/// Implements all storage traits and the message log on Redis.
 ///
-/// An answer of `Ok` to a write comes when as many replicas have it as the configuration says. When a caller drops its
-/// future, the write is done all the same.
+/// A write returns `Ok` when the configured number of replicas have it. Dropping the future does not cancel the
+/// write.
 pub struct RedisStore {
-    pub(crate) wire: Wire,
+    pub(crate) wire: Dispatcher,
     health: Arc<Health>,
     scope: TaskScope,
 }
@@ -33,8 +33,7 @@ pub struct RedisStore {
 // === impl RedisStore ===
 
 impl RedisStore {
-    /// Opens the store; its tasks run on `runtime`. Whether servers answer, and are as they have to be, is told by
-    /// [`Self::health`].
+    /// Opens the store; its tasks run on `runtime`. [`Self::health`] reports unreachable or misconfigured servers.
     ///
     /// # Errors
     /// When a setting is wrong or a file that it names cannot be used.
@@ -46,11 +45,11 @@ impl RedisStore {
         let (config, scripts) = (Arc::new(config.clone()), Arc::new(Scripts::new()));
         let dialer = Arc::new(Dialer::prepare(Arc::clone(&config), Arc::clone(&scripts)).await?);
         let metrics = Metrics::register(registry);
-        let scope = TaskScope::new("redis", runtime, TASKS);
+        let scope = TaskScope::new("redis", runtime, MAX_TASKS);
         let routes = Routes::new(Arc::clone(&dialer), scope.clone(), metrics.clone());
         let health = Health::new(metrics.clone());
-        // The first look is taken before anybody is served.
-        health::look(&dialer, &routes, &health).await;
+        // Run the first health check before serving requests.
+        health::check_all(&dialer, &routes, &health).await;
         let watch = health::watch(
             Arc::clone(&dialer),
             Arc::clone(&routes),
@@ -58,21 +57,21 @@ impl RedisStore {
         );
         scope.spawn("redis-health", watch)?;
         Ok(Arc::new(Self {
-            wire: Wire::new(dialer, routes, scripts, metrics),
+            wire: Dispatcher::new(dialer, routes, scripts, metrics),
             health,
             scope,
         }))
     }
 
-    /// Whether the servers answer and are as they have to be: what a readiness probe asks.
+    /// Checks that the servers are reachable and correctly configured, for the readiness probe.
     ///
     /// # Errors
-    /// What is the matter, and what to do.
+    /// The fault and its remedy.
     pub fn health(&self) -> Result<(), StoreError> {
         self.health.check()
     }
 
-    /// Takes no more work and does what waits, for as long as an operation may take. Closing again changes nothing.
+    /// Rejects further work and drains the queues, for at most the retry timeout. Idempotent.
     pub async fn close(&self) {
         self.wire.routes.close();
         self.health.end();

@@ -1,8 +1,8 @@
-//! What records are found by: in the record's account, where it is true, and in lists of the host, which lead there.
+//! Search index for records. The account's keys hold the authoritative terms; per-host lists point to the records.
 //!
-//! A list is on another server than the account, perhaps, and the two cannot change in one step. So an entry is there
-//! before its record is, and goes after it: it may be there too long, and whoever follows it looks. Beside the lists is
-//! one of all entries by account, so that none outlives its account, whatever went wrong when it was made.
+//! A list may be on another server than the account, so the two cannot change atomically. An entry is therefore added
+//! before its record and removed after it. Entries can be stale, and readers verify them. A second list holds all
+//! entries by account, so that none outlives its account even after a failed write.
 
 use std::collections::BTreeSet;
 
@@ -12,17 +12,17 @@ use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::{StoreError, Term};
 
-use crate::keys::{self, PARTS};
-use crate::queue::Crowded;
+use crate::keys::{self, PARTITIONS};
+use crate::queue::WhenFull;
 use crate::reply;
-use crate::wire::Wire;
+use crate::wire::Dispatcher;
 
-/// How many entries of one part are looked through for one term.
-const ENTRIES: usize = 10_000;
-/// What ends each part of an entry; no XML has it in it.
-const END: char = '\0';
-/// Above all that text may go on with: no UTF-8 has this byte in it.
-const ABOVE: &[u8] = b"\xff";
+/// Maximum entries scanned per partition for one term.
+const MAX_SCANNED_ENTRIES: usize = 10_000;
+/// Separates the fields of an entry. XML cannot contain it.
+const SEPARATOR: char = '\0';
+/// Upper bound for prefix ranges: this byte never occurs in UTF-8.
+const UPPER_BOUND: &[u8] = b"\xff";
 
 /// The terms of a record, as they are stored.
 #[derive(Clone, PartialEq, Message)]
@@ -39,9 +39,9 @@ struct TermMessage {
     text: String,
 }
 
-/// An entry: what leads to a record.
+/// An index entry that points to a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Entry {
+pub(crate) struct TermEntry {
     kind: String,
     field: String,
     text: String,
@@ -67,7 +67,7 @@ impl Terms {
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, StoreError> {
         Self::decode(bytes)
-            .map_err(|error| StoreError::Corrupt(format!("the terms of a record: {error}")))
+            .map_err(|error| StoreError::Corrupt(format!("invalid search terms of a record: {error}")))
     }
 
     /// Whether the record has, for each of `wanted`, a term that begins with it.
@@ -80,8 +80,8 @@ impl Terms {
     }
 
     /// The entries that lead to the record of this kind and name.
-    pub(crate) fn entries(&self, kind: &str, name: &str) -> impl Iterator<Item = Entry> {
-        self.terms.iter().map(move |term| Entry {
+    pub(crate) fn entries(&self, kind: &str, name: &str) -> impl Iterator<Item = TermEntry> {
+        self.terms.iter().map(move |term| TermEntry {
             kind: kind.to_owned(),
             field: term.field.clone(),
             text: term.text.clone(),
@@ -90,18 +90,18 @@ impl Terms {
     }
 }
 
-// === impl Entry ===
+// === impl TermEntry ===
 
-impl Entry {
-    /// As it is in the list of its kind.
+impl TermEntry {
+    /// Encodes the entry for the index of its kind.
     fn by_text(&self, local: &str) -> String {
         let Self {
             field, text, name, ..
         } = self;
-        format!("{field}{END}{text}{END}{local}{END}{name}")
+        format!("{field}{SEPARATOR}{text}{SEPARATOR}{local}{SEPARATOR}{name}")
     }
 
-    /// As it is in the list of all.
+    /// Encodes the entry for the list by account.
     fn by_account(&self, local: &str) -> String {
         let Self {
             kind,
@@ -109,11 +109,11 @@ impl Entry {
             text,
             name,
         } = self;
-        format!("{local}{END}{kind}{END}{field}{END}{text}{END}{name}")
+        format!("{local}{SEPARATOR}{kind}{SEPARATOR}{field}{SEPARATOR}{text}{SEPARATOR}{name}")
     }
 
     fn read(by_account: &str) -> Option<Self> {
-        let mut parts = by_account.splitn(5, END).skip(1).map(str::to_owned);
+        let mut parts = by_account.splitn(5, SEPARATOR).skip(1).map(str::to_owned);
         Some(Self {
             kind: parts.next()?,
             field: parts.next()?,
@@ -125,17 +125,16 @@ impl Entry {
 
 /// Puts entries into the lists of the account's host.
 pub(crate) async fn enter(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
-    entries: &BTreeSet<Entry>,
+    entries: &BTreeSet<TermEntry>,
 ) -> Result<(), StoreError> {
     change(wire, account, entries, "ZADD").await
 }
 
-/// Has the lists say what the records of an account say: whatever leads to none any more goes, and whatever leads to a record
-/// of these kinds is there.
+/// Reconciles the index with an account's records: removes stale entries and adds missing ones for these kinds.
 pub(crate) async fn settle(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
     kinds: &[&str],
 ) -> Result<(), StoreError> {
@@ -156,9 +155,9 @@ pub(crate) async fn settle(
 
 /// Does what [`settle`] does for these entries alone, so that the cost does not depend on the account's other records.
 pub(crate) async fn settle_entries(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
-    entries: &BTreeSet<Entry>,
+    entries: &BTreeSet<TermEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
     // A concurrent update may have removed them before this one wrote its records.
@@ -174,10 +173,10 @@ pub(crate) async fn settle_entries(
 
 /// Filters `entries` down to the ones that point to a record.
 async fn current_among(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
-    entries: &BTreeSet<Entry>,
-) -> Result<BTreeSet<Entry>, StoreError> {
+    entries: &BTreeSet<TermEntry>,
+) -> Result<BTreeSet<TermEntry>, StoreError> {
     let keys = wire.keys(account);
     let records: BTreeSet<_> = entries.iter().map(|it| (&it.kind, &it.name)).collect();
     let mut commands = Vec::with_capacity(records.len());
@@ -196,9 +195,9 @@ async fn current_among(
 }
 
 async fn change(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
-    entries: &BTreeSet<Entry>,
+    entries: &BTreeSet<TermEntry>,
     how: &str,
 ) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
@@ -216,7 +215,7 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // What leads to a record is in the list of all for as long as it is anywhere.
+        // Keep the entry in the list by account for as long as it is in the index.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {
@@ -224,33 +223,33 @@ async fn change(
         }
     }
     if !commands.is_empty() {
-        wire.write(&part, commands, Crowded::Refuse).await?;
+        wire.write(&part, commands, WhenFull::Refuse).await?;
     }
     Ok(())
 }
 
-/// The entries of an account, whether they lead to a record or not.
-async fn entered(wire: &Wire, account: &BareJid) -> Result<BTreeSet<Entry>, StoreError> {
+/// The index entries of an account, including stale ones.
+async fn entered(wire: &Dispatcher, account: &BareJid) -> Result<BTreeSet<TermEntry>, StoreError> {
     let local = account.local().unwrap_or_default();
     let part = wire.part(account.domain(), keys::part(local));
     let mut command = cmd("ZRANGEBYLEX");
     command.arg(part.key("entries"));
-    command.arg(format!("[{local}{END}"));
-    command.arg([format!("({local}{END}").as_bytes(), ABOVE].concat());
+    command.arg(format!("[{local}{SEPARATOR}"));
+    command.arg([format!("({local}{SEPARATOR}").as_bytes(), UPPER_BOUND].concat());
     let members = reply::list(reply::one(wire.read(&part, vec![command]).await?)?)?;
     let read = |member| {
-        let odd = || StoreError::Corrupt("an entry of what records are found by".to_owned());
-        Entry::read(&reply::text(member)?).ok_or_else(odd)
+        let odd = || StoreError::Corrupt("invalid entry in the search index".to_owned());
+        TermEntry::read(&reply::text(member)?).ok_or_else(odd)
     };
     members.into_iter().map(read).collect()
 }
 
-/// The entries that lead to the records of an account.
+/// The index entries that an account's records should have.
 async fn of_records(
-    wire: &Wire,
+    wire: &Dispatcher,
     account: &BareJid,
     kinds: &BTreeSet<String>,
-) -> Result<BTreeSet<Entry>, StoreError> {
+) -> Result<BTreeSet<TermEntry>, StoreError> {
     let keys = wire.keys(account);
     let terms = |kind| {
         let mut command = cmd("HGETALL");
@@ -273,12 +272,12 @@ async fn of_records(
 
 /// Localparts and names of the records of a kind that may have all terms, in their order.
 pub(crate) async fn find(
-    wire: &Wire,
+    wire: &Dispatcher,
     host: &str,
     kind: &str,
     terms: &[Term],
 ) -> Result<Vec<(String, String)>, StoreError> {
-    let parts = (0..PARTS).map(|part| find_in(wire, host, kind, terms, part));
+    let parts = (0..PARTITIONS).map(|part| find_in(wire, host, kind, terms, part));
     let mut found: Vec<_> = try_join_all(parts).await?.into_iter().flatten().collect();
     found.sort_unstable();
     found.dedup();
@@ -286,32 +285,32 @@ pub(crate) async fn find(
 }
 
 async fn find_in(
-    wire: &Wire,
+    wire: &Dispatcher,
     host: &str,
     kind: &str,
     terms: &[Term],
     part: u8,
 ) -> Result<Vec<(String, String)>, StoreError> {
     let keys = wire.part(host, part);
-    // The longest text leads to the fewest; the record says whether it has the others.
+    // The longest term has the fewest candidates. The other terms are checked against the record.
     let longest = terms.iter().max_by_key(|term| term.text.len());
     let mut command = cmd("ZRANGEBYLEX");
     command.arg(keys.of_kind("found", kind));
     match longest {
         None => command.arg("-").arg("+"),
         Some(term) => {
-            let begin = format!("[{}{END}{}", term.field, term.text);
-            let end = format!("({}{END}{}", term.field, term.text);
-            let end = [end.as_bytes(), ABOVE].concat();
+            let begin = format!("[{}{SEPARATOR}{}", term.field, term.text);
+            let end = format!("({}{SEPARATOR}{}", term.field, term.text);
+            let end = [end.as_bytes(), UPPER_BOUND].concat();
             command.arg(begin).arg(end)
         }
     };
-    command.arg("LIMIT").arg(0).arg(ENTRIES);
+    command.arg("LIMIT").arg(0).arg(MAX_SCANNED_ENTRIES);
     let answer = reply::one(wire.read(&keys, vec![command]).await?)?;
     let mut found = Vec::new();
     for member in reply::list(answer)? {
         let member = reply::text(member)?;
-        let mut parts = member.splitn(4, END).skip(2);
+        let mut parts = member.splitn(4, SEPARATOR).skip(2);
         if let (Some(local), Some(name)) = (parts.next(), parts.next()) {
             found.push((local.to_owned(), name.to_owned()));
         }

@@ -1,4 +1,4 @@
-//! The files of TLS, which are read anew for each connection.
+//! TLS files, which are read again for each connection.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use rookery_tls::{Wanted, clean_pem};
 use crate::config::Tls;
 use crate::dial::{OpenError, file};
 
-/// Reads them.
+/// Reads the CA file and the client certificate and key.
 pub(crate) async fn certificates(tls: &Tls) -> Result<TlsCertificates, OpenError> {
     let root_cert = match &tls.ca {
         Some(path) => Some(pem("tls.ca", path, Wanted::Certificate).await?),
@@ -28,7 +28,7 @@ pub(crate) async fn certificates(tls: &Tls) -> Result<TlsCertificates, OpenError
     })
 }
 
-/// Reads a file as any editor saves it.
+/// Reads a PEM file, tolerating the ways in which editors save it.
 async fn pem(key: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, OpenError> {
     let bytes = file(key, path).await?;
     let pem = clean_pem(path, &bytes, wanted).map_err(|_| OpenError::File {
@@ -46,7 +46,7 @@ fn must_have(wanted: Wanted) -> &'static str {
     }
 }
 
-/// What makes connections that speak TLS.
+/// Creates the library's client for a TLS server.
 pub(crate) fn client(
     to: ConnectionInfo,
     certificates: TlsCertificates,
@@ -55,7 +55,7 @@ pub(crate) fn client(
     Client::build_with_tls(to, certificates).map_err(|error| unusable(tls, &error))
 }
 
-/// Names the file that cannot be used. What the library says of it can have a part of the file in it, which may be the key.
+/// Names the unusable file. Omits the library's message, which may quote part of the private key.
 fn unusable(tls: &Tls, error: &RedisError) -> OpenError {
     let said = error.to_string();
     let (key, path, wanted) = if said.contains("private key") {

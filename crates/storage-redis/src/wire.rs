@@ -1,11 +1,11 @@
-//! What the ports ask through: finds the server, bounds what waits, tries again what may be tried again.
+//! Entry point for all Redis commands: routes them to a server, limits concurrency and retries.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use redis::{Cmd, Pipeline, Value};
 use rookery_storage::StoreError;
-use rookery_storage::metrics::Threads;
+use rookery_storage::metrics::QueueKind;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
@@ -13,34 +13,32 @@ use crate::address::Address;
 use crate::dial::{self, Dialer};
 use crate::failure::{self, Failure};
 use crate::keys::Keys;
-use crate::lane::Job;
+use crate::lane::WriteJob;
 use crate::metrics::{Backend, Metrics};
-use crate::queue::{Crowded, Refused};
+use crate::queue::{WhenFull, PushError};
 use crate::route::Routes;
 use crate::scripts::Scripts;
 
 /// The pause before a read is tried again.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What is said when too much waits.
-const CROWDED: &str = "too many operations wait for the store";
-/// What is said at the end.
+const QUEUE_FULL: &str = "too many operations wait for the store";
 const CLOSED: &str = "the store is closed";
 
-/// The way to the servers.
+/// Sends reads and writes to the server that owns their keys.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(crate) struct Dispatcher {
     pub(crate) dialer: Arc<Dialer>,
     pub(crate) routes: Arc<Routes>,
     pub(crate) scripts: Arc<Scripts>,
     pub(crate) metrics: Metrics,
-    /// Reads that may be under way.
+    /// Limits concurrent reads.
     reads: Semaphore,
 }
 
-// === impl Wire ===
+// === impl Dispatcher ===
 
-impl Wire {
+impl Dispatcher {
     pub(crate) fn new(
         dialer: Arc<Dialer>,
         routes: Arc<Routes>,
@@ -67,12 +65,12 @@ impl Wire {
         Keys::of_part(&self.dialer.config().prefix, host, part)
     }
 
-    /// Has commands carried out that write; they may be carried out more than once.
+    /// Runs write commands. They must be idempotent, because they may be retried.
     pub(crate) async fn write(
         &self,
         keys: &Keys,
         commands: Vec<Cmd>,
-        crowded: Crowded,
+        crowded: WhenFull,
     ) -> Result<Vec<Value>, StoreError> {
         let deadline = Instant::now() + self.dialer.config().patience();
         let again = self.dialer.is_cluster().then(|| commands.clone());
@@ -99,7 +97,7 @@ impl Wire {
                 commands = Some(again.clone());
             }
             if asked.is_none() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -109,7 +107,7 @@ impl Wire {
         keys: &Keys,
         commands: &mut Option<Vec<Cmd>>,
         asked: Option<Address>,
-        crowded: Crowded,
+        crowded: WhenFull,
         deadline: Instant,
     ) -> Result<Vec<Value>, Failure> {
         let asking = asked.is_some();
@@ -124,7 +122,7 @@ impl Wire {
             commands
         };
         let (caller, answer) = oneshot::channel();
-        let job = Job {
+        let job = WriteJob {
             commands,
             stem: Arc::clone(&keys.stem),
             deadline,
@@ -132,8 +130,8 @@ impl Wire {
         };
         server.queue.push(job, crowded).map_err(|refused| {
             let why = match refused {
-                Refused::Crowded => CROWDED,
-                Refused::Closed => CLOSED,
+                PushError::Full => QUEUE_FULL,
+                PushError::Closed => CLOSED,
             };
             Failure::Refused(StoreError::Rejected(why.to_owned()))
         })?;
@@ -157,19 +155,19 @@ impl Wire {
             .any(|address| address.tls)
     }
 
-    /// Asks what changes nothing.
+    /// Runs read-only commands.
     pub(crate) async fn read(
         &self,
         keys: &Keys,
         commands: Vec<Cmd>,
     ) -> Result<Vec<Value>, StoreError> {
         let permit = self.reads.try_acquire();
-        let _permit = permit.map_err(|_| StoreError::Rejected(CROWDED.to_owned()))?;
+        let _permit = permit.map_err(|_| StoreError::Rejected(QUEUE_FULL.to_owned()))?;
         let under_way = self
             .metrics
             .gauges
             .waiting
-            .of(Backend::Redis, Threads::Readers);
+            .of(Backend::Redis, QueueKind::Readers);
         under_way.add(1);
         let result = self.ask(keys, commands).await;
         under_way.add(-1);
@@ -193,7 +191,7 @@ impl Wire {
             if self.dialer.is_cluster() {
                 drop(self.routes.map().await);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -210,7 +208,7 @@ impl Wire {
         answered
     }
 
-    /// Asks another server for those keys that have moved there already while their slot moves.
+    /// Follows `ASK` redirects for keys that have already moved during a slot migration.
     async fn ask_elsewhere(
         &self,
         pipe: &Pipeline,
@@ -230,7 +228,7 @@ impl Wire {
             let mut asking = Pipeline::new();
             for (nth, command) in pipe.cmd_iter().enumerate() {
                 let is_there = matches!(values.get(nth), Some(Value::ServerError(_)));
-                // Whoever asks for a transaction asks for all that is in it.
+                // One `ASKING` covers a whole transaction.
                 if (is_transaction && nth == 0) || (!is_transaction && is_there) {
                     asking.cmd("ASKING");
                 }
@@ -266,7 +264,7 @@ fn is_multi(command: &Cmd) -> bool {
     command.args_iter().next() == Some(redis::Arg::Simple(b"MULTI"))
 }
 
-/// The commands for a server that gets their slot just now.
+/// Prefixes each command with `ASKING`, for a server that is importing the slot.
 fn with_asking(commands: Vec<Cmd>) -> Vec<Cmd> {
     let pairs = commands
         .into_iter()

@@ -1,4 +1,4 @@
-//! Opens logs, and appends to them.
+//! Opening and appending to message logs.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId, T
 use rookery_storage::record::Record;
 
 use super::place;
-use super::record::Stored;
-use crate::directory::{self, List};
+use super::record::StoredRow;
+use crate::directory::{self, HostList};
 use crate::fence::digits;
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -32,7 +32,7 @@ impl RedisStore {
             .open
             .call(&[keys.key("home"), keys.key("owed")]);
         command.arg(digits(epoch));
-        let answer = reply::one(self.wire.write(&keys, vec![command], Crowded::Wait).await?)?;
+        let answer = reply::one(self.wire.write(&keys, vec![command], WhenFull::Wait).await?)?;
         let mut answer = reply::list(answer)?.into_iter();
         let mut next = || answer.next().unwrap_or_default();
         if reply::text(next())? == "f" {
@@ -48,7 +48,7 @@ impl RedisStore {
         Ok(Opened::Home(Tail { last, owed }))
     }
 
-    /// The end of a log.
+    /// Reads the last row id and the number of owed rows.
     pub(super) async fn log_tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
         let keys = self.wire.keys(account);
         let (mut end, mut owed) = (redis::cmd("HGET"), redis::cmd("ZCARD"));
@@ -83,7 +83,7 @@ impl RedisStore {
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    /// Appends rows to one log. Each result has the number of its row.
+    /// Appends rows to one log. Each result carries the index of its row.
     async fn append_to(
         &self,
         account: &BareJid,
@@ -94,10 +94,10 @@ impl RedisStore {
             .iter()
             .map(|(_, row)| self.appending(row, &keys))
             .collect();
-        let values = self.wire.write(&keys, commands, Crowded::Wait).await?;
+        let values = self.wire.write(&keys, commands, WhenFull::Wait).await?;
         let (mut results, mut listed) = (Vec::with_capacity(rows.len()), true);
         for (value, (place, _)) in values.into_iter().zip(rows) {
-            let answer = Answer::read(&reply::text(value)?)?;
+            let answer = AppendReply::read(&reply::text(value)?)?;
             listed &= answer.listed;
             results.push((place, answer.appended));
         }
@@ -107,14 +107,14 @@ impl RedisStore {
         Ok(results)
     }
 
-    /// Puts a log into the list of its host. It is not confirmed that a log has something before it is there, so that
-    /// none is forgotten.
+    /// Adds a log to its host's list. An append is acknowledged only after this, so that no log with rows is
+    /// unlisted.
     async fn list_log(&self, account: &BareJid, keys: &Keys) -> Result<(), StoreError> {
-        directory::enter(&self.wire, List::Logs, account).await?;
+        directory::enter(&self.wire, HostList::Logs, account).await?;
         let mut command = redis::cmd("HSET");
         command.arg(keys.key("home")).arg("listed").arg(1);
         self.wire
-            .write(keys, vec![command], Crowded::Wait)
+            .write(keys, vec![command], WhenFull::Wait)
             .await
             .map(drop)
     }
@@ -141,21 +141,21 @@ impl RedisStore {
             .arg(id.to_string())
             .arg(place::in_stream(id.order()))
             .arg(index)
-            .arg(Stored::of(row).to_record())
+            .arg(StoredRow::of(row).to_record())
             .arg(id.time().saturating_sub(message.received));
         command
     }
 }
 
-/// What is answered to an append.
-struct Answer {
+/// Parsed reply of the append script.
+struct AppendReply {
     appended: Appended,
     listed: bool,
 }
 
-// === impl Answer ===
+// === impl AppendReply ===
 
-impl Answer {
+impl AppendReply {
     fn read(text: &str) -> Result<Self, StoreError> {
         if let Some(epoch) = text.strip_prefix('f') {
             let appended = Appended::Fenced {
@@ -166,7 +166,7 @@ impl Answer {
                 listed: true,
             });
         }
-        let odd = || StoreError::Corrupt(format!("{text:?} is no answer to an append"));
+        let odd = || StoreError::Corrupt(format!("unexpected reply to an append: {text:?}"));
         let id = place::id(text.get(2..).ok_or_else(odd)?)?;
         let appended = match text.get(..1) {
             Some("a") => Appended::At(id),
@@ -187,8 +187,8 @@ fn last(id: Value) -> Result<Option<RowId>, StoreError> {
     id.transpose()
 }
 
-/// A number in 16 digits.
+/// Parses 16 hex digits.
 fn number(digits: &str) -> Result<u64, StoreError> {
     u64::from_str_radix(digits, 16)
-        .map_err(|_| StoreError::Corrupt(format!("{digits:?} is no number")))
+        .map_err(|_| StoreError::Corrupt(format!("{digits:?} is not a hexadecimal number")))
 }

@@ -1,24 +1,24 @@
-//! The archive: the stream itself in order of time, and an index by correspondent, which rows enter when it is asked.
+//! Archive queries: a Redis stream in time order, and an index by correspondent that is updated lazily on query.
 
 use redis::{Cmd, Value, cmd};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Batch, End, Filter, ORIGINS, Origin, PAGE_BYTES, PageQuery, Row, RowId, Span,
+    Batch, End, Filter, MAX_ORIGIN_SCAN, Origin, PAGE_BYTES, PageQuery, Row, RowId, Span,
 };
 
-use super::place::{self, Entry};
-use super::record::Stored;
+use super::place::{self, IndexEntry};
+use super::record::StoredRow;
 use crate::keys::Keys;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// How many entries of the index are read at once.
-pub(super) const ENTRIES: usize = 512;
+/// Number of index entries read per request.
+pub(super) const INDEX_PAGE_SIZE: usize = 512;
 
-/// From which order to which, both included.
+/// Inclusive range of row orders (the sortable half of a row id).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Range {
+pub(super) struct OrderRange {
     pub(super) from: u64,
     pub(super) to: u64,
 }
@@ -27,7 +27,7 @@ pub(super) struct Range {
 #[derive(Debug)]
 pub(super) struct ArchivedRow {
     pub(super) order: u64,
-    pub(super) stored: Stored,
+    pub(super) stored: StoredRow,
 }
 
 // === impl ArchivedRow ===
@@ -37,29 +37,29 @@ impl ArchivedRow {
         RowId::from_halves(self.order, self.stored.salt)
     }
 
-    /// The entries that a stream was asked for.
+    /// Parses the entries of a stream reply.
     pub(super) fn read(answer: Value) -> Result<Vec<Self>, StoreError> {
         let entry = |entry: Value| {
             let [place, fields] = reply::exactly(reply::list(entry)?)?;
             let record = reply::list(fields)?.into_iter().nth(1).unwrap_or_default();
             Ok(Self {
                 order: place::order(&reply::text(place)?)?,
-                stored: Stored::read(&reply::bytes(record)?)?,
+                stored: StoredRow::read(&reply::bytes(record)?)?,
             })
         };
         reply::list(answer)?.into_iter().map(entry).collect()
     }
 }
 
-// === impl Range ===
+// === impl OrderRange ===
 
-impl Range {
-    /// Where all rows lie that match, when ids say when their messages were received.
+impl OrderRange {
+    /// The range of all matching rows, assuming that each id has its message's receive time.
     pub(super) fn of(filter: &Filter) -> Self {
         Self::with_lead(filter, 0)
     }
 
-    /// The same when ids are ahead of their messages by up to so many milliseconds.
+    /// Like [`Self::of`], for ids that are up to `ahead` milliseconds later than the receive time.
     pub(super) fn with_lead(filter: &Filter, ahead: u64) -> Self {
         let until = Filter {
             end: filter.end.map(|end| end.saturating_add(ahead)),
@@ -71,7 +71,7 @@ impl Range {
         }
     }
 
-    /// What is left of it behind an order, seen from one end.
+    /// The part of the range that remains after `order`, when reading from `end`.
     pub(super) fn beyond(self, order: u64, end: End) -> Self {
         match end {
             End::Oldest => Self {
@@ -92,7 +92,7 @@ impl Range {
         self.from > self.to
     }
 
-    /// One row of a stream, at one end.
+    /// Builds the command that reads the single row at one end of the range.
     fn end_of_stream(self, keys: &Keys, end: End) -> Cmd {
         let (command, from, to) = self.of_stream(end);
         let mut command = cmd(command);
@@ -110,10 +110,10 @@ impl Range {
         }
     }
 
-    /// What the entries of a correspondent lie between in the index.
+    /// The index bounds of a correspondent's entries in this range.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::of_correspondent(with);
-        // No digit is above this letter.
+        // `g` sorts after every hex digit.
         (
             format!("[{digest}{:016x}", self.from),
             format!("({digest}{:016x}g", self.to),
@@ -130,7 +130,7 @@ impl RedisStore {
     ) -> Result<Batch, StoreError> {
         let keys = self.wire.keys(account);
         let ahead = self.ahead(&keys, &query.filter).await?;
-        let mut range = Range::with_lead(&query.filter, ahead);
+        let mut range = OrderRange::with_lead(&query.filter, ahead);
         if let Some(after) = query.after {
             range = range.beyond(after.order(), End::Oldest);
         }
@@ -157,12 +157,12 @@ impl RedisStore {
         Ok(Batch { rows, is_last })
     }
 
-    /// Rows of a range, all or those with a correspondent, from one end, and whether these are all.
+    /// Reads rows of a range from one end, optionally by correspondent. Also returns whether the result is complete.
     pub(super) async fn between(
         &self,
         keys: &Keys,
         with: Option<&Jid>,
-        range: Range,
+        range: OrderRange,
         end: End,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
@@ -174,17 +174,17 @@ impl RedisStore {
         Ok((found, more == 0))
     }
 
-    /// Rows with a correspondent, from one end, and whether these are all.
+    /// Reads the rows with a correspondent from one end. Also returns whether the result is complete.
     async fn by_index(
         &self,
         keys: &Keys,
         with: &Jid,
-        range: Range,
+        range: OrderRange,
         end: End,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         let mut orders = Vec::new();
-        self.look_through(keys, with, range, end, |entry| {
+        self.visit_index(keys, with, range, end, |entry| {
             orders.push(entry.order);
             orders.len() <= limit
         })
@@ -192,7 +192,7 @@ impl RedisStore {
         let complete = orders.len() <= limit;
         orders.truncate(limit);
         let (mut found, left) = self.at(keys, &orders, PAGE_BYTES).await?;
-        // Two correspondents may have one digest.
+        // The digests of two correspondents may collide.
         let filter = Filter {
             with: Some(with.clone()),
             ..Filter::default()
@@ -201,8 +201,8 @@ impl RedisStore {
         Ok((found, complete && left == 0))
     }
 
-    /// Asks for rows of a range from one end, up to `limit` of them and as many as a page may have.
-    pub(super) fn reading(&self, keys: &Keys, range: Range, end: End, limit: usize) -> Cmd {
+    /// Builds the call that reads a range from one end, up to `limit` rows and the page size in bytes.
+    pub(super) fn reading(&self, keys: &Keys, range: OrderRange, end: End, limit: usize) -> Cmd {
         let (name, from, to) = range.of_stream(end);
         let mut command = self.wire.scripts.range.call(&[keys.key("rows")]);
         command.arg(name).arg(from).arg(to);
@@ -210,7 +210,7 @@ impl RedisStore {
         command
     }
 
-    /// The rows of the first of these orders, until they have as many bytes as this, and how many orders are left.
+    /// Reads the rows with these orders, up to `bytes`. Also returns the number of orders not read.
     async fn at(
         &self,
         keys: &Keys,
@@ -228,14 +228,14 @@ impl RedisStore {
         some_of(reply::one(self.wire.read(keys, vec![command]).await?)?)
     }
 
-    /// Shows the entries of a correspondent, from one end, for as long as they are wanted.
-    pub(super) async fn look_through(
+    /// Visits a correspondent's index entries from one end until `look` returns false.
+    pub(super) async fn visit_index(
         &self,
         keys: &Keys,
         with: &Jid,
-        mut range: Range,
+        mut range: OrderRange,
         end: End,
-        mut look: impl FnMut(Entry<'_>) -> bool,
+        mut look: impl FnMut(IndexEntry<'_>) -> bool,
     ) -> Result<(), StoreError> {
         let resource = with.is_full().then(|| place::of_resource(with));
         while !range.is_empty() {
@@ -249,12 +249,12 @@ impl RedisStore {
                 End::Oldest => command.arg(from).arg(to),
                 End::Newest => command.arg(to).arg(from),
             };
-            command.arg("LIMIT").arg(0).arg(ENTRIES);
+            command.arg("LIMIT").arg(0).arg(INDEX_PAGE_SIZE);
             let entries = reply::list(self.ask_index(keys, command).await?)?;
-            let full = entries.len() == ENTRIES;
+            let full = entries.len() == INDEX_PAGE_SIZE;
             for entry in entries {
                 let entry = reply::text(entry)?;
-                let entry = Entry::read(&entry)?;
+                let entry = IndexEntry::read(&entry)?;
                 range = range.beyond(entry.order, end);
                 let wanted = resource
                     .as_ref()
@@ -270,8 +270,8 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Asks the index once all rows are in it. Who enters them waits for no replica: where they are lost, so is the note
-    /// that they are there.
+    /// Brings the index up to date, then queries it. Indexing does not wait for replicas: if the entries are lost, so
+    /// is the record that they were indexed.
     pub(super) async fn ask_index(&self, keys: &Keys, question: Cmd) -> Result<Value, StoreError> {
         let names = ["home", "rows", "index"].map(|name| keys.key(name));
         let entering = self.wire.scripts.index.call(&names);
@@ -285,7 +285,7 @@ impl RedisStore {
         }
     }
 
-    /// The rows with the first of these ids, until they have as many bytes as this.
+    /// Reads the rows with these ids, in order, up to `bytes`.
     pub(super) async fn archive_rows(
         &self,
         account: &BareJid,
@@ -296,7 +296,7 @@ impl RedisStore {
         let orders: Vec<u64> = ids.iter().map(|id| id.order()).collect();
         let (found, left) = self.at(&keys, &orders, bytes).await?;
         let rows = self.rows_of(&keys, found).await?;
-        // Whoever guessed the order has not guessed the id.
+        // Compare the whole id, so that guessing the order is not enough.
         let row = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
         Ok(ids
             .iter()
@@ -306,7 +306,7 @@ impl RedisStore {
     }
 
     /// Which of these rows are in the archive.
-    pub(super) async fn are_there(
+    pub(super) async fn are_archived(
         &self,
         keys: &Keys,
         ids: &[RowId],
@@ -315,21 +315,21 @@ impl RedisStore {
             return Ok(Vec::new());
         }
         let at = |id: &RowId| {
-            let only = Range {
+            let only = OrderRange {
                 from: id.order(),
                 to: id.order(),
             };
             only.end_of_stream(keys, End::Oldest)
         };
         let answers = self.wire.read(keys, ids.iter().map(at).collect()).await?;
-        let are_there = answers.into_iter().zip(ids).map(|(answer, id)| {
+        let are_archived = answers.into_iter().zip(ids).map(|(answer, id)| {
             let found = ArchivedRow::read(answer)?;
             Ok(found.first().is_some_and(|found| found.id() == *id))
         });
-        are_there.collect()
+        are_archived.collect()
     }
 
-    /// The rows as they are read.
+    /// Completes stored rows with their owed state and replacement payload.
     async fn rows_of(&self, keys: &Keys, found: Vec<ArchivedRow>) -> Result<Vec<Row>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
@@ -355,7 +355,7 @@ impl RedisStore {
         rows.collect()
     }
 
-    /// Rows that their sender called by this name, newest first.
+    /// Finds rows by the id that their sender gave them, newest first.
     pub(super) async fn archive_by_origin(
         &self,
         account: &BareJid,
@@ -363,15 +363,15 @@ impl RedisStore {
         origin: Origin,
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
-        let (keys, everything) = (self.wire.keys(account), Range::of(&Filter::default()));
+        let (keys, everything) = (self.wire.keys(account), OrderRange::of(&Filter::default()));
         let (mut orders, mut looked) = (Vec::new(), 0);
         let with = Jid::from(with.clone());
-        self.look_through(&keys, &with, everything, End::Newest, |entry| {
+        self.visit_index(&keys, &with, everything, End::Newest, |entry| {
             looked += 1;
             if entry.origin == Some(origin) {
                 orders.push(entry.order);
             }
-            orders.len() < limit && looked < ORIGINS
+            orders.len() < limit && looked < MAX_ORIGIN_SCAN
         })
         .await?;
         orders.truncate(limit);
@@ -391,7 +391,7 @@ impl RedisStore {
 
     /// The first and the last row.
     pub(super) async fn archive_span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
-        let (keys, everything) = (self.wire.keys(account), Range::of(&Filter::default()));
+        let (keys, everything) = (self.wire.keys(account), OrderRange::of(&Filter::default()));
         let ends = [End::Oldest, End::Newest].map(|end| everything.end_of_stream(&keys, end));
         let [first, last] = reply::exactly(self.wire.read(&keys, ends.into()).await?)?;
         let id =
@@ -401,7 +401,7 @@ impl RedisStore {
     }
 }
 
-/// The rows that a script has read, and how many more there are at least.
+/// Parses a script's reply: the rows, and a lower bound on the number that remain.
 pub(super) fn some_of(answer: Value) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
     let [rows, more] = reply::exactly(reply::list(answer)?)?;
     let more = usize::try_from(reply::int(&more)?).unwrap_or(usize::MAX);

@@ -1,4 +1,4 @@
-//! Logs as a backup reads them, and as they are put back.
+//! Export and import of message logs for backups.
 
 use async_trait::async_trait;
 use redis::{Value, cmd};
@@ -8,17 +8,17 @@ use rookery_storage::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
 use rookery_storage::message_log::{End, Filter, LogReads as _, PAGE_BYTES, Row, RowId};
 use rookery_storage::record::Record;
 
-use super::archive::{ArchivedRow, Range, some_of};
+use super::archive::{ArchivedRow, OrderRange, some_of};
 use super::place;
-use super::record::Stored;
-use crate::directory::{self, List};
+use super::record::StoredRow;
+use crate::directory::{self, HostList};
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// How many rows are read at once at most.
-const ROWS: usize = 512;
+/// Maximum rows per read.
+const ROWS_PER_READ: usize = 512;
 
 #[async_trait]
 impl ExportLogs for RedisStore {
@@ -32,25 +32,25 @@ impl ExportLogs for RedisStore {
         after: Option<RowId>,
     ) -> Result<LogPart, StoreError> {
         let keys = self.wire.keys(account);
-        let range = Range {
+        let range = OrderRange {
             from: after.map_or(0, |after| after.order().saturating_add(1)),
-            ..Range::of(&Filter::default())
+            ..OrderRange::of(&Filter::default())
         };
-        let archived = self.reading(&keys, range, End::Oldest, ROWS);
+        let archived = self.reading(&keys, range, End::Oldest, ROWS_PER_READ);
         let answer = reply::one(self.wire.read(&keys, vec![archived]).await?)?;
         let (archived, more) = some_of(answer)?;
         let archived_to = archived.last().filter(|_| more > 0).map(ArchivedRow::id);
         let mut rows = self.copies(&keys, archived).await?;
-        // After the archive: a row that leaves it meanwhile is among these.
-        let owed = self.read_owed(account, after, ROWS).await?;
+        // Read owed rows second, so that a row that leaves the archive in between is not missed.
+        let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
-        let is_part = owed.len() >= ROWS || bytes >= PAGE_BYTES;
+        let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;
         let owed_to = owed.last().filter(|_| is_part).map(|row| row.id);
         let waiting = owed.into_iter().filter(|row| !row.purpose.is_archived());
         rows.extend(waiting.map(|row| RowCopy { row, origin: None }));
         rows.sort_by_key(|copy| copy.row.id);
         rows.dedup_by_key(|copy| copy.row.id);
-        // Up to where both were read.
+        // Keep only the range that both reads covered.
         let ends = [archived_to, owed_to].into_iter().flatten();
         if let Some(end) = ends.min() {
             rows.retain(|copy| copy.row.id <= end);
@@ -85,7 +85,7 @@ impl ImportLogs for RedisStore {
         command.arg(include_str!("../scripts/backup_rows.lua"));
         command.arg(names.len()).arg(&names);
         command.arg(end.map(|end| end.to_string()).unwrap_or_default());
-        // By how much ids are ahead of their messages: rows are found by the time of these.
+        // Record how far ids are ahead of receive times: queries filter by receive time.
         let ahead = rows.iter().map(|RowCopy { row, .. }| row);
         let ahead = ahead.map(|row| row.id.time().saturating_sub(row.received));
         command.arg(ahead.max().unwrap_or_default());
@@ -99,7 +99,7 @@ impl ImportLogs for RedisStore {
             } else {
                 command.arg("").arg("");
             }
-            let stored = Stored {
+            let stored = StoredRow {
                 salt: id.salt(),
                 ingress: row.ingress,
                 received: row.received,
@@ -110,15 +110,15 @@ impl ImportLogs for RedisStore {
             };
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
-        // No log is forgotten that has something.
-        directory::enter(&self.wire, List::Logs, account).await?;
-        let put = self.wire.write(&keys, vec![command], Crowded::Wait);
+        // List the log first, so that no log with rows is unlisted.
+        directory::enter(&self.wire, HostList::Logs, account).await?;
+        let put = self.wire.write(&keys, vec![command], WhenFull::Wait);
         put.await.map(drop)
     }
 }
 
 impl RedisStore {
-    /// Rows of the archive with all that is kept of them.
+    /// Converts archived rows to backup rows, with owed state and replacement payload.
     async fn copies(
         &self,
         keys: &Keys,

@@ -1,11 +1,11 @@
-//! How many rows of an archive match.
+//! Counting of archive rows that match a filter.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{End, Filter};
 
-use super::archive::{ENTRIES, Range};
+use super::archive::{INDEX_PAGE_SIZE, OrderRange};
 use super::place;
 use crate::keys::Keys;
 use crate::reply;
@@ -21,13 +21,13 @@ impl RedisStore {
     ) -> Result<usize, StoreError> {
         let keys = self.wire.keys(account);
         let ahead = self.ahead(&keys, filter).await?;
-        let range = Range::with_lead(filter, ahead);
+        let range = OrderRange::with_lead(filter, ahead);
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // Ids of these times are surely of such messages; those beside them have to be looked at.
+        // Rows in this id range certainly match the time filter. Those at the edges must be checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
-        let sure = Range::of(&Filter {
+        let sure = OrderRange::of(&Filter {
             start,
             ..filter.clone()
         });
@@ -46,12 +46,12 @@ impl RedisStore {
         Ok(count)
     }
 
-    /// How many rows of a range there are, all or those with a correspondent, up to a limit.
+    /// Counts the rows in a range, optionally by correspondent, up to a limit.
     async fn count_in(
         &self,
         keys: &Keys,
         filter: &Filter,
-        range: Range,
+        range: OrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         if range.is_empty() {
@@ -61,7 +61,7 @@ impl RedisStore {
         let command = match &filter.with {
             Some(with) if with.is_full() => {
                 let mut count = 0;
-                self.look_through(keys, with, range, End::Oldest, |_| {
+                self.visit_index(keys, with, range, End::Oldest, |_| {
                     count += 1;
                     count < limit
                 })
@@ -86,16 +86,16 @@ impl RedisStore {
         Ok(usize::try_from(count).unwrap_or(usize::MAX).min(limit))
     }
 
-    /// Counts rows of a time, of which a stream does not keep count.
+    /// Counts the rows in a time range by scanning: a stream has no count for ranges.
     async fn count_between(
         &self,
         keys: &Keys,
-        mut range: Range,
+        mut range: OrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;
         while count < limit && !range.is_empty() {
-            let some = ENTRIES.min(limit - count);
+            let some = INDEX_PAGE_SIZE.min(limit - count);
             let mut command = self.wire.scripts.count.call(&[keys.key("rows")]);
             command.arg(place::in_stream(range.from));
             command.arg(place::in_stream(range.to)).arg(some);

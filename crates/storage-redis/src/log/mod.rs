@@ -1,8 +1,8 @@
-//! The message log: a stream for each account's archive, and what is owed beside it.
+//! Message log: one Redis stream per account for the archive, plus a set of owed (undelivered) rows.
 //!
-//! * `record.rs` is a row as it is stored, `place.rs` where it lies;
-//! * `append.rs` appends, `owed.rs` reads what is owed and confirms, `archive.rs` reads the archive, `times.rs` finds rows by time,
-//!   `counting.rs` counts them, `retention.rs` takes them out;
+//! * `record.rs`: stored form of a row. `place.rs`: stream ids and index entries.
+//! * `append.rs`: appends. `owed.rs`: reads and confirms owed rows. `retention.rs`: removes rows.
+//! * `archive.rs`, `times.rs`, `counting.rs`: archive queries, by time, and counts.
 
 mod append;
 mod archive;

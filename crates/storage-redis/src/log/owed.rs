@@ -1,4 +1,4 @@
-//! What is owed: read, and confirmed.
+//! Reading and confirming owed rows: messages that no client has confirmed.
 
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
@@ -6,9 +6,9 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Batch, Row, RowId};
 
 use super::place;
-use super::record::Stored;
+use super::record::StoredRow;
 use crate::keys::Keys;
-use crate::queue::Crowded;
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
@@ -16,7 +16,7 @@ use crate::store::RedisStore;
 const MAX_SCAN: usize = 4096;
 
 impl RedisStore {
-    /// Makes rows not owed.
+    /// Marks rows as delivered.
     pub(super) async fn confirm_rows(
         &self,
         account: &BareJid,
@@ -35,7 +35,7 @@ impl RedisStore {
             command.arg(row.to_string());
         }
         self.wire
-            .write(&keys, vec![command], Crowded::Wait)
+            .write(&keys, vec![command], WhenFull::Wait)
             .await
             .map(drop)
     }
@@ -56,7 +56,7 @@ impl RedisStore {
         Ok(Batch { rows, is_last })
     }
 
-    /// Owed rows in order, until their records have as many bytes as this, and how many are left of `limit`.
+    /// Reads owed rows in order, up to `bytes`. Also returns how many of `limit` were left unread.
     pub(super) async fn some_owed(
         &self,
         account: &BareJid,
@@ -66,7 +66,7 @@ impl RedisStore {
     ) -> Result<(Vec<Row>, usize), StoreError> {
         let keys = self.wire.keys(account);
         let mut command = self.reading_owed(&keys);
-        // By order alone: no text of an id is above these digits.
+        // Compare by order only: `g` sorts after every hex digit of an id.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),
@@ -75,7 +75,7 @@ impl RedisStore {
         read(reply::one(self.wire.read(&keys, vec![command]).await?)?)
     }
 
-    /// How many bytes the records of the owed rows have.
+    /// Total size of the owed rows' records, in bytes.
     pub(super) async fn owed_size(&self, account: &BareJid) -> Result<u64, StoreError> {
         let keys = self.wire.keys(account);
         let mut command = self.reading_owed(&keys);
@@ -83,7 +83,7 @@ impl RedisStore {
         reply::int(&reply::one(self.wire.read(&keys, vec![command]).await?)?)
     }
 
-    /// The owed rows with the first of these ids, until their records have as many bytes as this.
+    /// Reads the owed rows with these ids, in order, up to `bytes`.
     pub(super) async fn owed_with(
         &self,
         account: &BareJid,
@@ -125,9 +125,9 @@ fn read_row(row: Value) -> Result<Option<Row>, StoreError> {
     let [id, record, instead, archived] = reply::exactly(reply::list(row)?)?;
     let id = place::id(&reply::text(id)?)?;
     let Some(record) = reply::maybe_bytes(record)? else {
-        tracing::warn!(%id, "a row is owed and is not there");
+        tracing::warn!(%id, "undelivered message is missing from the log");
         return Ok(None);
     };
     let (instead, archived) = (reply::maybe_bytes(instead)?, reply::int(&archived)? == 1);
-    Ok(Stored::read(&record)?.row(id.order(), archived, true, instead))
+    Ok(StoredRow::read(&record)?.row(id.order(), archived, true, instead))
 }

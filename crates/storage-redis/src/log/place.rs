@@ -1,4 +1,4 @@
-//! Where a row lies: its place in the stream, and its entry in the index by correspondent.
+//! Encoding of a row's Redis stream id and of its entry in the correspondent index.
 
 use data_encoding::HEXLOWER;
 use rookery_stanza::{BareJid, Jid};
@@ -6,28 +6,27 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Origin, RowId};
 use sha2::{Digest, Sha256};
 
-/// How many bits of an order count the rows of one millisecond.
-const ROWS: u32 = 20;
-/// Those bits.
-const ROW: u64 = (1 << ROWS) - 1;
+/// Number of low bits of an order that count the rows within one millisecond.
+const SEQUENCE_BITS: u32 = 20;
+/// Mask for those bits.
+const SEQUENCE_MASK: u64 = (1 << SEQUENCE_BITS) - 1;
 
-/// The place of this order in the stream. An order and the place are the same number, but for one: a stream has no place
-/// 0-0.
+/// The stream id for an order. The sequence part is offset by one, because Redis does not allow the id 0-0.
 pub(crate) fn in_stream(order: u64) -> String {
-    format!("{}-{}", order >> ROWS, (order & ROW) + 1)
+    format!("{}-{}", order >> SEQUENCE_BITS, (order & SEQUENCE_MASK) + 1)
 }
 
-/// The order of a place in the stream.
+/// The order for a stream id.
 pub(crate) fn order(place: &str) -> Result<u64, StoreError> {
     let read = || {
         let (time, row) = place.split_once('-')?;
         let (time, row): (u64, u64) = (time.parse().ok()?, row.parse().ok()?);
-        Some((time << ROWS) + row.checked_sub(1)?)
+        Some((time << SEQUENCE_BITS) + row.checked_sub(1)?)
     };
-    read().ok_or_else(|| StoreError::Corrupt(format!("{place:?} is no place in a log")))
+    read().ok_or_else(|| StoreError::Corrupt(format!("{place:?} is not a valid stream id")))
 }
 
-/// What an entry of the index begins with: a digest of the correspondent, whatever its resource.
+/// Prefix of an index entry: a digest of the correspondent's bare JID.
 pub(crate) fn of_correspondent(with: &BareJid) -> String {
     digest::<8>(with.as_str())
 }
@@ -37,7 +36,7 @@ pub(crate) fn of_resource(with: &Jid) -> String {
     digest::<4>(with.as_str())
 }
 
-/// What an entry of the index ends with: with which resource, and what the row is found by when its sender names it.
+/// Suffix of an index entry: the digest of the full JID, then that of the sender's message id.
 pub(crate) fn ending(with: &Jid, origin: Option<Origin>) -> String {
     let origin = origin.map_or_else(|| "-".to_owned(), |origin| format!("{:08x}", origin.bits()));
     format!("{}{origin}", of_resource(with))
@@ -52,17 +51,17 @@ pub(crate) fn in_index(with: &Jid, order: u64, origin: Option<Origin>) -> String
     )
 }
 
-/// An entry of the index, read.
+/// A parsed entry of the correspondent index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Entry<'a> {
+pub(crate) struct IndexEntry<'a> {
     pub(crate) order: u64,
     pub(crate) resource: &'a str,
     pub(crate) origin: Option<Origin>,
 }
 
-// === impl Entry ===
+// === impl IndexEntry ===
 
-impl<'a> Entry<'a> {
+impl<'a> IndexEntry<'a> {
     /// Reads an entry.
     pub(crate) fn read(entry: &'a str) -> Result<Self, StoreError> {
         let read = || {
@@ -77,7 +76,7 @@ impl<'a> Entry<'a> {
                 origin,
             })
         };
-        read().ok_or_else(|| StoreError::Corrupt("an entry of the index of a log".to_owned()))
+        read().ok_or_else(|| StoreError::Corrupt("invalid entry in the archive index".to_owned()))
     }
 }
 
@@ -87,7 +86,7 @@ pub(crate) fn id(text: &str) -> Result<RowId, StoreError> {
         .map_err(|error| StoreError::Corrupt(format!("{text:?} is {error}")))
 }
 
-/// The first bytes of a digest that nobody can aim at, in digits.
+/// The first bytes of the SHA-256 digest, in hex. A cryptographic hash makes targeted collisions hard.
 fn digest<const BYTES: usize>(text: &str) -> String {
     let digest = Sha256::digest(text.as_bytes());
     HEXLOWER.encode(digest.get(..BYTES).unwrap_or_default())
@@ -102,10 +101,10 @@ mod tests {
         for number in [
             0,
             1,
-            ROW,
-            ROW + 1,
-            1_700_000_000_000 << ROWS,
-            (1 << 62) + ROW,
+            SEQUENCE_MASK,
+            SEQUENCE_MASK + 1,
+            1_700_000_000_000 << SEQUENCE_BITS,
+            (1 << 62) + SEQUENCE_MASK,
         ] {
             assert_eq!(order(&in_stream(number)), Ok(number));
         }
@@ -122,14 +121,14 @@ mod tests {
             let entry = in_index(&with, 7, origin);
             let resource = of_resource(&with);
             assert_eq!(
-                Entry::read(&entry),
-                Ok(Entry {
+                IndexEntry::read(&entry),
+                Ok(IndexEntry {
                     order: 7,
                     resource: &resource,
                     origin
                 })
             );
         }
-        assert!(Entry::read("short").is_err());
+        assert!(IndexEntry::read("short").is_err());
     }
 }

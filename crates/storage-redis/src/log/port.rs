@@ -1,4 +1,4 @@
-//! The port of message logs, one operation after the other.
+//! `MessageLog` implementation; delegates to the sibling modules.
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,11 +9,11 @@ use rookery_storage::message_log::{
     Scan, Span, Tail, Trimmed,
 };
 
-use crate::directory::{self, List};
+use crate::directory::{self, HostList};
 use crate::store::RedisStore;
 
-/// How many rows are read at once that are named by their ids.
-const NAMED: usize = 32;
+/// Maximum rows fetched by id in one call.
+const MAX_IDS_PER_READ: usize = 32;
 
 #[async_trait]
 impl MessageLog for RedisStore {
@@ -74,7 +74,7 @@ impl MessageLog for RedisStore {
         ids: &[RowId],
         bytes: usize,
     ) -> Result<Vec<Option<Row>>, StoreError> {
-        let ids = ids.get(..NAMED).unwrap_or(ids);
+        let ids = ids.get(..MAX_IDS_PER_READ).unwrap_or(ids);
         match set {
             RowSet::Owed => self.owed_with(account, ids, bytes).await,
             RowSet::Archived => self.archive_rows(account, ids, bytes).await,
@@ -122,7 +122,7 @@ impl MessageLog for RedisStore {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        directory::page(&self.wire, List::Logs, host, after, limit).await
+        directory::page(&self.wire, HostList::Logs, host, after, limit).await
     }
 
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError> {

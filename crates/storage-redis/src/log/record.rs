@@ -1,4 +1,4 @@
-//! A row as it is stored.
+//! Stored form of a log row.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,15 +7,15 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{IngressId, NewRow, Origin, Purpose, Row, RowId};
 use rookery_storage::record::{Record, RecordError};
 
-/// A row as it is stored. Whether it is in the archive, and whether it is owed, is told by where it is.
+/// Stored form of a row. The keys that hold it determine whether it is archived and whether it is owed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct StoredRow {
     pub(crate) salt: u64,
     pub(crate) ingress: IngressId,
     pub(crate) received: u64,
     pub(crate) with: Jid,
     pub(crate) origin: Option<Origin>,
-    /// Whom it was routed to, if it was owed.
+    /// The resources it was routed to, if it was owed.
     pub(crate) routed: Option<Vec<String>>,
     pub(crate) payload: Bytes,
 }
@@ -42,9 +42,9 @@ struct StoredMessage {
     payload: Bytes,
 }
 
-// === impl Stored ===
+// === impl StoredRow ===
 
-impl Stored {
+impl StoredRow {
     /// A row that is about to be appended.
     pub(crate) fn of(row: &NewRow) -> Self {
         let message = &row.message;
@@ -59,7 +59,7 @@ impl Stored {
         }
     }
 
-    /// The row as it is read; nothing when nothing keeps it.
+    /// Converts to a `Row`; `None` if it is neither archived nor owed.
     pub(crate) fn row(
         self,
         order: u64,
@@ -84,7 +84,7 @@ impl Stored {
     }
 }
 
-impl Record for Stored {
+impl Record for StoredRow {
     const NAME: &'static str = "row of a message log";
     const VERSION: u32 = 1;
 
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn records_of_the_first_version_are_read() {
-        let stored = Stored {
+        let stored = StoredRow {
             salt: 1,
             ingress: IngressId {
                 session: 2,
@@ -140,10 +140,10 @@ mod tests {
             payload: Bytes::from_static(b"e"),
         };
         let golden = b"\x08\x01\x12\x2a\x09\x01\0\0\0\0\0\0\0\x11\x02\0\0\0\0\0\0\0\x18\x03\x20\x04\x2a\x05a@b/c\x35\x05\0\0\0\x38\x01\x42\x01d\x4a\x01e";
-        assert_eq!(Stored::read(golden), Ok(stored.clone()));
+        assert_eq!(StoredRow::read(golden), Ok(stored.clone()));
         assert_eq!(stored.to_record(), golden);
         assert!(matches!(
-            Stored::read(b"\x08\x02"),
+            StoredRow::read(b"\x08\x02"),
             Err(StoreError::Corrupt(_))
         ));
     }

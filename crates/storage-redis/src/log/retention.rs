@@ -1,4 +1,4 @@
-//! What is replaced, what goes with time, and what goes with its account.
+//! Payload replacement, retention, and erasure of a whole log.
 
 use std::collections::BTreeMap;
 
@@ -7,24 +7,24 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{End, Filter, Retention, RowId, Trimmed};
 
-use super::archive::{Range, some_of};
+use super::archive::{OrderRange, some_of};
 use super::place;
-use crate::directory::{self, List};
-use crate::queue::Crowded;
+use crate::directory::{self, HostList};
+use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// What becomes of a row.
+/// What retention does to a row.
 #[derive(Debug, Default)]
-struct Fate {
+struct TrimAction {
     /// Its entry in the index, if it leaves the archive.
     unarchive: Option<String>,
-    /// It is not owed any more.
+    /// Whether the row stops being owed.
     give_up: bool,
 }
 
 impl RedisStore {
-    /// Puts another payload in the place of that of a row.
+    /// Replaces the payload of a row.
     pub(super) async fn replace_payload(
         &self,
         account: &BareJid,
@@ -32,7 +32,7 @@ impl RedisStore {
         payload: &[u8],
     ) -> Result<bool, StoreError> {
         let keys = self.wire.keys(account);
-        let is_archived = self.are_there(&keys, &[row]).await?.contains(&true);
+        let is_archived = self.are_archived(&keys, &[row]).await?.contains(&true);
         if !is_archived
             && self
                 .owed_with(account, &[row], 1)
@@ -50,7 +50,7 @@ impl RedisStore {
             .arg(payload);
         let answer = reply::one(
             self.wire
-                .write(&keys, vec![command], Crowded::Refuse)
+                .write(&keys, vec![command], WhenFull::Refuse)
                 .await?,
         )?;
         Ok(reply::int(&answer)? == 1)
@@ -86,7 +86,7 @@ impl RedisStore {
         }
         let answer = reply::one(
             self.wire
-                .write(&keys, vec![command], Crowded::Refuse)
+                .write(&keys, vec![command], WhenFull::Refuse)
                 .await?,
         )?;
         let [removed, lost] = reply::exactly(reply::list(answer)?)?;
@@ -99,22 +99,22 @@ impl RedisStore {
         })
     }
 
-    /// What becomes of the oldest rows, and whether there are more than `limit` of which something becomes.
+    /// Decides what to do with the oldest rows. Also returns whether more than `limit` rows are affected.
     async fn fates(
         &self,
         account: &BareJid,
         retention: Retention,
         limit: usize,
-    ) -> Result<(BTreeMap<RowId, Fate>, bool), StoreError> {
+    ) -> Result<(BTreeMap<RowId, TrimAction>, bool), StoreError> {
         let (keys, some) = (self.wire.keys(account), limit.saturating_add(1));
         let (mut length, mut owed) = (cmd("XLEN"), cmd("ZRANGEBYLEX"));
         length.arg(keys.key("rows"));
         let until = format!("({:016x}", retention.oldest_owed());
         owed.arg(keys.key("owed")).arg("-").arg(until);
         owed.arg("LIMIT").arg(0).arg(some);
-        // Up to this one all are too old; nothing is where it is the first.
+        // All rows below this order have expired. The range is empty if it is 0.
         let oldest = retention.oldest_archived();
-        let old = Range {
+        let old = OrderRange {
             from: u64::from(oldest == 0),
             to: oldest.saturating_sub(1),
         };
@@ -131,21 +131,21 @@ impl RedisStore {
         let mut owed: Vec<RowId> = ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
         let ahead = reply::stored(ahead)?;
         if ahead > 0 {
-            // Some that are too old have later ids.
+            // Some expired rows have ids later than their receive time.
             (gone, more) = self.too_old(&keys, retention, ahead, some).await?;
             owed = self
                 .owed_for_too_long(account, retention, ahead, some)
                 .await?;
         }
         if surplus > gone.len() {
-            let all = Range::of(&Filter::default());
+            let all = OrderRange::of(&Filter::default());
             let oldest = self.reading(&keys, all, End::Oldest, surplus.min(some));
             let oldest = reply::one(self.wire.read(&keys, vec![oldest]).await?)?;
             let (oldest, _) = some_of(oldest)?;
             more |= surplus > oldest.len();
             gone.extend(oldest);
         }
-        let mut fates: BTreeMap<RowId, Fate> = BTreeMap::new();
+        let mut fates: BTreeMap<RowId, TrimAction> = BTreeMap::new();
         for row in gone {
             let index = place::in_index(&row.stored.with, row.order, row.stored.origin);
             fates.entry(row.id()).or_default().unarchive = Some(index);
@@ -167,15 +167,15 @@ impl RedisStore {
             command.arg(keys.key(name));
         }
         self.wire
-            .write(&keys, vec![command], Crowded::Refuse)
+            .write(&keys, vec![command], WhenFull::Refuse)
             .await?;
-        directory::leave(&self.wire, List::Logs, account).await?;
-        // Somebody may have appended to it meanwhile.
+        directory::leave(&self.wire, HostList::Logs, account).await?;
+        // A row may have been appended in the meantime.
         let mut command = cmd("EXISTS");
         command.arg(keys.key("home"));
         let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;
         if reply::int(&answer)? == 1 {
-            directory::enter(&self.wire, List::Logs, account).await?;
+            directory::enter(&self.wire, HostList::Logs, account).await?;
         }
         Ok(())
     }

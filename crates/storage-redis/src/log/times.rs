@@ -1,21 +1,21 @@
-//! Rows by the time at which their messages were received, which is the time that readers see.
+//! Queries by receive time, which is the timestamp that clients see.
 //!
-//! Rows lie in the order of their ids, and ids never go back. While the clock of the server is behind the last id, because it was
-//! set back or the account's home has moved to a node that is late, the time in an id is later than the time of its message. The field
-//! `ahead` of `home` says by how much at most, in milliseconds: rows of some time are looked for that much further on.
+//! Rows are ordered by id, and ids never decrease. If the clock is behind the last id (it was set back, or the
+//! account's home moved to a node with a slow clock), the time in an id is later than the receive time. The field
+//! `ahead` of `home` holds the largest difference in milliseconds, and time queries extend their range by that much.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{End, Filter, PAGE_BYTES, Retention, RowId};
 
-use super::archive::{ArchivedRow, Range};
+use super::archive::{ArchivedRow, OrderRange};
 use crate::keys::Keys;
 use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// By how many milliseconds ids are ahead of their messages at most; 0 where no time is asked for.
+    /// Largest lead of an id over its receive time, in milliseconds; 0 if the filter has no time bounds.
     pub(super) async fn ahead(&self, keys: &Keys, filter: &Filter) -> Result<u64, StoreError> {
         if filter.start.is_none() && filter.end.is_none() {
             return Ok(0);
@@ -25,18 +25,19 @@ impl RedisStore {
         reply::stored(reply::one(self.wire.read(keys, vec![command]).await?)?)
     }
 
-    /// Rows of a range that match, from one end, up to `limit` of them and as many as a page may have; and whether these are all.
+    /// Reads matching rows from one end, up to `limit` and the page size. Also returns whether the result is
+    /// complete.
     pub(super) async fn matching(
         &self,
         keys: &Keys,
         filter: &Filter,
-        mut range: Range,
+        mut range: OrderRange,
         end: End,
         limit: usize,
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         while !range.is_empty() {
-            // One more than there is room for: whether there is one is part of the answer.
+            // Read one extra row to find out whether there are more.
             let most = limit.saturating_sub(page.len()).saturating_add(1);
             let some = Box::pin(self.between(keys, filter.with.as_ref(), range, end, most));
             let (some, complete) = some.await?;
@@ -61,12 +62,12 @@ impl RedisStore {
         Ok((page, true))
     }
 
-    /// How many rows of a range match, up to a limit, by a look at each.
+    /// Counts the matching rows in a range, up to a limit, by reading each.
     pub(super) async fn count_matching(
         &self,
         keys: &Keys,
         filter: &Filter,
-        mut range: Range,
+        mut range: OrderRange,
         limit: usize,
     ) -> Result<usize, StoreError> {
         let mut count = 0;
@@ -97,7 +98,7 @@ impl RedisStore {
             end: Some(end),
             ..Filter::default()
         };
-        let range = Range::with_lead(&filter, ahead);
+        let range = OrderRange::with_lead(&filter, ahead);
         let old = self.matching(keys, &filter, range, End::Oldest, limit);
         let (old, complete) = old.await?;
         Ok((old, !complete))
@@ -128,12 +129,12 @@ impl RedisStore {
     }
 }
 
-/// The last millisecond that is longer ago than this.
+/// The latest timestamp that is older than `age`.
 fn before(now: u64, age: u64) -> Option<u64> {
     now.saturating_sub(age).checked_sub(1)
 }
 
-/// Whether a message that was received then is of the time that is asked for.
+/// Whether a receive time is within the filter's bounds.
 fn was_received(filter: &Filter, then: u64) -> bool {
     filter.start.is_none_or(|start| start <= then) && filter.end.is_none_or(|end| then <= end)
 }

@@ -1,7 +1,7 @@
 //! However large rows are, no more of them is read than is needed.
 
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, PAGE_BYTES, PageQuery, Paged, Retention, Trimmed,
+    Filter, LogReads as _, MessageLog, PAGE_BYTES, PageQuery, PageResult, Retention, Trimmed,
 };
 
 use crate::messages::{START, account, append, message};
@@ -44,7 +44,7 @@ async fn large_rows_are_read_for_one_page_and_not_to_count_or_to_keep_them() {
             limit: 250,
             ..PageQuery::default()
         };
-        let Paged::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
+        let PageResult::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         assert_eq!((page.rows.len(), page.complete), (8, false));

@@ -1,7 +1,7 @@
 //! Values that mean something to Redis, to its scripts, or to hash tags, are only values here.
 
 use rookery_stanza::Jid;
-use rookery_storage::message_log::{Filter, LogReads as _, MessageLog, PageQuery, Paged, Purpose};
+use rookery_storage::message_log::{Filter, LogReads as _, MessageLog, PageQuery, PageResult, Purpose};
 use rookery_storage::{
     AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, Term,
 };
@@ -85,7 +85,7 @@ async fn every_byte_of_a_row_survives() {
             limit: 100,
             ..PageQuery::default()
         };
-        let Paged::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
+        let PageResult::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         let row = page.rows.last().unwrap();

@@ -2,7 +2,7 @@
 
 use redis::Value;
 use rookery_storage::message_log::{
-    End, Filter, LogReads as _, MessageLog, PageQuery, Paged, Retention, Row, Trimmed,
+    End, Filter, LogReads as _, MessageLog, PageQuery, PageResult, Retention, Row, Trimmed,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 
@@ -42,8 +42,8 @@ async fn newest(lodging: &Lodging, count: u64) -> Vec<Row> {
     };
     let romeo = account("romeo@montague.example");
     match lodging.page(&romeo, query).await.unwrap() {
-        Paged::Page(page) => page.rows,
-        Paged::NoSuchRow(id) => panic!("{id}"),
+        PageResult::Page(page) => page.rows,
+        PageResult::NoSuchRow(id) => panic!("{id}"),
     }
 }
 

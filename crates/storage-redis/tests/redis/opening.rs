@@ -32,7 +32,7 @@ async fn a_server_that_evicts_data_is_refused() {
 async fn a_server_without_replicas_and_without_a_file_is_refused_by_those_who_wait() {
     let said = said(&[], |_| {}).await;
     assert!(
-        said.contains("it has 0 replicas and writes wait for 1"),
+        said.contains("Redis has 0 replicas and writes wait for 1"),
         "{said}"
     );
     assert!(said.contains("set appendonly yes"), "{said}");
@@ -60,7 +60,7 @@ async fn a_server_may_come_after_the_store() {
     };
     let mut lodging = Lodging::open(&config, vec![server]).await;
     let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("look after store.redis.urls"), "{said}");
+    assert!(said.contains("check store.redis.urls"), "{said}");
     assert!(lodging.servers[0].run());
     while lodging.health().is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -79,7 +79,7 @@ async fn a_replica_is_no_server_to_write_to() {
     };
     let lodging = Lodging::open(&config, vec![primary, replica]).await;
     let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("is no primary"), "{said}");
+    assert!(said.contains("is not a primary"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,5 +72,5 @@ async fn a_sentinel_that_does_not_know_the_name_is_told_of() {
     };
     let lodging = Lodging::open(&config, vec![primary, sentinel]).await;
     let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("knows no \"raven\""), "{said}");
+    assert!(said.contains("has no primary named \"raven\""), "{said}");
 }

@@ -38,7 +38,7 @@ async fn a_server_without_role_and_wait_keeps_what_it_may_lose_and_nothing_else(
     let replica = Server::replica_of(&server).await;
     let lodging = open(server, Durability::Wait).await;
     let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("it refuses WAIT"), "{said}");
+    assert!(said.contains("Redis refuses WAIT"), "{said}");
     assert!(
         said.contains("choose another store.redis.durability"),
         "{said}"

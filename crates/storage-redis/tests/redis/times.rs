@@ -2,7 +2,7 @@
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    End, Filter, LogReads as _, MessageLog, Page, PageQuery, Paged, Retention, Row,
+    End, Filter, LogReads as _, MessageLog, Page, PageQuery, PageResult, Retention, Row,
 };
 
 use crate::messages::{START, account, append, message, owed};
@@ -52,8 +52,8 @@ async fn page(lodging: &Lodging, filter: Filter, end: End, limit: usize) -> Page
     };
     let romeo = account("romeo@montague.example");
     match lodging.page(&romeo, query).await.unwrap() {
-        Paged::Page(page) => page,
-        Paged::NoSuchRow(id) => panic!("{id}"),
+        PageResult::Page(page) => page,
+        PageResult::NoSuchRow(id) => panic!("{id}"),
     }
 }
 
