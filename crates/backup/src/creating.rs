@@ -1,4 +1,4 @@
-//! Writing a backup, account by account, from a store that a server may work with.
+//! Writes a backup account by account, while a server may be using the store.
 
 use std::io::Write;
 
@@ -9,14 +9,14 @@ use rookery_storage::record::Record;
 use rookery_storage::{Credentials, StoreError};
 
 use crate::error::BackupError;
-use crate::part::{FORMAT, FORMAT_WITHOUT_FILES, PartWriter};
-use crate::piece::{Heading, Piece};
+use crate::block::{FORMAT, FORMAT_WITHOUT_FILES, BlockWriter};
+use crate::record::{Heading, BackupRecord};
 use crate::summary::{Host, Summary};
 
-/// How many names of accounts are read at once.
-const ACCOUNTS: usize = 512;
-/// How often an account is read again that gets another password meanwhile.
-const TRIES: usize = 8;
+/// Number of accounts listed per page.
+const ACCOUNTS_PER_PAGE: usize = 512;
+/// Attempts to read an account whose password keeps changing.
+const MAX_ATTEMPTS: usize = 8;
 
 /// Where a backup is read from.
 #[derive(Clone, Copy)]
@@ -29,19 +29,18 @@ pub struct Source<'a> {
     pub files: Option<&'a dyn CopyFiles>,
 }
 
-/// A backup that is being written.
-struct Creating<'a, W, P> {
+/// State of a backup in progress.
+struct BackupWriter<'a, W, P> {
     from: Source<'a>,
-    into: PartWriter<W>,
+    into: BlockWriter<W>,
     summary: Summary,
     progress: P,
 }
 
-/// Writes a backup of all accounts, and gives back what it was written into. After each step `progress` is told what there is
-/// so far.
+/// Writes a backup of all accounts and returns the writer. Calls `progress` with the running totals after each step.
 ///
 /// # Errors
-/// The store cannot be read, or the backup cannot be written: it is worth nothing then.
+/// The store cannot be read, or the backup cannot be written. The output is then unusable.
 pub async fn create<W: Write>(
     from: Source<'_>,
     heading: Heading,
@@ -54,26 +53,26 @@ pub async fn create<W: Write>(
         ..Summary::default()
     };
     let format = from.files.map_or(FORMAT_WITHOUT_FILES, |_| FORMAT);
-    let mut creating = Creating {
+    let mut creating = BackupWriter {
         from,
-        into: PartWriter::begin(into, format).map_err(BackupError::Write)?,
+        into: BlockWriter::begin(into, format).map_err(BackupError::Write)?,
         summary,
         progress,
     };
-    creating.write(&Piece::Heading(heading))?;
+    creating.write(&BackupRecord::Heading(heading))?;
     for host in from.accounts.hosts().await? {
         creating.host(&host).await?;
     }
-    let end = Piece::End(creating.summary.clone());
+    let end = BackupRecord::End(creating.summary.clone());
     creating.write(&end)?;
     let into = creating.into.end().map_err(BackupError::Write)?;
     Ok((into, creating.summary))
 }
 
-// === impl Creating ===
+// === impl BackupWriter ===
 
-impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
-    fn write(&mut self, piece: &Piece) -> Result<(), BackupError> {
+impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
+    fn write(&mut self, piece: &BackupRecord) -> Result<(), BackupError> {
         let written = self.into.add(&piece.to_record());
         written.map_err(BackupError::Write)
     }
@@ -82,7 +81,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         let mut after: Option<String> = None;
         loop {
             let accounts = self.from.accounts;
-            let page = accounts.accounts(host, after.as_deref(), ACCOUNTS).await?;
+            let page = accounts.accounts(host, after.as_deref(), ACCOUNTS_PER_PAGE).await?;
             let Some(last) = page.last() else {
                 return Ok(());
             };
@@ -93,10 +92,12 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         }
     }
 
-    /// Writes an account, unless it is gone. Its log and files are read between two looks at the account: if they show the same password,
-    /// nobody has removed it meanwhile and made another one by its name, who must not get these messages.
+    /// Writes an account, unless it has been deleted.
+    ///
+    /// Reads the account before and after its log and files. An unchanged password shows that it was not deleted and
+    /// recreated in between; a new owner must not get these messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let Some(before) = self.from.accounts.account(account).await? else {
                 return Ok(());
             };
@@ -110,18 +111,18 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
                     return self.complete(after, end);
                 }
                 _ => {
-                    self.write(&Piece::Void(account.clone()))?;
+                    self.write(&BackupRecord::Void(account.clone()))?;
                     self.summary.void();
                 }
             }
         }
-        let busy = format!("{account} gets one password after the other");
+        let busy = format!("the password of {account} keeps changing during the backup; try again");
         Err(StoreError::Unavailable(busy).into())
     }
 
     fn complete(&mut self, copy: AccountCopy, end: Option<RowId>) -> Result<(), BackupError> {
         self.summary.account(&copy.account);
-        self.write(&Piece::Account(Box::new(copy), end))?;
+        self.write(&BackupRecord::Account(Box::new(copy), end))?;
         (self.progress)(&self.summary);
         Ok(())
     }
@@ -135,7 +136,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
                 continue;
             };
             let (owner, size) = (account.clone(), file.size);
-            self.write(&Piece::File {
+            self.write(&BackupRecord::File {
                 account: owner,
                 name,
                 size,
@@ -144,11 +145,11 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
             while let Some(bytes) = file.bytes.try_next().await? {
                 written += bytes.len() as u64;
                 if !bytes.is_empty() {
-                    self.write(&Piece::Chunk(bytes))?;
+                    self.write(&BackupRecord::Chunk(bytes))?;
                 }
             }
             if written != size {
-                let text = format!("an upload of {account} gave {written} of its {size} bytes");
+                let text = format!("an upload of {account} returned {written} of its {size} bytes");
                 return Err(StoreError::Unavailable(text).into());
             }
             self.summary.pending.files += 1;
@@ -157,7 +158,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
         Ok(())
     }
 
-    /// Writes the log of an account, up to where it ends now; it may go on as fast as it is read.
+    /// Writes an account's log up to its current end. Without that bound, a busy log might never finish.
     async fn log(&mut self, account: &BareJid) -> Result<Option<RowId>, BackupError> {
         let logs = self.from.logs;
         let end = logs.log_end(account).await?;
@@ -176,7 +177,7 @@ impl<W: Write, P: FnMut(&Summary)> Creating<'_, W, P> {
             let missing = damaged.len() as u64;
             self.summary.rows(rows.len(), missing);
             if !rows.is_empty() || missing > 0 {
-                self.write(&Piece::Rows {
+                self.write(&BackupRecord::Rows {
                     account: account.clone(),
                     rows,
                     missing,

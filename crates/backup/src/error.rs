@@ -1,16 +1,16 @@
-//! Why a backup was not written, not read, or not put back.
+//! Errors of creating, reading and restoring backups.
 
 use std::io;
 
 use rookery_storage::StoreError;
 
-/// Why a backup was not written, not read, or not put back.
+/// Why a backup could not be created, read or restored.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// It is something else.
+    /// The input is not a backup.
     #[error("this is not a backup of rookery")]
     NotABackup,
-    /// A newer program made it.
+    /// A newer version created the backup.
     #[error(
         "the backup has format {found}, and this rookery reads formats up to {known}: use the newer rookery that made it"
     )]
@@ -20,18 +20,18 @@ pub enum BackupError {
         /// The newest format known here.
         known: u32,
     },
-    /// It is not what was written.
+    /// The backup is corrupt or truncated.
     #[error("the backup is damaged at byte {at}: {what}; use another one")]
     Damaged {
-        /// Where that was found.
+        /// Byte offset of the damaged block.
         at: u64,
         /// What is wrong.
         what: String,
     },
-    /// It cannot be read.
+    /// Reading the input failed.
     #[error("the backup cannot be read: {0}")]
     Read(io::Error),
-    /// It cannot be written.
+    /// Writing the output failed.
     #[error("the backup cannot be written: {0}")]
     Write(io::Error),
     /// The store failed.

@@ -1,4 +1,4 @@
-//! A file that has its name only when it is whole.
+//! Atomic file creation: write under a temporary name, then rename.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -6,12 +6,12 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A new file that only its owner can read. It is written beside its place, with `.part` after its name, and removed again
-/// unless it is kept.
+/// A new file that only its owner can read. It is written with the suffix `.part`, and deleted on drop unless it is
+/// kept.
 #[derive(Debug)]
 pub struct NewFile {
     path: PathBuf,
-    beside: PathBuf,
+    temporary_path: PathBuf,
     file: File,
     is_kept: bool,
 }
@@ -19,16 +19,16 @@ pub struct NewFile {
 // === impl NewFile ===
 
 impl NewFile {
-    /// Begins a file that will be at `path`, in the place of what is there then.
+    /// Starts a file that will replace `path` when it is kept.
     ///
     /// # Errors
-    /// It cannot be made there.
+    /// The temporary file cannot be created.
     pub fn begin(path: &Path) -> io::Result<Self> {
         let mut name = path.file_name().map(OsString::from);
         let name = name.as_mut().ok_or(ErrorKind::IsADirectory)?;
         name.push(".part");
-        let beside = path.with_file_name(name);
-        match fs::remove_file(&beside) {
+        let temporary_path = path.with_file_name(name);
+        match fs::remove_file(&temporary_path) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
@@ -36,19 +36,19 @@ impl NewFile {
         let file = options.write(true).create_new(true).mode(0o600);
         Ok(Self {
             path: path.to_owned(),
-            file: file.open(&beside)?,
-            beside,
+            file: file.open(&temporary_path)?,
+            temporary_path,
             is_kept: false,
         })
     }
 
-    /// Gives the file its name, once all of it is on the disk.
+    /// Syncs the file and renames it to its final path.
     ///
     /// # Errors
-    /// The disk has failed or is full. The file is gone then, unless only its name may not outlast a loss of power.
+    /// The disk has failed or is full. The file is then deleted, unless only the final directory sync failed.
     pub fn keep(mut self) -> io::Result<()> {
         self.file.sync_all()?;
-        fs::rename(&self.beside, &self.path)?;
+        fs::rename(&self.temporary_path, &self.path)?;
         self.is_kept = true;
         let folder = self.path.parent();
         let folder = folder.filter(|folder| !folder.as_os_str().is_empty());
@@ -69,8 +69,8 @@ impl Write for NewFile {
 impl Drop for NewFile {
     fn drop(&mut self) {
         if !self.is_kept {
-            // Nobody can be told here, and the next one by this name removes it.
-            drop(fs::remove_file(&self.beside));
+            // Drop cannot report errors. The next attempt with this name removes the file.
+            drop(fs::remove_file(&self.temporary_path));
         }
     }
 }

@@ -1,21 +1,21 @@
-//! Backups: everything that a store has of its accounts in one stream, whatever the store is.
+//! Backups: all account data in one stream, in a format that is independent of the store.
 //!
-//! * [`create`] reads a store account by account, while a server works with it, and writes the stream;
-//! * [`Backup`] reads a stream and checks all of it;
-//! * [`restore`] puts accounts back as they were, into any store;
-//! * [`NewFile`] is a file that has its name only when it is whole.
+//! * [`create`] writes the stream, account by account, while a server is running;
+//! * [`Backup`] reads and verifies a stream;
+//! * [`restore`] imports accounts into any store;
+//! * [`NewFile`] creates a file atomically.
 //!
-//! A backup begins with a line of text that names the format and its version. Parts follow (`part.rs`), each compressed and
-//! with a checksum, and in them records (`piece.rs`). The log and the uploads of an account come before the account
-//! itself, so a restored account is always complete.
+//! A backup starts with a text line that names the format and its version. Compressed, checksummed blocks follow
+//! (`block.rs`), which contain records (`record.rs`). An account's log and uploads precede the account itself, so a
+//! restored account is always complete.
 //!
-//! This crate does not know any store, only the ports of `rookery_storage`.
+//! This crate depends only on the traits of `rookery_storage`, not on a specific store.
 
 mod creating;
 mod error;
 mod file;
-mod part;
-mod piece;
+mod block;
+mod record;
 mod reading;
 mod restoring;
 mod summary;
@@ -27,7 +27,7 @@ mod upload_tests;
 pub use creating::{Source, create};
 pub use error::BackupError;
 pub use file::NewFile;
-pub use piece::Heading;
+pub use record::Heading;
 pub use reading::Backup;
-pub use restoring::{Only, Restored, Target, restore};
+pub use restoring::{RestoreScope, RestoreSummary, Target, restore};
 pub use summary::{Host, Summary};

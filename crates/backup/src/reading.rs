@@ -1,4 +1,4 @@
-//! Reading a backup, and checking that it is what was written.
+//! Reads a backup and verifies its integrity.
 
 use std::io::Read;
 
@@ -9,14 +9,14 @@ use rookery_storage::backup::RowCopy;
 use rookery_storage::record::Record;
 
 use crate::error::BackupError;
-use crate::part::PartReader;
-use crate::piece::{Heading, Piece};
+use crate::block::BlockReader;
+use crate::record::{Heading, BackupRecord};
 use crate::summary::Summary;
 
 /// A backup that is being read.
 #[derive(Debug)]
 pub struct Backup<R> {
-    from: PartReader<R>,
+    from: BlockReader<R>,
     heading: Heading,
     summary: Summary,
     /// The account whose rows are being read, and the last of them.
@@ -28,14 +28,14 @@ pub struct Backup<R> {
 // === impl Backup ===
 
 impl<R: Read> Backup<R> {
-    /// Reads what a backup begins with.
+    /// Reads the header of a backup.
     ///
     /// # Errors
-    /// It is no backup, a newer one, or damaged.
+    /// The input is not a backup, has a newer format, or is damaged.
     pub fn open(from: R) -> Result<Self, BackupError> {
-        let mut from = PartReader::begin(from)?;
-        let Some(Piece::Heading(heading)) = read(&mut from)? else {
-            return Err(from.damaged("it has no beginning"));
+        let mut from = BlockReader::begin(from)?;
+        let Some(BackupRecord::Heading(heading)) = read(&mut from)? else {
+            return Err(from.damaged("the header is missing"));
         };
         let summary = Summary {
             made: heading.made,
@@ -51,15 +51,15 @@ impl<R: Read> Backup<R> {
         })
     }
 
-    /// What it begins with.
+    /// The backup's header.
     pub fn heading(&self) -> &Heading {
         &self.heading
     }
 
-    /// Reads all of it, and says what is in it. After each step `progress` is told what there is so far.
+    /// Verifies the whole backup and returns its totals. Calls `progress` with the running totals after each step.
     ///
     /// # Errors
-    /// Something of it is not what was written.
+    /// The backup is damaged or cannot be read.
     pub fn verify(mut self, mut progress: impl FnMut(&Summary)) -> Result<Summary, BackupError> {
         while self.next()?.is_some() {
             progress(&self.summary);
@@ -67,18 +67,18 @@ impl<R: Read> Backup<R> {
         Ok(self.summary)
     }
 
-    /// What was read so far.
+    /// The running totals.
     pub(crate) fn summary(&self) -> &Summary {
         &self.summary
     }
 
-    /// The next bytes of the current file; nothing at its end.
+    /// The next chunk of the current file; `None` at its end.
     pub(crate) fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if self.remaining == 0 {
             return Ok(None);
         }
         match read(&mut self.from)? {
-            Some(Piece::Chunk(bytes)) if bytes.len() as u64 <= self.remaining => {
+            Some(BackupRecord::Chunk(bytes)) if bytes.len() as u64 <= self.remaining => {
                 self.remaining -= bytes.len() as u64;
                 Ok(Some(bytes))
             }
@@ -86,15 +86,16 @@ impl<R: Read> Backup<R> {
         }
     }
 
-    /// The next record, after the rest of the current file; nothing when all was read, and is what was written.
-    pub(crate) fn next(&mut self) -> Result<Option<Piece>, BackupError> {
+    /// Skips the rest of the current file and reads the next record. Returns `None` at the verified end of the
+    /// backup.
+    pub(crate) fn next(&mut self) -> Result<Option<BackupRecord>, BackupError> {
         while self.chunk()?.is_some() {}
         let Some(piece) = read(&mut self.from)? else {
             return Err(self.from.damaged("it ends too early"));
         };
         match &piece {
-            Piece::Heading(_) => return Err(self.from.damaged("it begins twice")),
-            Piece::Rows {
+            BackupRecord::Heading(_) => return Err(self.from.damaged("it has a second header")),
+            BackupRecord::Rows {
                 account,
                 rows,
                 missing,
@@ -102,28 +103,28 @@ impl<R: Read> Backup<R> {
                 self.rows(account, rows)?;
                 self.summary.rows(rows.len(), *missing);
             }
-            Piece::File { account, size, .. } => {
+            BackupRecord::File { account, size, .. } => {
                 self.rows(account, &[])?;
                 self.remaining = *size;
                 self.summary.pending.files += 1;
             }
-            Piece::Chunk(_) => return Err(self.from.damaged("an upload has the wrong length")),
-            Piece::Account(copy, _) => {
+            BackupRecord::Chunk(_) => return Err(self.from.damaged("an upload has the wrong length")),
+            BackupRecord::Account(copy, _) => {
                 self.close(&copy.account)?;
                 self.summary.account(&copy.account);
             }
-            Piece::Void(account) => {
+            BackupRecord::Void(account) => {
                 self.close(account)?;
                 self.summary.void();
             }
-            Piece::End(end) => {
+            BackupRecord::End(end) => {
                 let is_all = self.reading.is_none()
                     && (&end.hosts, end.missing) == (&self.summary.hosts, self.summary.missing);
                 if !is_all {
-                    return Err(self.from.damaged("it has not all that was written"));
+                    return Err(self.from.damaged("its contents do not match its totals"));
                 }
                 if read(&mut self.from)?.is_some() {
-                    return Err(self.from.damaged("something follows its end"));
+                    return Err(self.from.damaged("there is data after its end"));
                 }
                 return Ok(None);
             }
@@ -131,12 +132,12 @@ impl<R: Read> Backup<R> {
         Ok(Some(piece))
     }
 
-    /// Rows come in order, and those of one account together.
+    /// Checks that rows are in order and that an account's rows are contiguous.
     fn rows(&mut self, account: &BareJid, rows: &[RowCopy]) -> Result<(), BackupError> {
         let mut last = match self.reading.take() {
             Some((reading, last)) if reading == *account => last,
             None => None,
-            Some(_) => return Err(self.from.damaged("an account is not whole")),
+            Some(_) => return Err(self.from.damaged("an account is incomplete")),
         };
         for copy in rows {
             if last >= Some(copy.row.id) {
@@ -148,21 +149,21 @@ impl<R: Read> Backup<R> {
         Ok(())
     }
 
-    /// All of an account was read.
+    /// Finishes an account, and checks that the preceding rows belonged to it.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.reading.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {
-            return Err(self.from.damaged("an account is not whole"));
+            return Err(self.from.damaged("an account is incomplete"));
         }
         Ok(())
     }
 }
 
-fn read<R: Read>(from: &mut PartReader<R>) -> Result<Option<Piece>, BackupError> {
+fn read<R: Read>(from: &mut BlockReader<R>) -> Result<Option<BackupRecord>, BackupError> {
     let Some(record) = from.next()? else {
         return Ok(None);
     };
-    let piece = Piece::from_record(&record).map_err(|error| match error {
+    let piece = BackupRecord::from_record(&record).map_err(|error| match error {
         StoreError::Corrupt(what) | StoreError::Unavailable(what) | StoreError::Rejected(what) => {
             from.damaged(what)
         }

@@ -1,4 +1,4 @@
-//! Putting accounts back as they were.
+//! Restores accounts from a backup.
 
 use std::io::Read;
 use std::iter;
@@ -10,28 +10,28 @@ use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{AccountStore, Created, StoreError};
 
 use crate::error::BackupError;
-use crate::piece::Piece;
+use crate::record::BackupRecord;
 use crate::reading::Backup;
 use crate::summary::Summary;
 
-/// Where accounts are put back.
+/// The store that a backup is restored into.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
-    /// The accounts that there are.
+    /// Used to check which accounts exist.
     pub accounts: &'a dyn AccountStore,
-    /// The logs that there are.
+    /// Used to find and erase leftover logs.
     pub logs: &'a dyn MessageLog,
-    /// Puts accounts back.
+    /// Imports accounts.
     pub put_accounts: &'a dyn ImportAccounts,
-    /// Puts logs back.
+    /// Imports logs.
     pub put_logs: &'a dyn ImportLogs,
-    /// Takes uploads. Without it they are left out, and counted.
+    /// Imports uploads. If `None`, they are skipped and counted.
     pub files: Option<&'a dyn CopyFiles>,
 }
 
-/// What is put back of a backup.
+/// Which accounts of a backup to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Only {
+pub enum RestoreScope {
     /// Everything.
     All,
     /// The accounts of a host.
@@ -40,54 +40,55 @@ pub enum Only {
     Account(BareJid),
 }
 
-/// What was put back.
+/// Totals of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Restored {
-    /// How many accounts.
+pub struct RestoreSummary {
+    /// Accounts restored.
     pub accounts: u64,
-    /// How many messages they have.
+    /// Messages restored.
     pub messages: u64,
-    /// How many of their uploads were stored. Those that exist or have expired do not count.
+    /// Uploads restored, excluding those that already exist or have expired.
     pub files: u64,
-    /// How many of their uploads were left out, because the target takes none.
+    /// Uploads skipped because the target has no file store.
     pub skipped_files: u64,
-    /// How many accounts were left as they are, because they exist.
+    /// Accounts skipped because they already exist.
     pub existing: u64,
 }
 
-/// An account on its way.
-struct Way {
+/// The account that is being restored.
+struct AccountInProgress {
     account: BareJid,
     messages: u64,
     /// The names of the uploads that were stored.
     files: Vec<String>,
     skipped_files: u64,
-    /// It exists, or is not wanted.
-    is_passed_over: bool,
+    /// Whether it is skipped because it exists or is not selected.
+    is_skipped: bool,
 }
 
-struct Restoring<'a> {
+struct Restorer<'a> {
     into: Target<'a>,
-    only: &'a Only,
-    way: Option<Way>,
-    restored: Restored,
+    only: &'a RestoreScope,
+    current: Option<AccountInProgress>,
+    restored: RestoreSummary,
 }
 
-/// Puts accounts back that do not exist; what exists stays as it is. After each step `progress` is told what was read so far.
+/// Restores the accounts that do not exist, and leaves existing ones unchanged. Calls `progress` with the totals read
+/// so far after each step.
 ///
 /// # Errors
-/// The backup is damaged, or the store failed: some accounts may have been put back, each of them whole.
+/// The backup is damaged, or the store failed. Some accounts may have been restored, each completely.
 pub async fn restore<R: Read + Send>(
     mut backup: Backup<R>,
     into: Target<'_>,
-    only: &Only,
+    only: &RestoreScope,
     mut progress: impl FnMut(&Summary),
-) -> Result<Restored, BackupError> {
-    let mut restoring = Restoring {
+) -> Result<RestoreSummary, BackupError> {
+    let mut restoring = Restorer {
         into,
         only,
-        way: None,
-        restored: Restored::default(),
+        current: None,
+        restored: RestoreSummary::default(),
     };
     while let Some(piece) = backup.next()? {
         restoring.put(piece, &mut backup).await?;
@@ -96,9 +97,9 @@ pub async fn restore<R: Read + Send>(
     Ok(restoring.restored)
 }
 
-// === impl Only ===
+// === impl RestoreScope ===
 
-impl Only {
+impl RestoreScope {
     fn is(&self, account: &BareJid) -> bool {
         match self {
             Self::All => true,
@@ -108,24 +109,24 @@ impl Only {
     }
 }
 
-// === impl Restoring ===
+// === impl Restorer ===
 
-impl Restoring<'_> {
+impl Restorer<'_> {
     async fn put<R: Read + Send>(
         &mut self,
-        piece: Piece,
+        piece: BackupRecord,
         backup: &mut Backup<R>,
     ) -> Result<(), StoreError> {
         match piece {
-            Piece::Rows { account, rows, .. } => {
-                let mut way = self.begin(&account).await?;
-                if !way.is_passed_over {
-                    way.messages += rows.len() as u64;
+            BackupRecord::Rows { account, rows, .. } => {
+                let mut current = self.begin(&account).await?;
+                if !current.is_skipped {
+                    current.messages += rows.len() as u64;
                     self.into.put_logs.put_rows(&account, rows, None).await?;
                 }
-                self.way = Some(way);
+                self.current = Some(current);
             }
-            Piece::File {
+            BackupRecord::File {
                 account,
                 name,
                 size,
@@ -137,9 +138,9 @@ impl Restoring<'_> {
                 self.put_file(&account, name, FileCopy { size, bytes })
                     .await?;
             }
-            Piece::Account(copy, end) => {
-                let way = self.begin(&copy.account).await?;
-                if way.is_passed_over {
+            BackupRecord::Account(copy, end) => {
+                let current = self.begin(&copy.account).await?;
+                if current.is_skipped {
                     return Ok(());
                 }
                 let logs = self.into.put_logs;
@@ -147,15 +148,15 @@ impl Restoring<'_> {
                 match self.into.put_accounts.put_account(*copy).await? {
                     Created::New => {
                         self.restored.accounts += 1;
-                        self.restored.messages += way.messages;
-                        self.restored.files += way.files.len() as u64;
-                        self.restored.skipped_files += way.skipped_files;
+                        self.restored.messages += current.messages;
+                        self.restored.files += current.files.len() as u64;
+                        self.restored.skipped_files += current.skipped_files;
                     }
                     Created::Exists => self.restored.existing += 1,
                 }
             }
-            Piece::Void(account) => self.discard(&account).await?,
-            Piece::Heading(_) | Piece::Chunk(_) | Piece::End(_) => {}
+            BackupRecord::Void(account) => self.discard(&account).await?,
+            BackupRecord::Heading(_) | BackupRecord::Chunk(_) | BackupRecord::End(_) => {}
         }
         Ok(())
     }
@@ -166,52 +167,53 @@ impl Restoring<'_> {
         name: String,
         file: FileCopy<'_>,
     ) -> Result<(), StoreError> {
-        let mut way = self.begin(account).await?;
-        if let Some(files) = self.into.files.filter(|_| !way.is_passed_over) {
+        let mut current = self.begin(account).await?;
+        if let Some(files) = self.into.files.filter(|_| !current.is_skipped) {
             let is_new = files.write(account, &name, file).await?;
-            way.files.extend(is_new.then_some(name));
+            current.files.extend(is_new.then_some(name));
         } else {
-            way.skipped_files += 1;
+            current.skipped_files += 1;
         }
-        self.way = Some(way);
+        self.current = Some(current);
         Ok(())
     }
 
     /// Removes what was restored for an account that the backup then declares void.
     async fn discard(&mut self, account: &BareJid) -> Result<(), StoreError> {
-        let way = self.begin(account).await?;
-        if way.is_passed_over {
+        let current = self.begin(account).await?;
+        if current.is_skipped {
             return Ok(());
         }
         if let Some(files) = self.into.files {
-            for name in &way.files {
+            for name in &current.files {
                 files.remove(account, name).await?;
             }
         }
         self.into.logs.erase(account).await
     }
 
-    /// The account that is on its way, or another one. What an earlier account of its name has left goes first.
-    async fn begin(&mut self, account: &BareJid) -> Result<Way, StoreError> {
-        if let Some(way) = self.way.take().filter(|way| way.account == *account) {
-            return Ok(way);
+    /// Returns the state of the account in progress, or starts a new one. Erases any log left by an earlier account
+    /// of that name.
+    async fn begin(&mut self, account: &BareJid) -> Result<AccountInProgress, StoreError> {
+        if let Some(current) = self.current.take().filter(|current| current.account == *account) {
+            return Ok(current);
         }
-        let mut way = Way {
+        let mut current = AccountInProgress {
             account: account.clone(),
             messages: 0,
             files: Vec::new(),
             skipped_files: 0,
-            is_passed_over: !self.only.is(account),
+            is_skipped: !self.only.is(account),
         };
-        if way.is_passed_over {
-            return Ok(way);
+        if current.is_skipped {
+            return Ok(current);
         }
         if self.into.accounts.account_exists(account).await? {
             self.restored.existing += 1;
-            way.is_passed_over = true;
+            current.is_skipped = true;
         } else if self.into.logs.tail(account).await? != Tail::default() {
             self.into.logs.erase(account).await?;
         }
-        Ok(way)
+        Ok(current)
     }
 }

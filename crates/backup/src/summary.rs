@@ -1,17 +1,17 @@
-//! What is in a backup, counted when it is written and again when it is read.
+//! Totals of a backup, counted when it is written and again when it is read.
 
 use std::collections::BTreeMap;
 
 use rookery_stanza::BareJid;
 
-/// What is in a backup.
+/// Metadata and totals of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// When it was begun, in milliseconds since 1970-01-01T00:00:00Z.
+    /// Start time of the backup, in milliseconds since the Unix epoch.
     pub made: u64,
     /// The version of rookery that made it.
     pub version: String,
-    /// What each host has, by its name.
+    /// Totals by host name.
     pub hosts: BTreeMap<String, Host>,
     /// Messages that could not be read in the store, and are missing.
     pub missing: u64,
@@ -20,12 +20,12 @@ pub struct Summary {
     pub(crate) pending_missing: u64,
 }
 
-/// What a host has.
+/// Totals of one host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Host {
     /// Accounts.
     pub accounts: u64,
-    /// Messages in their logs, each counted for each account that has it.
+    /// Messages in the accounts' logs. A message in several logs counts once for each.
     pub messages: u64,
     /// Uploaded files.
     pub files: u64,
@@ -34,7 +34,7 @@ pub struct Host {
 // === impl Summary ===
 
 impl Summary {
-    /// What all hosts have.
+    /// Totals over all hosts.
     pub fn total(&self) -> Host {
         let add = |sum: Host, host: &Host| Host {
             accounts: sum.accounts + host.accounts,
@@ -44,13 +44,13 @@ impl Summary {
         self.hosts.values().fold(self.pending, add)
     }
 
-    /// Rows of an account that is still to come.
+    /// Counts rows of an account whose record is still to come.
     pub(crate) fn rows(&mut self, rows: usize, missing: u64) {
         self.pending.messages += rows as u64;
         self.pending_missing += missing;
     }
 
-    /// The account, to which the rows belong.
+    /// Counts an account, together with its pending rows and files.
     pub(crate) fn account(&mut self, account: &BareJid) {
         let host = self.hosts.entry(account.domain().to_owned()).or_default();
         host.accounts += 1;
@@ -60,7 +60,7 @@ impl Summary {
         self.void();
     }
 
-    /// The rows belong to nobody.
+    /// Discards the pending counts.
     pub(crate) fn void(&mut self) {
         self.pending = Host::default();
         self.pending_missing = 0;

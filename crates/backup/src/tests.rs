@@ -10,7 +10,7 @@ use rookery_storage::{
     AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
 };
 
-use crate::{Backup, BackupError, Heading, Only, Restored, Source, Summary, Target};
+use crate::{Backup, BackupError, Heading, RestoreScope, RestoreSummary, Source, Summary, Target};
 use crate::{create, restore};
 
 /// Messages that each account has.
@@ -144,11 +144,11 @@ async fn what_was_written_is_put_back() {
     let backup = Backup::open(&*bytes).unwrap();
     assert_eq!(backup.heading().secret, [1; 32]);
     let other = Server::default();
-    let put = restore(backup, other.target(), &Only::All, |_| ()).await;
-    let expected = Restored {
+    let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
+    let expected = RestoreSummary {
         accounts: 3,
         messages: 3 * MESSAGES,
-        ..Restored::default()
+        ..RestoreSummary::default()
     };
     assert_eq!(put.unwrap(), expected);
     for name in NAMES {
@@ -165,9 +165,9 @@ async fn one_account_or_host_is_put_back_beside_others_that_stay() {
     other.message(NAMES[1], 900, Purpose::Archive).await;
     let before = other.all(NAMES[0]).await;
     for (only, accounts, existing) in [
-        (Only::Account(jid(NAMES[2])), 1, 0),
-        (Only::Host("a.example".to_owned()), 1, 1),
-        (Only::All, 0, 3),
+        (RestoreScope::Account(jid(NAMES[2])), 1, 0),
+        (RestoreScope::Host("a.example".to_owned()), 1, 1),
+        (RestoreScope::All, 0, 3),
     ] {
         let backup = Backup::open(&*bytes).unwrap();
         let put = restore(backup, other.target(), &only, |_| ())
@@ -253,7 +253,7 @@ async fn read_while(happening: Happening) -> (Server, Summary, Server) {
     let (bytes, summary) = written(source).await.unwrap();
     assert_eq!(verified(&bytes).unwrap(), summary);
     let (other, backup) = (Server::default(), Backup::open(&*bytes).unwrap());
-    let put = restore(backup, other.target(), &Only::All, |_| ()).await;
+    let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
     assert_eq!(put.unwrap().accounts, 3);
     (server, summary, other)
 }

@@ -12,7 +12,7 @@ use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore, StoreError};
 
 use crate::tests::{Server, jid, verified, written};
-use crate::{Backup, BackupError, Only, Restored, Source, Target, restore};
+use crate::{Backup, BackupError, RestoreScope, RestoreSummary, Source, Target, restore};
 
 const ROMEO: &str = "romeo@a.example";
 const JULIET: &str = "juliet@a.example";
@@ -116,7 +116,7 @@ async fn back_up(server: &Server, uploads: &Uploads<'_>) -> Result<Vec<u8>, Back
     Ok(written(source).await?.0)
 }
 
-async fn restored(bytes: &[u8], files: Option<&dyn CopyFiles>, only: &Only) -> Restored {
+async fn restored(bytes: &[u8], files: Option<&dyn CopyFiles>, only: &RestoreScope) -> RestoreSummary {
     let server = Server::default();
     let target = Target {
         files,
@@ -134,14 +134,14 @@ async fn uploads_come_back_with_their_accounts() {
     assert!(bytes.starts_with(b"rookery backup 2\n"));
     assert_eq!(verified(&bytes).unwrap().total().files, 3);
     let (all, one) = (Uploads::default(), Uploads::default());
-    assert_eq!(restored(&bytes, Some(&all), &Only::All).await.files, 3);
+    assert_eq!(restored(&bytes, Some(&all), &RestoreScope::All).await.files, 3);
     assert!(all.contents() == uploads.contents());
-    restored(&bytes, Some(&one), &Only::Account(jid(JULIET))).await;
+    restored(&bytes, Some(&one), &RestoreScope::Account(jid(JULIET))).await;
     assert_eq!(
         one.contents().into_values().collect::<Vec<_>>(),
         [[0, 1, 2]]
     );
-    let without = restored(&bytes, None, &Only::All).await;
+    let without = restored(&bytes, None, &RestoreScope::All).await;
     assert_eq!((without.accounts, without.skipped_files), (2, 3));
 }
 
@@ -154,7 +154,7 @@ async fn the_uploads_of_an_account_deleted_during_the_backup_do_not_come_back() 
     };
     let bytes = back_up(&server, &uploads).await.unwrap();
     let target = Uploads::default();
-    assert_eq!(restored(&bytes, Some(&target), &Only::All).await.files, 0);
+    assert_eq!(restored(&bytes, Some(&target), &RestoreScope::All).await.files, 0);
     assert!(target.contents().is_empty());
 }
 

@@ -1,4 +1,4 @@
-//! What the records of a backup say: protobuf messages with a version, like those of a store.
+//! The records of a backup: versioned protobuf messages, like those of a store.
 
 use std::collections::BTreeMap;
 
@@ -12,30 +12,30 @@ use rookery_storage::{Datum, Entity, Roster, RosterItem, Tombstone};
 
 use crate::summary::{Host, Summary};
 
-/// What a backup begins with.
+/// The first record of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heading {
-    /// When it was begun, in milliseconds since 1970-01-01T00:00:00Z.
+    /// Start time of the backup, in milliseconds since the Unix epoch.
     pub made: u64,
-    /// The version of rookery that makes it.
+    /// The Rookery version that created it.
     pub version: String,
-    /// The server's secret: without it the tokens of clients are worth nothing.
+    /// The server's secret, without which clients' login tokens are invalid.
     pub secret: Vec<u8>,
 }
 
 /// A record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Piece {
-    /// The first one.
+pub(crate) enum BackupRecord {
+    /// The first record.
     Heading(Heading),
-    /// Rows of the log of an account that is still to come, in order.
+    /// Log rows, in order, of an account whose record follows later.
     Rows {
         account: BareJid,
         rows: Vec<RowCopy>,
-        /// How many could not be read among them.
+        /// Number of rows in this range that were unreadable.
         missing: u64,
     },
-    /// An uploaded file of an account that is still to come. Chunks with `size` bytes in all follow.
+    /// An uploaded file of an account whose record follows later. Chunks with `size` bytes in total follow.
     File {
         account: BareJid,
         name: String,
@@ -43,22 +43,22 @@ pub(crate) enum Piece {
     },
     /// The next bytes of the file.
     Chunk(Bytes),
-    /// An account, and the id of the last row that its log has ever given.
+    /// An account, and the last row id that its log assigned.
     Account(Box<AccountCopy>, Option<RowId>),
-    /// The rows and files of this account do not count: it was removed or changed while they were read.
+    /// Cancels the preceding rows and files of this account: it was deleted or changed while they were read.
     Void(BareJid),
-    /// The last one: what there was in all.
+    /// The last record, with the totals.
     End(Summary),
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct PieceMessage {
-    #[prost(oneof = "Said", tags = "1, 2, 3, 4, 5, 6, 7")]
-    said: Option<Said>,
+struct BackupRecordMessage {
+    #[prost(oneof = "RecordBody", tags = "1, 2, 3, 4, 5, 6, 7")]
+    content: Option<RecordBody>,
 }
 
 #[derive(Clone, PartialEq, Oneof)]
-enum Said {
+enum RecordBody {
     #[prost(message, tag = "1")]
     Heading(HeadingMessage),
     #[prost(message, tag = "2")]
@@ -209,7 +209,7 @@ struct HostMessage {
 }
 
 fn bare(text: &str) -> Result<BareJid, RecordError> {
-    BareJid::parse(text).map_err(|_| RecordError::Field("an address is none"))
+    BareJid::parse(text).map_err(|_| RecordError::Field("an address is not a valid JID"))
 }
 
 /// Reads a record within a record.
@@ -217,15 +217,15 @@ fn inner<R: Record>(record: &[u8]) -> Result<R, RecordError> {
     R::from_record(record).map_err(|_| RecordError::Field(R::NAME))
 }
 
-// === impl Piece ===
+// === impl BackupRecord ===
 
-impl Record for Piece {
+impl Record for BackupRecord {
     const NAME: &'static str = "record of a backup";
     const VERSION: u32 = 1;
 
     fn encode_body(&self) -> Vec<u8> {
-        let said = match self {
-            Self::Heading(heading) => Said::Heading(HeadingMessage {
+        let content = match self {
+            Self::Heading(heading) => RecordBody::Heading(HeadingMessage {
                 made: heading.made,
                 version: heading.version.clone(),
                 secret: heading.secret.clone(),
@@ -234,7 +234,7 @@ impl Record for Piece {
                 account,
                 rows,
                 missing,
-            } => Said::Rows(RowsMessage {
+            } => RecordBody::Rows(RowsMessage {
                 account: account.as_str().to_owned(),
                 rows: rows.iter().map(RowMessage::from).collect(),
                 missing: *missing,
@@ -243,29 +243,29 @@ impl Record for Piece {
                 account,
                 name,
                 size,
-            } => Said::File(FileMessage {
+            } => RecordBody::File(FileMessage {
                 account: account.as_str().to_owned(),
                 name: name.clone(),
                 size: *size,
             }),
-            Self::Chunk(bytes) => Said::Chunk(bytes.clone()),
-            Self::Account(copy, end) => Said::Account(AccountMessage::of(copy, *end)),
-            Self::Void(account) => Said::Void(account.as_str().to_owned()),
-            Self::End(summary) => Said::End(EndMessage::of(summary)),
+            Self::Chunk(bytes) => RecordBody::Chunk(bytes.clone()),
+            Self::Account(copy, end) => RecordBody::Account(AccountMessage::of(copy, *end)),
+            Self::Void(account) => RecordBody::Void(account.as_str().to_owned()),
+            Self::End(summary) => RecordBody::End(EndMessage::of(summary)),
         };
-        PieceMessage { said: Some(said) }.encode_to_vec()
+        BackupRecordMessage { content: Some(content) }.encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
-        let said = PieceMessage::decode(body)?.said;
+        let content = BackupRecordMessage::decode(body)?.content;
         Ok(
-            match said.ok_or(RecordError::Field("it says nothing that is known here"))? {
-                Said::Heading(heading) => Self::Heading(Heading {
+            match content.ok_or(RecordError::Field("unknown record type"))? {
+                RecordBody::Heading(heading) => Self::Heading(Heading {
                     made: heading.made,
                     version: heading.version,
                     secret: heading.secret,
                 }),
-                Said::Rows(rows) => Self::Rows {
+                RecordBody::Rows(rows) => Self::Rows {
                     account: bare(&rows.account)?,
                     rows: rows
                         .rows
@@ -274,15 +274,15 @@ impl Record for Piece {
                         .collect::<Result<_, _>>()?,
                     missing: rows.missing,
                 },
-                Said::File(file) => Self::File {
+                RecordBody::File(file) => Self::File {
                     account: bare(&file.account)?,
                     name: file.name,
                     size: file.size,
                 },
-                Said::Chunk(bytes) => Self::Chunk(bytes),
-                Said::Account(account) => account.read()?,
-                Said::Void(account) => Self::Void(bare(&account)?),
-                Said::End(end) => Self::End(end.read()),
+                RecordBody::Chunk(bytes) => Self::Chunk(bytes),
+                RecordBody::Account(account) => account.read()?,
+                RecordBody::Void(account) => Self::Void(bare(&account)?),
+                RecordBody::End(end) => Self::End(end.read()),
             },
         )
     }
@@ -320,7 +320,7 @@ impl RowMessage {
             received: self.received,
             with: Jid::parse(&self.with)
                 .map_err(|_| RecordError::Field("a correspondent is not a JID"))?,
-            purpose: purpose.ok_or(RecordError::Field("nothing keeps a message"))?,
+            purpose: purpose.ok_or(RecordError::Field("a message is neither archived nor awaiting delivery"))?,
             payload: self.payload,
         };
         let origin = self.origin.map(Origin::from_bits);
@@ -352,7 +352,7 @@ impl AccountMessage {
         }
     }
 
-    fn read(self) -> Result<Piece, RecordError> {
+    fn read(self) -> Result<BackupRecord, RecordError> {
         let items = self.items.iter().map(|item| inner::<RosterItem>(item));
         let tombstone = |gone: TombstoneMessage| {
             Ok(Tombstone {
@@ -375,7 +375,7 @@ impl AccountMessage {
             data: self.data.into_iter().map(DatumMessage::read).collect(),
         };
         let end = self.end.map(|end| RowId::from_halves(end.order, end.salt));
-        Ok(Piece::Account(Box::new(copy), end))
+        Ok(BackupRecord::Account(Box::new(copy), end))
     }
 }
 
@@ -426,7 +426,7 @@ impl EndMessage {
         }
     }
 
-    /// What there is in all; the rest of a summary stands in the heading.
+    /// Reads the totals. The rest of a summary comes from the header.
     fn read(self) -> Summary {
         let host = |host: HostMessage| {
             let HostMessage {

@@ -1,13 +1,13 @@
-//! The parts of a backup: records together, compressed, with a checksum.
+//! Block framing of a backup: groups of records, compressed and checksummed.
 //!
-//! | bytes | of a part |
+//! | bytes | field of a block |
 //! |---|---|
 //! | 4 | length of what follows the checksum |
-//! | 4 | checksum (CRC-32) over the checksum of the part before, the length, and what follows |
+//! | 4 | checksum (CRC-32) over the previous block's checksum, the length, and the data |
 //! | | its records, compressed (DEFLATE, RFC 1951): each with its length in 4 bytes before it |
 //!
-//! The first part follows the checksum of the first line. So no part can be missing, or be in another place. All numbers are
-//! big-endian.
+//! The first block chains to the checksum of the first line, so missing or reordered blocks are detected. All numbers
+//! are big-endian.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -22,32 +22,32 @@ use crate::error::BackupError;
 pub(crate) const FORMAT_WITHOUT_FILES: u32 = 1;
 /// The newest format. It adds records for uploaded files.
 pub(crate) const FORMAT: u32 = 2;
-/// What the first line says before the version.
-const NAME: &str = "rookery backup ";
-/// The first line is no longer than this.
-const LONGEST_LINE: usize = 32;
-/// How many bytes of records make a part, unless one record is larger.
-const PART: usize = 1 << 20;
-/// How many bytes of records a part may have.
-const LARGEST: usize = 1 << 30;
-/// Bytes before the compressed records.
+/// Text of the first line, before the format version.
+const MAGIC_PREFIX: &str = "rookery backup ";
+/// Maximum length of the first line.
+const MAX_FIRST_LINE_LEN: usize = 32;
+/// Uncompressed size of a block, unless a single record is larger.
+const BLOCK_BYTES: usize = 1 << 20;
+/// Size limit of a single record.
+const MAX_RECORD_BYTES: usize = 1 << 30;
+/// Length of a block header.
 const HEADER: usize = 8;
 
-/// Writes records.
+/// Writes records in blocks.
 #[derive(Debug)]
-pub(crate) struct PartWriter<W> {
+pub(crate) struct BlockWriter<W> {
     into: W,
     records: Vec<u8>,
     chain: u32,
 }
 
-/// Reads records.
+/// Reads records from blocks.
 #[derive(Debug)]
-pub(crate) struct PartReader<R> {
+pub(crate) struct BlockReader<R> {
     from: R,
     records: Bytes,
     chain: u32,
-    /// Where the part begins that is being read, and where the next one does.
+    /// Offsets of the current block and (`next`) the following one.
     at: u64,
     next: u64,
 }
@@ -60,12 +60,12 @@ fn checksum(chain: u32, length: u32, compressed: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-// === impl PartWriter ===
+// === impl BlockWriter ===
 
-impl<W: Write> PartWriter<W> {
+impl<W: Write> BlockWriter<W> {
     /// Begins a backup.
     pub(crate) fn begin(mut into: W, format: u32) -> io::Result<Self> {
-        let line = format!("{NAME}{format}\n");
+        let line = format!("{MAGIC_PREFIX}{format}\n");
         into.write_all(line.as_bytes())?;
         Ok(Self {
             into,
@@ -76,11 +76,11 @@ impl<W: Write> PartWriter<W> {
 
     /// Adds a record.
     pub(crate) fn add(&mut self, record: &[u8]) -> io::Result<()> {
-        if self.records.len().saturating_add(record.len()) > PART {
+        if self.records.len().saturating_add(record.len()) > BLOCK_BYTES {
             self.write()?;
         }
         let length = u32::try_from(record.len()).ok();
-        let length = length.filter(|_| record.len() < LARGEST);
+        let length = length.filter(|_| record.len() < MAX_RECORD_BYTES);
         let length = length.ok_or_else(|| io::Error::from(ErrorKind::FileTooLarge))?;
         self.records.extend_from_slice(&length.to_be_bytes());
         self.records.extend_from_slice(record);
@@ -94,7 +94,7 @@ impl<W: Write> PartWriter<W> {
         Ok(self.into)
     }
 
-    /// Writes a part, if there is anything for it.
+    /// Writes the buffered records as a block, if there are any.
     fn write(&mut self) -> io::Result<()> {
         if self.records.is_empty() {
             return Ok(());
@@ -103,7 +103,7 @@ impl<W: Write> PartWriter<W> {
         encoder.write_all(&self.records)?;
         let compressed = encoder.finish()?;
         self.records.clear();
-        self.records.shrink_to(2 * PART);
+        self.records.shrink_to(2 * BLOCK_BYTES);
         let length = u32::try_from(compressed.len()).map_err(io::Error::other)?;
         self.chain = checksum(self.chain, length, &compressed);
         self.into.write_all(&length.to_be_bytes())?;
@@ -112,22 +112,22 @@ impl<W: Write> PartWriter<W> {
     }
 }
 
-// === impl PartReader ===
+// === impl BlockReader ===
 
-impl<R: Read> PartReader<R> {
+impl<R: Read> BlockReader<R> {
     /// Reads the first line.
     pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
             let mut byte = [0];
             let read = read_up_to(&mut from, &mut byte).map_err(BackupError::Read)?;
-            if read == 0 || line.len() == LONGEST_LINE {
+            if read == 0 || line.len() == MAX_FIRST_LINE_LEN {
                 return Err(BackupError::NotABackup);
             }
             line.extend(byte);
         }
         let text = std::str::from_utf8(&line).ok();
-        let version = text.and_then(|text| text.strip_prefix(NAME)?.trim_end().parse().ok());
+        let version = text.and_then(|text| text.strip_prefix(MAGIC_PREFIX)?.trim_end().parse().ok());
         match version {
             Some(FORMAT_WITHOUT_FILES..=FORMAT) => {}
             Some(found) if found > FORMAT => {
@@ -148,7 +148,7 @@ impl<R: Read> PartReader<R> {
         })
     }
 
-    /// The next record; nothing at the end of the file.
+    /// The next record; `None` at the end of the file.
     pub(crate) fn next(&mut self) -> Result<Option<Bytes>, BackupError> {
         if self.records.is_empty() && !self.read()? {
             return Ok(None);
@@ -157,11 +157,11 @@ impl<R: Read> PartReader<R> {
         let length = length.and_then(|length| usize::try_from(length).ok());
         match length.filter(|length| *length <= self.records.len()) {
             Some(length) => Ok(Some(self.records.split_to(length))),
-            None => Err(self.damaged("a record is not whole")),
+            None => Err(self.damaged("a record is truncated")),
         }
     }
 
-    /// What is wrong where is being read.
+    /// Builds a corruption error for the current block.
     pub(crate) fn damaged(&self, what: impl Into<String>) -> BackupError {
         BackupError::Damaged {
             at: self.at,
@@ -169,7 +169,7 @@ impl<R: Read> PartReader<R> {
         }
     }
 
-    /// Reads a part; not when there are no more.
+    /// Reads the next block. Returns false at the end of the file.
     fn read(&mut self) -> Result<bool, BackupError> {
         self.at = self.next;
         let mut header = [0; HEADER];
@@ -181,7 +181,7 @@ impl<R: Read> PartReader<R> {
         let mut header = &header[..];
         let (length, stated) = (header.get_u32(), header.get_u32());
         let mut compressed = Vec::new();
-        // What is not there takes no memory.
+        // Grow the buffer as data arrives, so that a corrupt length allocates nothing.
         let read = (&mut self.from)
             .take(length.into())
             .read_to_end(&mut compressed);
@@ -195,10 +195,10 @@ impl<R: Read> PartReader<R> {
         }
         let mut records = Vec::new();
         let decoder = DeflateDecoder::new(&*compressed);
-        let decoded = decoder.take(LARGEST as u64 * 2).read_to_end(&mut records);
+        let decoded = decoder.take(MAX_RECORD_BYTES as u64 * 2).read_to_end(&mut records);
         decoded.map_err(|error| self.damaged(error.to_string()))?;
         if records.is_empty() {
-            return Err(self.damaged("a part is empty"));
+            return Err(self.damaged("a block is empty"));
         }
         self.records = records.into();
         self.next = self.at + (HEADER + read) as u64;
@@ -206,7 +206,7 @@ impl<R: Read> PartReader<R> {
     }
 }
 
-/// Reads as many bytes as there is room for; fewer only at the end.
+/// Fills the buffer. Reads fewer bytes only at the end of the input.
 fn read_up_to(from: &mut impl Read, bytes: &mut [u8]) -> io::Result<usize> {
     let mut read = 0;
     while let Some(rest) = bytes.get_mut(read..).filter(|rest| !rest.is_empty()) {
