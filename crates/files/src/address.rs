@@ -1,5 +1,5 @@
-//! Addresses of files. One says where the file is to whoever knows the server's secret, and nothing to anybody else: not whose it is,
-//! nor which other files are of the same account.
+//! Upload URLs. With the server's secret, a URL resolves to a file's location. Without it, the URL reveals neither
+//! the owner nor which files belong to the same account.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,49 +10,49 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rookery_stanza::BareJid;
 use sha2::Sha256;
 
-/// The most bytes of a file's name.
-const LONGEST_NAME: usize = 200;
+/// Maximum length of a file name, in bytes.
+const MAX_NAME_BYTES: usize = 200;
 
-/// The characters of a name that stand for themselves in an address (RFC 3986 §2.3).
+/// The characters that are percent-encoded in a URL: all but the unreserved ones (RFC 3986 §2.3).
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// How many bytes say until when a file is kept.
-const EXPIRY: usize = 5;
+/// Length of the encoded expiry time, in bytes.
+const EXPIRY_BYTES: usize = 5;
 
-/// The latest time that they can say.
-pub(crate) const FOR_EVER: u64 = (1 << (8 * EXPIRY)) - 1;
+/// The largest expiry time that can be encoded; means that the file never expires.
+pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
-/// The secret of all nodes.
+/// The secret shared by all nodes.
 #[derive(Clone)]
 pub(crate) struct Secret(Arc<[u8]>);
 
-/// Whose files are kept together: a hash of the account.
+/// Keyed hash of an account, which names the folder of its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Owner([u8; 16]);
+pub(crate) struct OwnerId([u8; 16]);
 
-/// The place of a file.
+/// Identifies a stored file: owner, random id and expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
-    pub(crate) owner: Owner,
+pub(crate) struct FileLocation {
+    pub(crate) owner: OwnerId,
     random: [u8; 16],
-    /// Until when it is kept, in seconds since 1970-01-01T00:00:00Z.
+    /// Expiry time, in seconds since the Unix epoch.
     pub(crate) expires: u64,
 }
 
-/// What somebody says who puts a file: the query of the address that he was given.
+/// The signed query parameters of a PUT URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
-    /// The bytes of the file.
+    /// Size of the file in bytes.
     pub size: u64,
-    /// Until when it may be put there, in seconds since 1970-01-01T00:00:00Z.
+    /// When the upload slot expires, in seconds since the Unix epoch.
     pub until: u64,
-    /// Its content type, or nothing.
+    /// The content type; empty if none was given.
     pub content_type: String,
-    /// What shows that the server has said all this.
+    /// The server's signature over the other fields.
     pub signature: String,
 }
 
@@ -63,7 +63,7 @@ impl Secret {
         Self(secret.into())
     }
 
-    /// A hash of these parts that nobody else can make. No part can be taken for the end of another one.
+    /// HMAC of these parts. Each is length-prefixed, so their boundaries are unambiguous.
     fn hash(&self, parts: &[&[u8]]) -> Option<Hmac<Sha256>> {
         let mut hash = Hmac::<Sha256>::new_from_slice(&self.0).ok()?;
         for part in parts {
@@ -79,9 +79,9 @@ impl Secret {
         half.unwrap_or_default()
     }
 
-    /// Whose files are these of an account.
-    pub(crate) fn owner(&self, account: &BareJid) -> Owner {
-        Owner(self.half(&[b"owner", account.as_str().as_bytes()]))
+    /// The owner id of an account.
+    pub(crate) fn owner(&self, account: &BareJid) -> OwnerId {
+        OwnerId(self.half(&[b"owner", account.as_str().as_bytes()]))
     }
 }
 
@@ -91,31 +91,31 @@ impl fmt::Debug for Secret {
     }
 }
 
-// === impl Owner ===
+// === impl OwnerId ===
 
-impl Owner {
+impl OwnerId {
     /// The folder of the files.
     pub(crate) fn folder(self) -> String {
         HEXLOWER.encode(&self.0)
     }
 }
 
-// === impl Place ===
+// === impl FileLocation ===
 
-impl Place {
-    /// A new one, which nobody can guess.
-    pub(crate) fn new(owner: Owner, expires: u64) -> Result<Self, getrandom::Error> {
+impl FileLocation {
+    /// Generates a location that cannot be guessed.
+    pub(crate) fn new(owner: OwnerId, expires: u64) -> Result<Self, getrandom::Error> {
         let mut random = [0; 16];
         getrandom::fill(&mut random)?;
         Ok(Self {
             owner,
             random,
-            expires: expires.min(FOR_EVER),
+            expires: expires.min(NEVER_EXPIRES),
         })
     }
 
-    /// The place that has this file name in the owner's folder, if it is the name of an upload.
-    pub(crate) fn named(owner: Owner, file: &str) -> Option<Self> {
+    /// Parses a file name in the owner's folder; `None` if it is not the name of an upload.
+    pub(crate) fn named(owner: OwnerId, file: &str) -> Option<Self> {
         let (expires, random) = file.split_once('-')?;
         let place = Self {
             owner,
@@ -125,31 +125,31 @@ impl Place {
         (place.file() == file).then_some(place)
     }
 
-    /// Its part of an address.
+    /// Encodes the location as the token in a URL.
     pub(crate) fn token(&self, secret: &Secret) -> String {
         let owner = self.masked(self.owner.0, secret);
         let expires = self.expires.to_be_bytes();
-        let expires = expires.get(8 - EXPIRY..).unwrap_or_default();
+        let expires = expires.get(8 - EXPIRY_BYTES..).unwrap_or_default();
         BASE64URL_NOPAD.encode(&[&self.random[..], &owner[..], expires].concat())
     }
 
-    /// The place that an address names, if it is one of ours.
+    /// Decodes a URL token; `None` if it is malformed.
     pub(crate) fn read(token: &str, secret: &Secret) -> Option<Self> {
         let bytes = BASE64URL_NOPAD.decode(token.as_bytes()).ok()?;
         let (random, rest) = bytes.split_first_chunk::<16>()?;
         let (owner, rest) = rest.split_first_chunk::<16>()?;
-        let rest: [u8; EXPIRY] = rest.try_into().ok()?;
+        let rest: [u8; EXPIRY_BYTES] = rest.try_into().ok()?;
         let expires = rest.iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         let mut place = Self {
-            owner: Owner(*owner),
+            owner: OwnerId(*owner),
             random: *random,
             expires,
         };
-        place.owner = Owner(place.masked(*owner, secret));
+        place.owner = OwnerId(place.masked(*owner, secret));
         Some(place)
     }
 
-    /// Hides an owner, or shows him again.
+    /// Masks or unmasks the owner id.
     fn masked(&self, owner: [u8; 16], secret: &Secret) -> [u8; 16] {
         let mask = secret.half(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
         std::array::from_fn(|at| {
@@ -163,11 +163,11 @@ impl Place {
     }
 }
 
-/// The end of the name of a marker that says that its account was deleted.
+/// Suffix of the marker file of a deleted account.
 pub(crate) const DELETED: &str = "deleted";
 
-/// Until when the file at this path is kept. `None` unless the path is exactly one that the server makes: the directory or bucket
-/// may hold other people's files.
+/// The expiry time in a file's path. `None` unless the path has exactly the server's format, because the directory or
+/// bucket may hold unrelated files.
 pub(crate) fn expiry(path: &str) -> Option<u64> {
     let (folder, file) = path.split_once('/')?;
     let (expires, rest) = file.split_once('-')?;
@@ -186,7 +186,7 @@ pub(crate) fn is_id(name: &str) -> bool {
 // === impl Claims ===
 
 impl Claims {
-    /// Claims with the signature that makes them true.
+    /// Signs the claims for the file with this token.
     pub(crate) fn sign(mut self, token: &str, secret: &Secret) -> Self {
         let hash = self.hash(token, secret);
         let hash = hash
@@ -196,8 +196,8 @@ impl Claims {
         self
     }
 
-    /// Whether the server has said this of the file at this address.
-    pub(crate) fn are_true(&self, token: &str, secret: &Secret) -> bool {
+    /// Verifies the signature for the file with this token.
+    pub(crate) fn verify(&self, token: &str, secret: &Secret) -> bool {
         let signature = BASE64URL_NOPAD.decode(self.signature.as_bytes());
         let hash = self.hash(token, secret);
         let verified = hash.zip(signature.ok());
@@ -215,7 +215,7 @@ impl Claims {
         ])
     }
 
-    /// The query of the address.
+    /// Formats the query string of the PUT URL.
     pub(crate) fn query(&self) -> String {
         let Self {
             size,
@@ -228,7 +228,7 @@ impl Claims {
     }
 }
 
-/// The name of a file as the last part of an address: it keeps its ending, and names no folder.
+/// Sanitises a file name for the last segment of a URL: keeps its extension and removes path separators.
 pub fn name_in_url(name: &str) -> String {
     let plain = |c: char| {
         if c.is_control() || matches!(c, '/' | '\\') {
@@ -238,7 +238,7 @@ pub fn name_in_url(name: &str) -> String {
         }
     };
     let name: String = name.trim().chars().map(plain).collect();
-    let start = name.len().saturating_sub(LONGEST_NAME);
+    let start = name.len().saturating_sub(MAX_NAME_BYTES);
     let start = (start..=name.len()).find(|at| name.is_char_boundary(*at));
     let name = name.get(start.unwrap_or_default()..).unwrap_or_default();
     match name {
@@ -255,17 +255,17 @@ mod tests {
         Secret::new(b"what only the server knows")
     }
 
-    fn owner(jid: &str) -> Owner {
+    fn owner(jid: &str) -> OwnerId {
         secret().owner(&BareJid::parse(jid).unwrap())
     }
 
     #[test]
     fn an_address_leads_to_its_place_and_does_not_say_whose_it_is() {
         let romeo = owner("romeo@montague.example");
-        let places = [(); 2].map(|()| Place::new(romeo, 1_800_000_000).unwrap());
+        let places = [(); 2].map(|()| FileLocation::new(romeo, 1_800_000_000).unwrap());
         let tokens = places.map(|place| place.token(&secret()));
         for (place, token) in places.iter().zip(&tokens) {
-            assert_eq!(Place::read(token, &secret()), Some(*place));
+            assert_eq!(FileLocation::read(token, &secret()), Some(*place));
         }
         let masked =
             |token: &String| BASE64URL_NOPAD.decode(token.as_bytes()).unwrap()[16..32].to_vec();
@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn what_is_no_address_of_ours_leads_nowhere() {
         for token in ["", "../../etc/passwd", "AAAA", &"A".repeat(200)] {
-            assert_eq!(Place::read(token, &secret()), None, "{token}");
+            assert_eq!(FileLocation::read(token, &secret()), None, "{token}");
         }
     }
 
@@ -293,8 +293,8 @@ mod tests {
             signature: String::new(),
         };
         let signed = claims.sign("token", &secret());
-        assert!(signed.are_true("token", &secret()));
-        assert!(!signed.are_true("another", &secret()));
+        assert!(signed.verify("token", &secret()));
+        assert!(!signed.verify("another", &secret()));
         let larger = Claims {
             size: 11,
             ..signed.clone()
@@ -308,7 +308,7 @@ mod tests {
             ..signed
         };
         for changed in [larger, later, other] {
-            assert!(!changed.are_true("token", &secret()), "{changed:?}");
+            assert!(!changed.verify("token", &secret()), "{changed:?}");
         }
     }
 

@@ -8,9 +8,9 @@ use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::backup::{CopyFiles, FileCopy};
 
-use crate::address::Place;
+use crate::address::FileLocation;
 use crate::files::Files;
-use crate::shelf::{Part, PutError};
+use crate::file_store::{ByteRange, PutError};
 
 fn unavailable(error: impl Display) -> StoreError {
     StoreError::Unavailable(format!("uploads: {error}"))
@@ -19,8 +19,8 @@ fn unavailable(error: impl Display) -> StoreError {
 // === impl Files ===
 
 impl Files {
-    fn place(&self, account: &BareJid, name: &str) -> Result<Place, StoreError> {
-        let place = Place::named(self.secret.owner(account), name);
+    fn place(&self, account: &BareJid, name: &str) -> Result<FileLocation, StoreError> {
+        let place = FileLocation::named(self.secret.owner(account), name);
         place.ok_or_else(|| StoreError::Corrupt(format!("{name:?} is not the name of an upload")))
     }
 }
@@ -28,12 +28,12 @@ impl Files {
 #[async_trait]
 impl CopyFiles for Files {
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError> {
-        let places = self.shelf.places(self.secret.owner(account)).await;
+        let places = self.file_store.places(self.secret.owner(account)).await;
         let (places, now) = (places.map_err(unavailable)?, self.now());
         Ok(places
             .iter()
             .filter(|it| it.expires > now)
-            .map(Place::file)
+            .map(FileLocation::file)
             .collect())
     }
 
@@ -43,8 +43,8 @@ impl CopyFiles for Files {
         name: &str,
     ) -> Result<Option<FileCopy<'static>>, StoreError> {
         let found = self
-            .shelf
-            .get(&self.place(account, name)?, Part::Whole)
+            .file_store
+            .get(&self.place(account, name)?, ByteRange::Whole)
             .await;
         Ok(found.map_err(unavailable)?.map(|found| FileCopy {
             size: found.size,
@@ -62,7 +62,7 @@ impl CopyFiles for Files {
         if place.expires <= self.now() {
             return Ok(false);
         }
-        match self.shelf.put(&place, file.size, file.bytes).await {
+        match self.file_store.put(&place, file.size, file.bytes).await {
             Ok(()) => Ok(true),
             Err(PutError::Exists) => Ok(false),
             Err(error) => Err(unavailable(error)),
@@ -70,7 +70,7 @@ impl CopyFiles for Files {
     }
 
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
-        let removed = self.shelf.remove_one(&self.place(account, name)?).await;
+        let removed = self.file_store.remove_one(&self.place(account, name)?).await;
         removed.map_err(unavailable)
     }
 }

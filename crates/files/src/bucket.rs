@@ -6,9 +6,10 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::config::Bucket;
-use crate::shelf::OpenError;
+use crate::file_store::OpenError;
 
-/// The sets of `AWS_*` variables that each make an identity: an access key, a web identity (IRSA), an ECS task role, and EKS Pod
+/// The sets of `AWS_*` variables that each make an identity: an access key, a web identity (IRSA), an ECS task role,
+/// and EKS Pod
 /// Identity. Without one, the library would ask the instance metadata service, which no operator has chosen.
 const IDENTITIES: [&[Key]; 4] = [
     &[Key::AccessKeyId, Key::SecretAccessKey],
@@ -30,7 +31,8 @@ pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
     };
     let mut builder = builder
         .with_bucket_name(&bucket.name)
-        // A download lasts as long as its client takes, so only silence may end it. The default limits a whole request to 30 s.
+        // A download lasts as long as its client takes, so only silence may end it. The default limits a whole
+        // request to 30 s.
         .with_config(Key::Client(ClientConfigKey::Timeout), "24h")
         .with_config(Key::Client(ClientConfigKey::ReadTimeout), "30s")
         // Users wait for these requests. The default retries for 3 minutes.

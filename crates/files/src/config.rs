@@ -1,50 +1,51 @@
-//! `[uploads]`: which files are taken, and for how long.
+//! `[uploads]`: settings for file storage, quotas and expiry.
 
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[uploads]`: files that users send in chats (XEP-0363). They go through `[listener.http]`, and are offered where others can reach
-/// that: set `listener.http.tls_address` or `listener.http.url`.
+/// `[uploads]`: HTTP file upload (XEP-0363). Files are served by `[listener.http]`. Upload is offered only if that is
+/// publicly reachable: set `listener.http.tls_address` or `listener.http.url`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Whether files are taken.
+    /// Whether users can upload files.
     pub enabled: bool,
-    /// The directory that files are kept in. Left out, it is `uploads` in `data_dir`; a node of a cluster then takes no files, since the
-    /// others could not serve them.
+    /// Directory for uploaded files. The default is `uploads` in `data_dir`; with the default, a cluster node accepts
+    /// no uploads, because the other nodes could not serve them.
     pub directory: Option<PathBuf>,
     /// Whether all nodes of a cluster see the same files in `directory`.
     pub shared: bool,
-    /// The most bytes of a file.
+    /// Maximum size of a file, in bytes.
     pub max_file_bytes: u64,
-    /// The most bytes of all files of an account.
+    /// Maximum total size of an account's files, in bytes.
     #[schemars(extend("x-reload" = true))]
     pub bytes_per_account: u64,
-    /// The most bytes that an account may send in 24 hours.
+    /// Maximum bytes that an account may upload in 24 hours.
     #[schemars(extend("x-reload" = true))]
     pub bytes_per_day: u64,
-    /// How many days a file is kept; 0 keeps it as long as its account.
+    /// Days until a file is deleted. With 0, it is kept until its account is deleted.
     #[schemars(extend("x-reload" = true))]
     pub max_age_days: u32,
-    /// A bucket instead of a directory.
+    /// An S3 bucket to use instead of a directory.
     pub bucket: Bucket,
 }
 
-/// `[uploads.bucket]`: a bucket of any service that speaks S3, in the place of a directory. All nodes of a cluster can use it.
+/// `[uploads.bucket]`: an S3-compatible bucket to use instead of a directory. All nodes of a cluster can share it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Bucket {
-    /// Its name. Without one, files are in a directory.
+    /// Bucket name. If empty, files are stored in a directory.
     pub name: String,
-    /// What the names of all files in it begin with.
+    /// Prefix of all object names.
     pub prefix: String,
-    /// Where the service is, such as `https://s3.example.net`; left out, it is Amazon's.
+    /// URL of the service, such as `https://s3.example.net`. If unset, Amazon S3 is used.
     pub endpoint: Option<String>,
-    /// The region.
+    /// Region of the bucket.
     pub region: String,
-    /// The access key. Without `key` and `secret`, the workload identity in the `AWS_*` environment variables is used: a web
+    /// The access key. Without `key` and `secret`, the workload identity in the `AWS_*` environment variables is
+    /// used: a web
     /// identity (IRSA), EKS Pod Identity, an ECS task role, or an access key with an optional session token.
     pub key: String,
     /// The secret of the access key.
@@ -79,7 +80,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what a type cannot.
+    /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
     /// The first setting that cannot be used.
@@ -89,16 +90,16 @@ impl Config {
         if self.max_file_bytes == 0 {
             return wrong(
                 "max_file_bytes",
-                "must be at least 1; uploads.enabled = false takes no files",
+                "must be at least 1; set uploads.enabled = false to disable uploads",
             );
         }
         if has_bucket && self.directory.is_some() {
-            return wrong("directory", "is of no use beside uploads.bucket; set one");
+            return wrong("directory", "cannot be combined with uploads.bucket; set only one");
         }
         if is_cluster && self.enabled && self.directory.is_some() && !self.shared {
             return wrong(
                 "directory",
-                "is of one node, and the others could not serve what is in it: set shared = true if all nodes see the same files \
+                "is local to one node, so the other nodes could not serve its files: set shared = true if all nodes see the same files \
                  there, or use uploads.bucket",
             );
         }

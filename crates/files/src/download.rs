@@ -12,7 +12,7 @@ use object_store::{Error, GetOptions, GetRange, GetResultPayload, ObjectStore};
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 use tokio_util::io::ReaderStream;
 
-use crate::shelf::{Found, store_error, with_timeout};
+use crate::file_store::{OpenedFile, store_error, with_timeout};
 
 /// How much is read from a disk at once.
 const READ_BYTES: usize = 256 << 10;
@@ -34,7 +34,7 @@ pub(crate) async fn open(
     store: &Arc<dyn ObjectStore>,
     path: &Path,
     range: Option<GetRange>,
-) -> Result<Found, Error> {
+) -> Result<OpenedFile, Error> {
     let mut found = request(&**store, path, range).await?;
     let download = Download {
         store: Arc::clone(store),
@@ -51,7 +51,7 @@ async fn request(
     store: &dyn ObjectStore,
     path: &Path,
     range: Option<GetRange>,
-) -> Result<Found, Error> {
+) -> Result<OpenedFile, Error> {
     let options = GetOptions {
         range,
         ..GetOptions::default()
@@ -61,7 +61,7 @@ async fn request(
         GetResultPayload::File(file, _) => read(file, &found.range).await?,
         GetResultPayload::Stream(bytes) => bytes,
     };
-    Ok(Found {
+    Ok(OpenedFile {
         size: found.meta.size,
         range: found.range,
         modified: found.meta.last_modified.into(),

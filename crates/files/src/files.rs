@@ -1,4 +1,4 @@
-//! What the rest of the server does with files.
+//! The upload service: slots, quotas, uploads, downloads and expiry.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,23 +13,23 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use rookery_lifecycle::{Clock, ScopeClosed, Settings, TaskScope};
 use rookery_stanza::BareJid;
-use rookery_storage::{Belongings, StoreError};
+use rookery_storage::{ExternalAccountData, StoreError};
 use rookery_telemetry::Registry;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::address::{Claims, FOR_EVER, Owner, Place, Secret, name_in_url};
+use crate::address::{Claims, NEVER_EXPIRES, OwnerId, FileLocation, Secret, name_in_url};
 use crate::config::Config;
 use crate::deletions::{Deletion, PendingDeletions};
 use crate::metrics::{Metrics, Outcome};
-use crate::shelf::{
-    Found, MAX_FAILED_REMOVALS, OpenError, Part, PutError, Shelf, Usage, with_timeout,
+use crate::file_store::{
+    OpenedFile, MAX_FAILED_REMOVALS, OpenError, ByteRange, PutError, FileStore, Usage, with_timeout,
 };
 
-/// For how many seconds a file may be put where its slot is (XEP-0363, "Implementation Notes").
-const SLOT: u64 = 300;
+/// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
+const SLOT_LIFETIME_SECONDS: u64 = 300;
 
-/// How often files are looked for whose time is over.
-const SWEEP: Duration = Duration::from_secs(60 * 60);
+/// Interval between scans for expired files.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// How often pending deletions are retried.
 const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,83 +39,83 @@ const MAX_UPLOADS_PER_ACCOUNT: usize = 32;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// Takes files and gives them out. Cheap to clone.
+/// Stores and serves uploaded files. Cheap to clone.
 #[derive(Clone)]
 pub struct Files {
     config: Settings<Config>,
-    pub(crate) shelf: Shelf,
+    pub(crate) file_store: FileStore,
     pending: PendingDeletions,
     pub(crate) secret: Secret,
-    /// The accounts whose files are being taken.
-    turns: Arc<Mutex<HashMap<Owner, Arc<tokio::sync::Mutex<()>>>>>,
+    /// Per-account locks that serialise uploads.
+    turns: Arc<Mutex<HashMap<OwnerId, Arc<tokio::sync::Mutex<()>>>>>,
     clock: Clock,
     metrics: Metrics,
 }
 
-/// What files need.
+/// Dependencies of [`Files`].
 #[derive(Debug)]
-pub struct Parts<'a> {
-    /// Where they are kept by default. Pending deletions are always kept below it.
+pub struct FilesDependencies<'a> {
+    /// The default upload directory. Pending deletions are always kept below it.
     pub usual: PathBuf,
-    /// The secret of all nodes.
+    /// The secret shared by all nodes.
     pub secret: &'a [u8],
-    /// The time.
+    /// The clock.
     pub clock: Clock,
     /// Where metrics are registered.
     pub registry: &'a Registry,
 }
 
-/// A file that somebody wants to send.
+/// A client's request for an upload slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct SlotRequest {
     /// Its name.
     pub name: String,
-    /// Its bytes.
+    /// Its size in bytes.
     pub size: u64,
-    /// Its content type, if that was said.
+    /// Its content type, if the client gave one.
     pub content_type: Option<String>,
-    /// When it shall be gone at the latest, in seconds since 1970-01-01T00:00:00Z.
+    /// The latest expiry time that the client wants, in seconds since the Unix epoch.
     pub expires: Option<u64>,
 }
 
-/// Where a file can be put, and where it is then.
+/// The URLs of an upload slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotUrls {
-    /// For whoever sends it.
+    /// The URL to upload to.
     pub put: String,
-    /// For whoever gets it.
+    /// The URL to download from.
     pub get: String,
 }
 
-/// Why there is no slot.
+/// Why a slot request was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// Files have this many bytes at most.
+pub enum SlotError {
+    /// The file exceeds this maximum size in bytes.
     TooLarge(u64),
-    /// The account has as many files as it may.
+    /// The account's storage quota would be exceeded.
     Full,
-    /// The account has sent as much as it may in a day. It may go on at this time, in seconds since 1970-01-01T00:00:00Z.
+    /// The daily quota would be exceeded. The account can retry at this time, in seconds since the Unix epoch.
     Until(u64),
-    /// The directory or bucket does not answer.
+    /// The directory or bucket is unavailable.
     Unavailable,
 }
 
 // === impl Files ===
 
 impl Files {
-    /// Files as the configuration wants them.
+    /// Opens the configured directory or bucket.
     ///
     /// # Errors
     /// The directory or bucket cannot be used.
-    pub fn open(config: &Config, parts: Parts<'_>) -> Result<Self, OpenError> {
-        let shelf = if config.bucket.name.is_empty() {
-            Shelf::in_directory(config.directory.as_ref().unwrap_or(&parts.usual))?
+    pub fn open(config: &Config, parts: FilesDependencies<'_>) -> Result<Self, OpenError> {
+        let file_store = if config.bucket.name.is_empty() {
+            FileStore::in_directory(config.directory.as_ref().unwrap_or(&parts.usual))?
         } else {
-            Shelf::in_bucket(&config.bucket)?
+            FileStore::in_bucket(&config.bucket)?
         };
         Ok(Self {
             config: Settings::new(config.clone()),
-            shelf,
+            file_store,
             pending: PendingDeletions {
                 directory: parts.usual.join("pending-deletions"),
             },
@@ -126,7 +126,7 @@ impl Files {
         })
     }
 
-    /// From now on these settings hold: how much there may be, and for how long. Where it is stays.
+    /// Applies reloaded quota and expiry settings. The storage location does not change.
     pub fn configure(&self, config: Config) {
         self.config.set(config);
     }
@@ -135,61 +135,61 @@ impl Files {
         self.clock.unix_millis() / 1000
     }
 
-    /// Where an account can put a file, below this address.
+    /// Creates an upload slot for an account, with URLs below `base`.
     ///
     /// # Errors
-    /// Why it cannot.
+    /// The file is too large, a quota would be exceeded, or the storage is unavailable.
     pub async fn slot(
         &self,
         account: &BareJid,
         base: &str,
-        wish: Wish,
-    ) -> Result<SlotUrls, Refusal> {
+        request: SlotRequest,
+    ) -> Result<SlotUrls, SlotError> {
         let (most, days) = {
             let config = self.config.get();
             (config.max_file_bytes, config.max_age_days)
         };
-        if wish.size > most {
+        if request.size > most {
             self.metrics.uploads.of(Outcome::TooLarge).increment();
-            return Err(Refusal::TooLarge(most));
+            return Err(SlotError::TooLarge(most));
         }
         let (now, owner) = (self.now(), self.secret.owner(account));
         let place = match days {
-            0 => FOR_EVER,
+            0 => NEVER_EXPIRES,
             days => now + u64::from(days) * DAY,
         };
-        let expires = wish.expires.unwrap_or(FOR_EVER).min(place);
-        let place = Place::new(owner, expires).map_err(|error| {
-            tracing::error!(%error, "the system gives no randomness");
-            Refusal::Unavailable
+        let expires = request.expires.unwrap_or(NEVER_EXPIRES).min(place);
+        let place = FileLocation::new(owner, expires).map_err(|error| {
+            tracing::error!(%error, "upload slot not created: no random bytes available");
+            SlotError::Unavailable
         })?;
-        self.has_room(&place, wish.size, now).await?;
+        self.check_quota(&place, request.size, now).await?;
         let token = place.token(&self.secret);
         let claims = Claims {
-            size: wish.size,
-            until: now + SLOT,
-            content_type: wish.content_type.unwrap_or_default(),
+            size: request.size,
+            until: now + SLOT_LIFETIME_SECONDS,
+            content_type: request.content_type.unwrap_or_default(),
             signature: String::new(),
         };
         let claims = claims.sign(&token, &self.secret);
-        let get = format!("{base}/upload/{token}/{}", name_in_url(&wish.name));
+        let get = format!("{base}/upload/{token}/{}", name_in_url(&request.name));
         Ok(SlotUrls {
             put: format!("{get}?{}", claims.query()),
             get,
         })
     }
 
-    /// Whether an account may have so many bytes more.
-    async fn has_room(&self, place: &Place, size: u64, now: u64) -> Result<Usage, Refusal> {
-        let usage = self.shelf.usage(place.owner, now).await.map_err(|error| {
-            tracing::error!(%error, "the files of an account cannot be counted");
-            Refusal::Unavailable
+    /// Checks the account's quotas for `size` more bytes.
+    async fn check_quota(&self, place: &FileLocation, size: u64, now: u64) -> Result<Usage, SlotError> {
+        let usage = self.file_store.usage(place.owner, now).await.map_err(|error| {
+            tracing::error!(%error, "cannot read an account's upload usage");
+            SlotError::Unavailable
         })?;
         let config = self.config.get();
         let refused = if usage.bytes.saturating_add(size) > config.bytes_per_account {
-            Refusal::Full
+            SlotError::Full
         } else if usage.today.saturating_add(size) > config.bytes_per_day {
-            Refusal::Until(usage.since.unwrap_or(now) + DAY)
+            SlotError::Until(usage.since.unwrap_or(now) + DAY)
         } else {
             return Ok(usage);
         };
@@ -197,12 +197,12 @@ impl Files {
         Err(refused)
     }
 
-    /// Takes a file at the address that was given for it.
+    /// Stores the body of a PUT request to a slot.
     ///
     /// Not cancel safe: dropping the future leaves uploaded parts in a bucket. To abort, end `bytes` with an error.
     ///
     /// # Errors
-    /// Why it is not there.
+    /// Why the file was not stored.
     pub async fn receive<E>(
         &self,
         token: &str,
@@ -217,7 +217,7 @@ impl Files {
             }
             Err(PutError::Quota) => return received, // It is counted.
             Err(PutError::Store(error)) => {
-                tracing::error!(%error, "a file cannot be kept");
+                tracing::error!(%error, "cannot store an uploaded file");
                 Outcome::Failed
             }
             Err(_) => Outcome::Refused,
@@ -233,31 +233,31 @@ impl Files {
         bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<(), PutError> {
         let now = self.now();
-        let place = Place::read(token, &self.secret);
-        let place = place.filter(|_| claims.are_true(token, &self.secret) && now <= claims.until);
+        let place = FileLocation::read(token, &self.secret);
+        let place = place.filter(|_| claims.verify(token, &self.secret) && now <= claims.until);
         let place = place.ok_or(PutError::NotAllowed)?;
-        // Somebody may have asked for many slots at once, and use them at once.
+        // Check the quota again: a client may request many slots and use them concurrently.
         let _turn = self.turn(place.owner).await?;
-        let usage = self.has_room(&place, claims.size, now).await;
+        let usage = self.check_quota(&place, claims.size, now).await;
         let usage = usage.map_err(|refusal| match refusal {
-            Refusal::Unavailable => PutError::Unavailable,
+            SlotError::Unavailable => PutError::Unavailable,
             _ => PutError::Quota,
         })?;
-        let is_for_the_dead = |usage: Usage| usage.deleted >= Some(claims.until);
-        if is_for_the_dead(usage) {
+        let is_for_deleted_account = |usage: Usage| usage.deleted >= Some(claims.until);
+        if is_for_deleted_account(usage) {
             return Err(PutError::NotAllowed);
         }
-        self.shelf.put(&place, claims.size, bytes).await?;
+        self.file_store.put(&place, claims.size, bytes).await?;
         // The account may have been deleted meanwhile.
-        if is_for_the_dead(self.shelf.usage(place.owner, now).await?) {
-            self.shelf.remove_one(&place).await?;
+        if is_for_deleted_account(self.file_store.usage(place.owner, now).await?) {
+            self.file_store.remove_one(&place).await?;
             return Err(PutError::NotAllowed);
         }
         Ok(())
     }
 
-    /// Waits until no other file of the account is being taken: so its quota holds, and it has the memory of one.
-    async fn turn(&self, owner: Owner) -> Result<OwnedMutexGuard<()>, PutError> {
+    /// Waits for the account's other uploads. One upload at a time keeps the quota exact and bounds memory.
+    async fn turn(&self, owner: OwnerId) -> Result<OwnedMutexGuard<()>, PutError> {
         let turn = {
             let mut turns = self.turns.lock();
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
@@ -270,16 +270,16 @@ impl Files {
         Ok(turn.lock_owned().await)
     }
 
-    /// The file at an address, or a part of it; `None` if there is none (any more).
+    /// Opens the file with this URL token, or a range of it; `None` if it does not exist or has expired.
     ///
     /// # Errors
-    /// The part is not there, or the directory or bucket failed.
-    pub async fn find(&self, token: &str, part: Part) -> Result<Option<Found>, PutError> {
-        let place = Place::read(token, &self.secret);
+    /// The range is outside the file, or the directory or bucket failed.
+    pub async fn find(&self, token: &str, part: ByteRange) -> Result<Option<OpenedFile>, PutError> {
+        let place = FileLocation::read(token, &self.secret);
         let Some(place) = place.filter(|place| place.expires > self.now()) else {
             return Ok(None);
         };
-        self.shelf.get(&place, part).await
+        self.file_store.get(&place, part).await
     }
 
     /// Removes the files of accounts that were deleted while the directory or bucket was failing.
@@ -292,7 +292,7 @@ impl Files {
         gauge.set(i64::try_from(deletions.len()).unwrap_or(i64::MAX));
         let mut failures = Vec::new();
         for deletion in &deletions {
-            match self.shelf.forget(deletion).await {
+            match self.file_store.forget(deletion).await {
                 Ok(()) => {
                     self.pending.remove(deletion).await?;
                     gauge.add(-1);
@@ -310,19 +310,19 @@ impl Files {
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Files")
-            .field("shelf", &self.shelf)
+            .field("file_store", &self.file_store)
             .finish_non_exhaustive()
     }
 }
 
 #[async_trait]
-impl Belongings for Files {
+impl ExternalAccountData for Files {
     async fn forget(&self, account: &BareJid) -> Result<(), StoreError> {
         let deletion = Deletion {
             folder: self.secret.owner(account).folder(),
-            until: self.now() + SLOT,
+            until: self.now() + SLOT_LIFETIME_SECONDS,
         };
-        let Err(error) = with_timeout(self.shelf.forget(&deletion)).await else {
+        let Err(error) = with_timeout(self.file_store.forget(&deletion)).await else {
             return Ok(());
         };
         // An operator must be able to delete an abusive account while the bucket is down.
@@ -352,14 +352,14 @@ pub fn sweep(files: Files, scope: &TaskScope) -> Result<(), ScopeClosed> {
         }
     })?;
     scope.spawn("uploads", async move {
-        let mut again = tokio::time::interval(SWEEP);
+        let mut again = tokio::time::interval(SWEEP_INTERVAL);
         loop {
             again.tick().await;
-            match files.shelf.sweep(files.now()).await {
+            match files.file_store.sweep(files.now()).await {
                 Ok(0) => {}
                 Ok(removed) => {
                     files.metrics.expired.add(removed);
-                    tracing::info!(removed, "files were removed whose time was over");
+                    tracing::info!(removed, "removed expired uploads");
                 }
                 Err(error) => tracing::warn!(%error, "cannot list or remove expired uploads; check the directory or bucket and its credentials"),
             }

@@ -1,13 +1,14 @@
-//! Files that users send in chats (XEP-0363): who may put one where, and where they are kept.
+//! HTTP file upload (XEP-0363): slots, quotas and file storage.
 //!
-//! There is no list of them. The place of a file says whose it is and until when it is kept, and its address says its place to whoever
-//! knows the server's secret: so nothing has to agree with anything else, on one node or on many.
+//! There is no database of files. A file's path contains its owner and expiry time, and its URL resolves to that path
+//! with the server's secret. So there is no metadata to keep consistent, on one node or many.
 //!
-//! * [`Files`] is what the others use: [`slot`](Files::slot) for whoever asks, [`receive`](Files::receive) and [`find`](Files::find)
-//!   for who carries the bytes;
-//! * `address`: addresses, and the signature that allows to put a file there;
-//! * `shelf`: a directory or a bucket; `bucket`: the S3 client and its credentials;
-//! * `backup`: copying files to and from a backup; `download`: streaming a file; `deletions`: deleted accounts whose files are still to be removed.
+//! * [`Files`] is the entry point: [`slot`](Files::slot) serves XMPP requests, and [`receive`](Files::receive) and
+//!   [`find`](Files::find) serve HTTP;
+//! * `address`: URLs and their upload signatures;
+//! * `file_store`: a directory or a bucket; `bucket`: the S3 client and its credentials;
+//! * `backup`: copying files to and from a backup; `download`: streaming a file;
+//! * `deletions`: deleted accounts whose files are still to be removed.
 
 mod address;
 mod backup;
@@ -17,14 +18,14 @@ mod deletions;
 mod download;
 mod files;
 mod metrics;
-mod shelf;
+mod file_store;
 
 pub use address::{Claims, name_in_url};
 pub use config::{Bucket, Config, ConfigError};
-pub use files::{Files, Parts, Refusal, SlotUrls, Wish, sweep};
-pub use shelf::{Found, OpenError, Part, PutError};
+pub use files::{Files, FilesDependencies, SlotError, SlotUrls, SlotRequest, sweep};
+pub use file_store::{OpenedFile, OpenError, ByteRange, PutError};
 
-/// Has the registry know the metrics of files where none are taken.
+/// Registers the upload metrics without opening a file store.
 pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::register(registry);
 }

@@ -1,17 +1,18 @@
-//! What is counted about files.
+//! Metrics of file uploads.
 
 use rookery_telemetry::{Counter, CounterFamily, Gauge, Registry, label};
 
 label! {
-    /// What came of a request for a place for a file, or of the file.
+    /// Outcome of a slot request or an upload.
     pub(crate) enum Outcome("outcome") {
-        /// The file is there.
+        /// The file was stored.
         Stored = "stored",
-        /// It is larger than files may be.
+        /// The file exceeds the maximum size.
         TooLarge = "too_large",
-        /// The account has, or has sent, as much as it may.
+        /// The account's total or daily quota would be exceeded.
         Quota = "quota",
-        /// It came too late, was not what was announced, broke off, or its account had too many uploads waiting.
+        /// The slot had expired, the upload did not match it or was interrupted, or the account had too many uploads
+        /// waiting.
         Refused = "refused",
         /// The directory or bucket failed.
         Failed = "failed",
@@ -32,11 +33,11 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
         Self {
-            uploads: registry.counters("uploads_total", "What comes of files that users send?"),
-            received: registry.counter("upload_bytes_total", "How much do users send as files?"),
+            uploads: registry.counters("uploads_total", "File uploads, by outcome."),
+            received: registry.counter("upload_bytes_total", "Bytes of files uploaded by users."),
             expired: registry.counter(
                 "uploads_expired_total",
-                "How many files were removed because their time was over?",
+                "Uploaded files removed because they expired.",
             ),
             pending_deletions: registry.gauge(
                 "upload_deletions_pending",

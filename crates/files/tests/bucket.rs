@@ -14,10 +14,10 @@ use futures_util::stream::{self, Stream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
-use rookery_files::{Bucket, Claims, Config, Files, Part, Parts, PutError, Refusal, Wish};
+use rookery_files::{Bucket, Claims, Config, Files, ByteRange, FilesDependencies, PutError, SlotError, SlotRequest};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
-use rookery_storage::Belongings;
+use rookery_storage::ExternalAccountData;
 use rookery_telemetry::Registry;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
@@ -73,7 +73,7 @@ async fn service(folder: &Path, operations: &Operations) -> SocketAddr {
 }
 
 fn files(config: &Config, usual: &Path) -> Files {
-    let parts = Parts {
+    let parts = FilesDependencies {
         usual: usual.to_owned(),
         secret: b"of all nodes",
         clock: Clock::system(),
@@ -109,8 +109,8 @@ fn pieces(size: usize) -> impl Stream<Item = Result<Bytes, Infallible>> + Unpin 
     stream::iter((0..size).step_by(MIB).map(move |at| Ok(piece(at))))
 }
 
-async fn slot(files: &Files, size: usize) -> Result<(String, Claims), Refusal> {
-    let wish = Wish {
+async fn slot(files: &Files, size: usize) -> Result<(String, Claims), SlotError> {
+    let wish = SlotRequest {
         name: "a.png".to_owned(),
         size: size as u64,
         content_type: None,
@@ -124,23 +124,23 @@ async fn slot(files: &Files, size: usize) -> Result<(String, Claims), Refusal> {
 async fn keeps_files(files: &Files) {
     const SIZE: usize = 12 * MIB + 5;
     let (token, said) = slot(files, SIZE).await.unwrap();
-    assert!(files.find(&token, Part::Whole).await.unwrap().is_none());
+    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
     let broken = files.receive(&token, &said, pieces(SIZE - 1)).await;
     assert!(matches!(broken, Err(PutError::Length)), "{broken:?}");
-    assert!(files.find(&token, Part::Whole).await.unwrap().is_none());
+    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
 
     files.receive(&token, &said, pieces(SIZE)).await.unwrap();
     let again = files.receive(&token, &said, pieces(SIZE)).await;
     assert!(matches!(again, Err(PutError::Exists)), "{again:?}");
-    let found = files.find(&token, Part::Whole).await.unwrap().unwrap();
+    let found = files.find(&token, ByteRange::Whole).await.unwrap().unwrap();
     let read: Vec<Bytes> = found.bytes.try_collect().await.unwrap();
     let expected: Vec<Bytes> = pieces(SIZE).try_collect().await.unwrap();
     assert!(read.concat() == expected.concat(), "it is another file");
-    let end = files.find(&token, Part::Last(5)).await.unwrap().unwrap();
+    let end = files.find(&token, ByteRange::Last(5)).await.unwrap().unwrap();
     assert_eq!(end.range, (SIZE - 5) as u64..SIZE as u64);
 
     // The account has what it may.
-    assert_eq!(slot(files, 19 * MIB).await, Err(Refusal::Full));
+    assert_eq!(slot(files, 19 * MIB).await, Err(SlotError::Full));
     let (late, said) = slot(files, 5).await.unwrap();
     files.forget(&romeo()).await.unwrap();
     let received = files.receive(&late, &said, pieces(5)).await;
@@ -148,7 +148,7 @@ async fn keeps_files(files: &Files) {
         matches!(received, Err(PutError::NotAllowed)),
         "{received:?}"
     );
-    assert!(files.find(&token, Part::Whole).await.unwrap().is_none());
+    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
     slot(files, 19 * MIB).await.unwrap();
 }
 
@@ -193,13 +193,13 @@ async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() 
     let config = with_bucket(service(folder.path(), &operations).await);
     let files = files(&config, folder.path());
     let token = upload(&files).await;
-    for part in [Part::From(100), Part::Between(200, 300), Part::Last(0)] {
+    for part in [ByteRange::From(100), ByteRange::Between(200, 300), ByteRange::Last(0)] {
         let error = files.find(&token, part).await.err();
         let is_out_of_range = matches!(error, Some(PutError::OutOfRange { size: 100 }));
         assert!(is_out_of_range, "{part:?}: {error:?}");
     }
     operations.refused.lock().push("GetObject");
-    let error = files.find(&token, Part::Between(0, 9)).await.err();
+    let error = files.find(&token, ByteRange::Between(0, 9)).await.err();
     assert!(matches!(error, Some(PutError::Store(_))), "{error:?}");
 }
 
@@ -215,9 +215,9 @@ async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restar
     operations.refused.lock().clear();
 
     let after = files(&config, folder.path());
-    assert!(after.find(&token, Part::Whole).await.unwrap().is_some());
+    assert!(after.find(&token, ByteRange::Whole).await.unwrap().is_some());
     after.retry_deletions().await.unwrap();
-    assert!(after.find(&token, Part::Whole).await.unwrap().is_none());
+    assert!(after.find(&token, ByteRange::Whole).await.unwrap().is_none());
     operations.received.lock().clear();
     after.retry_deletions().await.unwrap();
     assert!(operations.received.lock().is_empty());
@@ -229,7 +229,7 @@ async fn nobody_waits_long_for_a_bucket_that_hangs() {
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let files = files(&with_bucket(silent.local_addr().unwrap()), folder.path());
     let start = tokio::time::Instant::now();
-    assert_eq!(slot(&files, 5).await, Err(Refusal::Unavailable));
+    assert_eq!(slot(&files, 5).await, Err(SlotError::Unavailable));
     assert!(start.elapsed().as_secs() <= 10);
     files.forget(&romeo()).await.unwrap();
     assert!(start.elapsed().as_secs() <= 20);

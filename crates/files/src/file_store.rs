@@ -1,4 +1,4 @@
-//! Where files are: a directory, or a bucket of a service that speaks S3.
+//! File storage in a directory or an S3-compatible bucket.
 
 use std::io;
 use std::ops::Range;
@@ -16,46 +16,47 @@ use object_store::prefix::PrefixStore;
 use object_store::{GetRange, ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::io::AsyncWriteExt;
 
-use crate::address::{DELETED, Owner, Place, expiry, is_id};
+use crate::address::{DELETED, OwnerId, FileLocation, expiry, is_id};
 use crate::config::Bucket;
 use crate::deletions::Deletion;
 use crate::download;
 
-/// How much of a file is in memory before it is written: the least that S3 takes as a part.
-const PIECE: usize = 5 << 20;
+/// Bytes buffered before a write: the minimum part size of an S3 multipart upload.
+const MULTIPART_BYTES: usize = 5 << 20;
 
-/// How many pieces of one file are written at the same time.
-const AT_ONCE: usize = 2;
+/// Parts of one file that are written concurrently.
+const CONCURRENT_PARTS: usize = 2;
 
-/// The longest wait for a directory or bucket while a user waits too, retries included. Transfers are not subject to it.
+/// The longest wait for a directory or bucket while a user waits too, retries included. Transfers are not subject to
+/// it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A removal of many files stops after this many failures: then the cause is not in single files.
+/// A bulk removal stops after this many failures, which suggest a general fault.
 pub(crate) const MAX_FAILED_REMOVALS: usize = 20;
 
-/// What an interrupted process has left is removed when it is that old.
-const LEFT: Duration = Duration::from_secs(24 * 60 * 60);
+/// Age at which partial files left by a killed process are removed.
+const PARTIAL_FILE_MAX_AGE: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The files.
+/// The directory or bucket that holds uploaded files.
 #[derive(Clone, Debug)]
-pub(crate) struct Shelf {
+pub(crate) struct FileStore {
     store: Arc<dyn ObjectStore>,
-    /// The directory, if it is one.
+    /// Set if the files are in a local directory.
     directory: Option<PathBuf>,
 }
 
-/// Files cannot be kept as configured.
+/// Why the configured file storage cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory cannot be used.
-    #[error("uploads.directory: {} cannot be made or used: {source}; choose a directory that this user can write", path.display())]
+    #[error("uploads.directory: {} cannot be created or used: {source}; choose a directory that this user can write", path.display())]
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// What stands in the configuration is no bucket.
+    /// The bucket settings are invalid.
     #[error("uploads.bucket: {0}")]
     Bucket(object_store::Error),
     /// The bucket has no access key, and the process has no identity.
@@ -67,23 +68,23 @@ pub enum OpenError {
     NoCredentials,
 }
 
-/// Why a file was not taken.
+/// Why an upload or download failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PutError {
-    /// Nobody has allowed it, or not this.
-    #[error("the address does not allow this")]
+    /// The URL is invalid, has expired, or does not match its signature.
+    #[error("the upload URL is invalid or has expired")]
     NotAllowed,
-    /// There is a file already.
-    #[error("there is a file already")]
+    /// The slot has already been used.
+    #[error("the file has already been uploaded")]
     Exists,
-    /// It has another length than was announced, or broke off.
-    #[error("the file is not as long as was announced")]
+    /// The body's length differs from the slot's, or the upload was interrupted.
+    #[error("the file size differs from the requested slot")]
     Length,
-    /// Nobody can say whether there is room.
-    #[error("the directory or bucket does not answer")]
+    /// The quota cannot be checked, because the storage is unavailable.
+    #[error("the upload directory or bucket is unavailable")]
     Unavailable,
-    /// The account has no room for it any more.
-    #[error("the account has no room for it")]
+    /// The upload would exceed the account's quota.
+    #[error("the account's upload quota is exceeded")]
     Quota,
     /// The account has too many uploads waiting on this node.
     #[error("the account has too many uploads in progress")]
@@ -99,46 +100,46 @@ pub enum PutError {
     Store(#[from] object_store::Error),
 }
 
-/// Which part of a file is wanted (RFC 9110 §14.1.2).
+/// The requested byte range of a file (RFC 9110 §14.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum ByteRange {
     /// All of it.
     Whole,
-    /// From the first to the last of these bytes.
+    /// From the first offset to the second, inclusive.
     Between(u64, u64),
     /// From this byte on.
     From(u64),
-    /// So many bytes at the end.
+    /// The last this many bytes.
     Last(u64),
 }
 
-/// A file, or a part of it.
-pub struct Found {
-    /// The bytes of the whole file.
+/// An opened file, or a range of it.
+pub struct OpenedFile {
+    /// Size of the whole file in bytes.
     pub size: u64,
-    /// Which of them these are.
+    /// The range that `bytes` covers.
     pub range: Range<u64>,
-    /// When it was put there.
+    /// When it was uploaded.
     pub modified: SystemTime,
-    /// Its bytes.
+    /// The content.
     pub bytes: BoxStream<'static, Result<Bytes, object_store::Error>>,
 }
 
-/// What an account has here.
+/// An account's storage usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
-    /// What it has sent in the last 24 hours.
+    /// Bytes uploaded in the last 24 hours.
     pub(crate) today: u64,
-    /// When the first of that was sent, in seconds since 1970-01-01T00:00:00Z.
+    /// Time of the oldest of those uploads, in seconds since the Unix epoch.
     pub(crate) since: Option<u64>,
-    /// If an account of this name was deleted: slots that end until then were its own.
+    /// Set if an account of this name was deleted. Slots that expire by this time belonged to it.
     pub(crate) deleted: Option<u64>,
 }
 
-// === impl Shelf ===
+// === impl FileStore ===
 
-impl Shelf {
+impl FileStore {
     pub(crate) fn in_directory(path: &FilePath) -> Result<Self, OpenError> {
         let unusable = |source| OpenError::Directory {
             path: path.to_owned(),
@@ -148,7 +149,7 @@ impl Shelf {
         let store = LocalFileSystem::new_with_prefix(path);
         let store = store.map_err(|error| unusable(io::Error::other(error)))?;
         Ok(Self {
-            // Who was told that a file is there finds it also after the power has failed.
+            // Sync, so that an acknowledged upload survives a power loss.
             store: Arc::new(store.with_automatic_cleanup(true).with_fsync(true)),
             directory: Some(path.to_owned()),
         })
@@ -163,10 +164,10 @@ impl Shelf {
         })
     }
 
-    /// Writes a file piece by piece; nothing of it is there before all of it is.
+    /// Streams a file to storage. It becomes visible only when complete.
     pub(crate) async fn put<E>(
         &self,
-        place: &Place,
+        place: &FileLocation,
         size: u64,
         mut bytes: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<(), PutError> {
@@ -174,8 +175,8 @@ impl Shelf {
         if with_timeout(self.store.head(&path)).await.is_ok() {
             return Err(PutError::Exists);
         }
-        let writer = BufWriter::with_capacity(Arc::clone(&self.store), path, PIECE);
-        let mut writer = writer.with_max_concurrency(AT_ONCE);
+        let writer = BufWriter::with_capacity(Arc::clone(&self.store), path, MULTIPART_BYTES);
+        let mut writer = writer.with_max_concurrency(CONCURRENT_PARTS);
         let mut taken = 0_u64;
         let outcome = loop {
             match bytes.next().await {
@@ -193,7 +194,7 @@ impl Shelf {
             }
         };
         if outcome.is_err() {
-            // A short one was never begun.
+            // For a small file there is no multipart upload to abort.
             drop(writer.abort().await);
             return outcome;
         }
@@ -201,19 +202,19 @@ impl Shelf {
     }
 
     /// A file or a part of it; `None` if it is not there.
-    pub(crate) async fn get(&self, place: &Place, part: Part) -> Result<Option<Found>, PutError> {
+    pub(crate) async fn get(&self, place: &FileLocation, part: ByteRange) -> Result<Option<OpenedFile>, PutError> {
         let range = match part {
-            Part::Whole => None,
-            Part::Between(first, last) => Some(GetRange::Bounded(first..last.saturating_add(1))),
-            Part::From(first) => Some(GetRange::Offset(first)),
-            Part::Last(count) => Some(GetRange::Suffix(count)),
+            ByteRange::Whole => None,
+            ByteRange::Between(first, last) => Some(GetRange::Bounded(first..last.saturating_add(1))),
+            ByteRange::From(first) => Some(GetRange::Offset(first)),
+            ByteRange::Last(count) => Some(GetRange::Suffix(count)),
         };
         let path = path(place);
         let error = match download::open(&self.store, &path, range).await {
             Ok(found) if part.starts_within(found.size) => return Ok(Some(found)),
-            Ok(Found { size, .. }) => return Err(PutError::OutOfRange { size }),
+            Ok(OpenedFile { size, .. }) => return Err(PutError::OutOfRange { size }),
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(error) if part == Part::Whole => return Err(error.into()),
+            Err(error) if part == ByteRange::Whole => return Err(error.into()),
             Err(error) => error,
         };
         // The library has no error of its own for an unsatisfiable range. Only the size tells it from a failure.
@@ -225,8 +226,8 @@ impl Shelf {
         }
     }
 
-    /// What an account has here at this moment, in seconds since 1970-01-01T00:00:00Z.
-    pub(crate) async fn usage(&self, owner: Owner, now: u64) -> Result<Usage, object_store::Error> {
+    /// Sums an account's usage at `now`, in seconds since the Unix epoch.
+    pub(crate) async fn usage(&self, owner: OwnerId, now: u64) -> Result<Usage, object_store::Error> {
         let folder = Path::from(owner.folder());
         let files = self.store.list(Some(&folder));
         let day = now.saturating_sub(24 * 60 * 60);
@@ -248,10 +249,10 @@ impl Shelf {
     }
 
     /// The uploads of an account.
-    pub(crate) async fn places(&self, owner: Owner) -> Result<Vec<Place>, object_store::Error> {
+    pub(crate) async fn places(&self, owner: OwnerId) -> Result<Vec<FileLocation>, object_store::Error> {
         let files = self.store.list(Some(&Path::from(owner.folder())));
         let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
-        let place = |file: &ObjectMeta| Place::named(owner, file.location.filename()?);
+        let place = |file: &ObjectMeta| FileLocation::named(owner, file.location.filename()?);
         Ok(files.iter().filter_map(place).collect())
     }
 
@@ -271,7 +272,7 @@ impl Shelf {
         self.remove(paths).await.map(drop)
     }
 
-    /// Removes the files whose time is over: how many there were.
+    /// Removes expired files and returns their number.
     pub(crate) async fn sweep(&self, now: u64) -> Result<u64, object_store::Error> {
         let is_over = move |file: &ObjectMeta| {
             expiry(file.location.as_ref()).is_some_and(|expires| expires <= now)
@@ -284,13 +285,13 @@ impl Shelf {
         if let Some(directory) = self.directory.clone() {
             let swept = tokio::task::spawn_blocking(move || remove_unfinished(&directory)).await;
             if let Ok(Err(error)) = swept {
-                tracing::warn!(%error, "what interrupted uploads have left cannot be removed");
+                tracing::warn!(%error, "cannot remove the partial files of interrupted uploads");
             }
         }
         Ok(removed)
     }
 
-    pub(crate) async fn remove_one(&self, place: &Place) -> Result<(), object_store::Error> {
+    pub(crate) async fn remove_one(&self, place: &FileLocation) -> Result<(), object_store::Error> {
         self.store.delete(&path(place)).await
     }
 
@@ -307,7 +308,7 @@ impl Shelf {
                 Ok(_) => removed += 1,
                 // Another node was faster.
                 Err(object_store::Error::NotFound { .. }) => {}
-                // One locked object must not keep all later ones.
+                // One locked object must not block the removal of the rest.
                 Err(error) => failures.push(error),
             }
         }
@@ -315,9 +316,9 @@ impl Shelf {
     }
 }
 
-// === impl Part ===
+// === impl ByteRange ===
 
-impl Part {
+impl ByteRange {
     /// Whether the range is satisfiable for a file of this size (RFC 9110 §14.1.2).
     fn starts_within(self, size: u64) -> bool {
         match self {
@@ -343,11 +344,11 @@ pub(crate) fn store_error(error: io::Error) -> object_store::Error {
     }
 }
 
-fn path(place: &Place) -> Path {
+fn path(place: &FileLocation) -> Path {
     Path::from_iter([place.owner.folder(), place.file()])
 }
 
-/// Files that were being written when a process was killed. They have a number behind their names, and nobody goes on with them.
+/// Removes old partial files left by a killed process. Their names end in `#` and a number.
 fn remove_unfinished(directory: &FilePath) -> io::Result<()> {
     for folder in std::fs::read_dir(directory)? {
         let folder = folder?;
@@ -362,7 +363,7 @@ fn remove_unfinished(directory: &FilePath) -> io::Result<()> {
                 expiry(path).is_some() && number.parse::<u64>().is_ok()
             });
             let age = file.metadata()?.modified()?.elapsed().unwrap_or_default();
-            if is_unfinished && age > LEFT {
+            if is_unfinished && age > PARTIAL_FILE_MAX_AGE {
                 std::fs::remove_file(file.path())?;
             }
         }
@@ -406,8 +407,8 @@ mod tests {
             let file = std::fs::File::create(path).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         }
-        let shelf = Shelf::in_directory(directory.path()).unwrap();
-        assert_eq!(shelf.sweep(10).await.unwrap(), 2);
+        let file_store = FileStore::in_directory(directory.path()).unwrap();
+        assert_eq!(file_store.sweep(10).await.unwrap(), 2);
         let exists = |name: &&String| directory.path().join(name).exists();
         assert_eq!(expired.iter().find(exists), None);
         assert_eq!(kept.iter().find(|name| !exists(name)), None);
