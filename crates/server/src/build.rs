@@ -1,4 +1,4 @@
-//! Which program this is.
+//! Build information: version, revision and compiler.
 
 use rookery_telemetry::Registry;
 
@@ -9,17 +9,17 @@ pub(crate) const REVISION: &str = env!("BUILD_REVISION");
 /// The compiler.
 pub(crate) const COMPILER: &str = env!("BUILD_RUSTC_VERSION");
 
-/// One line for people.
+/// The line that `rookery version` prints.
 pub(crate) fn line() -> String {
     format!("rookery {VERSION} (revision {REVISION}, {COMPILER})")
 }
 
-/// Says it among the metrics.
+/// Registers the `build_info` metric.
 pub(crate) fn register(registry: &Registry) {
     let labels = [
         ("version", VERSION),
         ("revision", REVISION),
         ("rustc", COMPILER),
     ];
-    registry.info("build_info", "What runs where?", &labels);
+    registry.info("build_info", "Version, revision and compiler of the running binary.", &labels);
 }

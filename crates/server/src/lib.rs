@@ -1,8 +1,8 @@
 //! The rookery binary: configuration, wiring, life cycle.
 //!
-//! * [`config`]: the settings of all crates, put together;
+//! * [`config`]: the combined settings of all crates;
 //! * [`cli`]: the command `rookery` and its subcommands;
-//! * [`run`]: a node, from its start to its end.
+//! * [`run`]: starts, runs and stops a node.
 
 pub mod cli;
 pub mod config;

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-/// Chosen by measurement: messages that another thread frees are cheap, and what sessions leave behind goes
-/// back to the system. `malloc_conf.c` says when.
+/// Chosen by measurement: freeing messages on another thread is cheap, and the memory of ended sessions
+/// returns to the OS. `malloc_conf.c` sets when.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

@@ -1,22 +1,22 @@
-//! Text that people write: the configuration, lists of accounts, secrets in files and on standard input. Editors,
-//! spreadsheets and shells save it in several ways, which are understood here and nowhere else.
+//! Decodes user-written text: the configuration, account lists, and secrets in files or on standard input.
+//! Only this module deals with the encodings and line endings of editors, spreadsheets and shells.
 
 use std::io::{self, BufRead};
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// Why bytes are no text.
+/// Why bytes cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TextError {
-    /// They are in another encoding, or in none.
+    /// The bytes are invalid in this encoding.
     #[error("line {line} is not in {encoding}")]
     Encoding {
         /// The first line that cannot be read, counted from 1.
         line: usize,
-        /// What was tried.
+        /// The encoding that was tried.
         encoding: &'static str,
     },
-    /// Whoever named an encoding would get other letters than there are.
+    /// The text is valid UTF-8, and the named encoding would garble it.
     #[error("the text is in UTF-8, not in {0}")]
     Utf8(&'static str),
 }
@@ -35,8 +35,8 @@ impl TextError {
 
 /// Reads bytes as text with `\n` at the end of each line.
 ///
-/// A byte order mark says what they are. Without one they are UTF-16 if every other of the first bytes is zero, else in
-/// the encoding that was `named`, else in UTF-8.
+/// A byte order mark decides the encoding. Without one it is UTF-16 if one of the first two bytes is zero, else
+/// the `named` encoding, else UTF-8.
 pub(crate) fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<String, TextError> {
     let (mut encoding, mark) = encoding(bytes);
     let bytes = bytes.get(mark..).unwrap_or_default();
@@ -59,12 +59,12 @@ pub(crate) fn decode(bytes: &[u8], named: Option<&'static Encoding>) -> Result<S
     }
 }
 
-/// Reads the first line, and no further if it can be helped: whoever writes it may leave the pipe open.
+/// Reads the first line, and no further if possible: the writer may leave the pipe open.
 pub(crate) fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.read_until(b'\n', &mut bytes)?;
     if encoding(&bytes).0 != UTF_8 {
-        // That byte was half a letter. Such text comes from files, which end.
+        // In UTF-16 that byte may be half a character. Such text comes from files, so reading to the end is safe.
         from.read_to_end(&mut bytes)?;
     }
     let text = decode(&bytes, None)
@@ -72,7 +72,7 @@ pub(crate) fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     Ok(text.lines().next().unwrap_or_default().to_owned())
 }
 
-/// What the first bytes say, and how many of them are a byte order mark.
+/// Detects the encoding from the first bytes, and returns it with the length of the byte order mark.
 fn encoding(bytes: &[u8]) -> (&'static Encoding, usize) {
     Encoding::for_bom(bytes).unwrap_or(match bytes {
         [0, letter, ..] if *letter != 0 => (UTF_16BE, 0),

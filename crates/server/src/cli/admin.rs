@@ -1,4 +1,4 @@
-//! `rookery admin`: access for others than the server's own user.
+//! `rookery admin`: tokens for the administration API.
 
 use clap::{Subcommand, ValueEnum};
 use rookery_admin::Role;
@@ -9,24 +9,24 @@ use super::output;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum AdminCommand {
-    /// Make a token, and print it with the lines for the configuration that let its owner in
+    /// Create a token, and print it with the lines to add to the configuration
     Token {
-        /// Whose it is; the log says by it who did what
+        /// The token's owner, as logged with each operation
         name: String,
-        /// What he may do
-        #[arg(long, value_enum, default_value_t = Allowed::Read)]
-        role: Allowed,
+        /// The token's role
+        #[arg(long, value_enum, default_value_t = RoleArg::Read)]
+        role: RoleArg,
     },
 }
 
-/// The roles, as the command line has them.
+/// The values of `--role`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Allowed {
-    /// See how server and cluster are
+pub(super) enum RoleArg {
+    /// View server and cluster status
     Read,
-    /// Also drain nodes, have another one lead, and compare the settings with the file
+    /// Also drain nodes, transfer leadership, and compare the settings with the file
     Operate,
-    /// Also accounts, and removing nodes
+    /// Also manage accounts and remove nodes
     Admin,
 }
 
@@ -34,15 +34,15 @@ pub(super) fn execute(AdminCommand::Token { name, role }: AdminCommand) -> Resul
     let made = access::new_token();
     let (token, hash) = made.map_err(|error| Failure::Failed(error.to_string()))?;
     let role = match role {
-        Allowed::Read => Role::Read,
-        Allowed::Operate => Role::Operate,
-        Allowed::Admin => Role::Admin,
+        RoleArg::Read => Role::Read,
+        RoleArg::Operate => Role::Operate,
+        RoleArg::Admin => Role::Admin,
     };
-    // As JSON writes text, so does TOML.
+    // A JSON string is also a valid TOML string.
     let name = serde_json::Value::String(name);
     output::print_document(&format!(
         "{token}\n\n\
-         # This is shown once. For the configuration of every node, which reads it within seconds:\n\
+         # The token is shown once. Add this to the configuration of every node; it applies within seconds:\n\
          [[admin.token]]\nname = {name}\nrole = \"{role}\"\nsha256 = \"{hash}\"\n"
     ))
 }

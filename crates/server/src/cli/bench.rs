@@ -1,4 +1,4 @@
-//! `rookery bench`: load on any server.
+//! `rookery bench`: a load generator for any XMPP server.
 
 use rookery_bench::{BenchError, Command};
 

@@ -1,4 +1,4 @@
-//! `rookery cluster` and `rookery raft`: how the cluster is, and who leads it.
+//! `rookery cluster` and `rookery raft`: cluster status and leadership.
 
 use clap::{Args, Subcommand};
 use rookery_admin::cluster::Cluster;
@@ -16,17 +16,17 @@ use crate::config::Config;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClusterCommand {
-    /// How the cluster is: what is wrong, who leads, and its nodes
-    Status(Form),
-    /// The nodes that belong to it, and which of them vote
-    Members(Form),
-    /// Whether all is well: exit code 0 or 3, and what is wrong; for monitoring
-    Check(Form),
-    /// Have nodes with many more sessions than the others give them some, such as after nodes were added
+    /// Show the cluster's problems, leader and nodes
+    Status(OutputFormat),
+    /// List the members, and which of them vote
+    Members(OutputFormat),
+    /// Check the cluster's health and print its problems: exit code 0 or 3; for monitoring
+    Check(OutputFormat),
+    /// Move sessions from overloaded nodes to the others, for example after adding nodes
     Rebalance(Rebalance),
-    /// Go on as another cluster when the majority of the voters is lost for good
+    /// Recover as a new cluster after a majority of the voters is permanently lost
     Reform {
-        /// That this is meant: the cluster that is lost
+        /// Confirm by giving the id of the lost cluster
         #[arg(long, value_name = "CLUSTER")]
         confirm: Option<String>,
     },
@@ -34,29 +34,29 @@ pub(super) enum ClusterCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RaftCommand {
-    /// Who leads, who votes, and how far everybody is
-    Status(Form),
-    /// Have another node lead
+    /// Show the leader, the voters, and each node's position in the Raft log
+    Status(OutputFormat),
+    /// Transfer leadership to another node
     TransferLeader {
-        /// Its number or address; else the one that is best prepared
+        /// The node's id or address; by default the most up-to-date voter
         node: Option<String>,
     },
 }
 
-/// For whom the output is.
+/// The output format.
 #[derive(Clone, Copy, Debug, Args)]
-pub(super) struct Form {
-    /// For programs
+pub(super) struct OutputFormat {
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
-/// The running node.
+/// A connection to the running node.
 #[derive(Debug)]
-pub(super) struct Server(Client);
+pub(super) struct RunningNode(Client);
 
 pub(super) fn execute(command: ClusterCommand, config: &Config) -> Result<(), Failure> {
-    let cluster = || Server::reach(config)?.cluster();
+    let cluster = || RunningNode::connect(config)?.cluster();
     match command {
         ClusterCommand::Status(form) => form.print(&cluster()?, overview::status),
         ClusterCommand::Members(form) => form.print(&cluster()?, |cluster| {
@@ -70,7 +70,7 @@ pub(super) fn execute(command: ClusterCommand, config: &Config) -> Result<(), Fa
 }
 
 pub(super) fn raft(command: RaftCommand, config: &Config) -> Result<(), Failure> {
-    let mut server = Server::reach(config)?;
+    let mut server = RunningNode::connect(config)?;
     let cluster = server.cluster()?;
     match command {
         RaftCommand::Status(form) => form.print(&cluster, overview::log),
@@ -84,7 +84,7 @@ pub(super) fn raft(command: RaftCommand, config: &Config) -> Result<(), Failure>
     }
 }
 
-fn check(form: Form, cluster: &Cluster) -> Result<(), Failure> {
+fn check(form: OutputFormat, cluster: &Cluster) -> Result<(), Failure> {
     let problems = cluster.problems();
     if form.json {
         form.print(&problems, |_| String::new())?;
@@ -97,7 +97,7 @@ fn check(form: Form, cluster: &Cluster) -> Result<(), Failure> {
     }
 }
 
-/// The number of the node that is meant: by its number, its address, or the host in that.
+/// Finds a node by its id, its address, or the host part of its address.
 pub(super) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
     let named = |address: &str| {
         let host = address.rsplit_once(':').map(|(host, _)| host);
@@ -110,7 +110,7 @@ pub(super) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
     match (meant.next(), meant.next()) {
         (Some(node), None) => Ok(node.id),
         (Some(_), Some(_)) => Err(Failure::Usage(format!(
-            "{name} is the host of several nodes: name one by its number"
+            "{name} is the host of several nodes: name one by its id"
         ))),
         (None, _) => Err(Failure::Usage(format!(
             "there is no node {name}; `rookery node list` lists them"
@@ -118,9 +118,9 @@ pub(super) fn find(cluster: &Cluster, name: &str) -> Result<u64, Failure> {
     }
 }
 
-// === impl Form ===
+// === impl OutputFormat ===
 
-impl Form {
+impl OutputFormat {
     pub(super) fn print<T: Serialize + DeserializeOwned>(
         self,
         value: &T,
@@ -135,11 +135,11 @@ impl Form {
     }
 }
 
-// === impl Server ===
+// === impl RunningNode ===
 
-impl Server {
-    /// The node of this configuration, which has to run.
-    pub(super) fn reach(config: &Config) -> Result<Self, Failure> {
+impl RunningNode {
+    /// Connects to the node with this configuration, which must be running.
+    pub(super) fn connect(config: &Config) -> Result<Self, Failure> {
         let socket = config.admin_socket();
         Client::connect(&socket)?.map(Self).ok_or_else(|| {
             Failure::Absent(format!(

@@ -1,14 +1,14 @@
-//! `rookery config diff`: the settings of the running server beside those of its file.
+//! `rookery config diff`: compares the running settings with the file.
 
 use rookery_admin::{Difference, Request, Response};
 
-use super::cluster::{Form, Server};
+use super::cluster::{OutputFormat, RunningNode};
 use super::exit::Failure;
 use super::user::unexpected;
 use crate::config::Config;
 
-pub(super) fn tell(form: Form, config: &Config) -> Result<(), Failure> {
-    let mut server = Server::reach(config)?;
+pub(super) fn print(form: OutputFormat, config: &Config) -> Result<(), Failure> {
+    let mut server = RunningNode::connect(config)?;
     let differences = match server.ask(&Request::CompareSettings)? {
         Response::Settings { differences } => differences,
         other => return Err(unexpected(other)),
@@ -19,7 +19,7 @@ pub(super) fn tell(form: Form, config: &Config) -> Result<(), Failure> {
     }
     let pending = differences.iter().filter(|it| it.needs_restart).count();
     Err(Failure::Refused(format!(
-        "the running server differs from its file: {} in all, {pending} until it starts again",
+        "the running server differs from its file: {} in all, {pending} until it restarts",
         differences.len()
     )))
 }

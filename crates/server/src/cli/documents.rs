@@ -1,4 +1,4 @@
-//! Documents that the program writes about itself: metrics, supported standards, its commands.
+//! Generated documentation: metrics, supported standards and commands.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -22,22 +22,22 @@ const METRICS_HEAD: &str = "\
 # Metrics
 
 This page is printed by `rookery metrics reference`; do not edit it. `rookery metrics list --format json` prints
-the same for programs. The metrics are read from `/metrics` of `[listener.ops]`, in the text format of Prometheus.
+the same as JSON. The metrics are read from `/metrics` of `[listener.ops]`, in the text format of Prometheus.
 Every series exists, at zero, from the start; no label holds an address of a client, a name of an account or anything else
 that comes from outside. A label without values here has those of the build or the configuration: at most 32 hosts, or
 other nodes by their addresses, and `other`.
 
-What begins with `rookery_raft_`, `rookery_cluster_`, `rookery_routing_` or `rookery_rebalance_` is measured by the nodes of a
+Metrics that begin with `rookery_raft_`, `rookery_cluster_`, `rookery_routing_` or `rookery_rebalance_` are exported by the nodes of a
 [cluster](cluster.md);
 `rookery_store_reconnects_total` and `rookery_store_degraded_writes_total` by those that keep their data in [Redis](redis.md), and most
-of what begins with `rookery_message_log_` by the others.
+`rookery_message_log_` metrics by the others.
 
-| metric | type | labels | answers |
+| metric | type | labels | description |
 |---|---|---|---|
 ";
 
-/// One metric, whoever measures it.
-pub(super) struct Row {
+/// The description of one metric.
+pub(super) struct MetricInfo {
     pub(super) name: String,
     pub(super) kind: &'static str,
     pub(super) labels: Vec<(&'static str, Vec<&'static str>)>,
@@ -47,7 +47,7 @@ pub(super) struct Row {
 /// The metrics as a document.
 pub(super) fn metrics_reference() -> Result<String, Failure> {
     let mut text = METRICS_HEAD.to_owned();
-    for Row {
+    for MetricInfo {
         name,
         kind,
         labels,
@@ -65,10 +65,10 @@ pub(super) fn metrics_reference() -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The metrics, a name a line.
+/// The metrics, one per line.
 pub(super) fn metrics_text() -> Result<String, Failure> {
     let mut text = String::new();
-    for Row {
+    for MetricInfo {
         name,
         kind,
         labels,
@@ -85,7 +85,7 @@ pub(super) fn metrics_text() -> Result<String, Failure> {
 /// The metrics as JSON.
 pub(super) fn metrics_json() -> Result<String, Failure> {
     let rows = rows()?.into_iter().map(
-        |Row {
+        |MetricInfo {
              name,
              kind,
              labels,
@@ -101,7 +101,7 @@ pub(super) fn metrics_json() -> Result<String, Failure> {
     Ok(format!("{:#}\n", Value::Array(rows.collect())))
 }
 
-/// What completes the commands in a shell.
+/// The shell completion script.
 pub(super) fn completions(shell: Shell, mut command: clap::Command) -> String {
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut command, "rookery", &mut text);
@@ -126,13 +126,13 @@ pub(super) fn doap() -> Result<String, Failure> {
     Ok(support::doap(features()?.specs()))
 }
 
-/// The description of the administration interface.
+/// The OpenAPI document of the administration API.
 pub(super) fn openapi() -> String {
     format!("{:#}\n", rookery_admin::openapi::document())
 }
 
 fn features() -> Result<Features, StartError> {
-    // Nothing runs on it: features are asked what they are, and nothing else.
+    // Nothing runs on this runtime: the features are only built to list their specifications.
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let runtime = runtime.map_err(StartError::Threads)?;
     let (config, clock, metrics) = (Config::default(), Clock::system(), Registry::new());
@@ -161,13 +161,13 @@ fn features() -> Result<Features, StartError> {
 }
 
 /// All metrics, in the order of their names.
-pub(super) fn rows() -> Result<Vec<Row>, Failure> {
+pub(super) fn rows() -> Result<Vec<MetricInfo>, Failure> {
     let described = |Description {
                          name,
                          kind,
                          labels,
                          help,
-                     }| Row {
+                     }| MetricInfo {
         name,
         kind: match kind {
             Kind::Counter => "counter",
@@ -177,13 +177,13 @@ pub(super) fn rows() -> Result<Vec<Row>, Failure> {
         labels,
         help,
     };
-    let of_process = process::METRICS.iter().chain([&SERIES]).map(|metric| Row {
+    let of_process = process::METRICS.iter().chain([&SERIES]).map(|metric| MetricInfo {
         name: metric.name.to_owned(),
         kind: metric.kind,
         labels: Vec::new(),
         help: metric.help,
     });
-    let mut rows: Vec<Row> = run::metrics()?.into_iter().map(described).collect();
+    let mut rows: Vec<MetricInfo> = run::metrics()?.into_iter().map(described).collect();
     rows.extend(of_process);
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(rows)

@@ -1,4 +1,4 @@
-//! How a command ends: its exit code, and what it says when it does not end well.
+//! Exit codes and error messages of commands.
 
 use std::io;
 use std::process::ExitCode;
@@ -13,19 +13,19 @@ use crate::run::StartError;
 pub enum Exit {
     /// Done.
     Done = 0,
-    /// Something went wrong that may go well another time.
+    /// Failed; a retry may succeed.
     Failed = 1,
     /// The command line or the configuration is wrong.
     Usage = 2,
-    /// Asking again changes nothing.
+    /// Refused; a retry will not help.
     Refused = 3,
     /// The running server does not answer.
     Silent = 4,
-    /// Done in part.
+    /// Partly done.
     Partly = 5,
 }
 
-/// Why a command did not do what it should.
+/// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     /// The configuration is wrong.
@@ -46,13 +46,13 @@ pub enum Failure {
     /// Refused, with an explanation of several lines.
     #[error("{}", .0.join("\n"))]
     RefusedWithDetails(Vec<String>),
-    /// The server could not.
+    /// The operation failed; a retry may succeed.
     #[error("{0}")]
     Failed(String),
-    /// No server runs, and one has to.
+    /// The command needs a running server, and there is none.
     #[error("{0}")]
     Absent(String),
-    /// Some of many were refused.
+    /// Only some of the items were processed.
     #[error("{0}")]
     Partly(String),
     /// A file could not be read.

@@ -1,4 +1,4 @@
-//! `rookery log`: looking through the message log, and repairing it.
+//! `rookery log`: checks and repairs the message log.
 
 use clap::Subcommand;
 use rookery_storage_embedded::{OpenError, check_log, repair_log};
@@ -10,9 +10,9 @@ use crate::run::{DataDirectory, StartError};
 
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub(super) enum LogCommand {
-    /// Read all of the message log and say what of it is damaged: exit code 0 or 3. No server may run
+    /// Scan the message log and list any damage: exit code 0 or 3. The server must be stopped
     Check,
-    /// Give up what of the message log cannot be read, and say what that is. Damaged files are kept. No server may run
+    /// List and discard the unreadable parts of the message log. Damaged files are kept. The server must be stopped
     Repair,
 }
 
@@ -30,11 +30,11 @@ pub(super) fn execute(command: LogCommand, config: &Config) -> Result<(), Failur
             if found.is_whole() {
                 return Ok(());
             }
-            let what = "the message log is damaged: restore a backup, or give up what is named above with `rookery log repair`";
+            let what = "the message log is damaged: restore a backup, or discard the parts listed above with `rookery log repair`";
             Err(Failure::Refused(what.to_owned()))
         }
         LogCommand::Repair => {
-            // Said before it is given up: nobody can tell afterwards.
+            // List the damage first: the repair removes the evidence.
             let found = check_log(&path).map_err(failed)?;
             output::print_document(&found.to_string())?;
             if found.is_whole() {
@@ -42,7 +42,7 @@ pub(super) fn execute(command: LogCommand, config: &Config) -> Result<(), Failur
             }
             repair_log(&path).map_err(failed)?;
             output::print(
-                "what is named above is lost; the damaged files are kept, with `.damaged` after their names\n",
+                "the parts listed above are lost; the damaged files are kept, with `.damaged` after their names\n",
             )
         }
     }

@@ -7,7 +7,7 @@ mod check;
 mod cluster;
 mod differences;
 mod documents;
-mod door;
+mod target;
 mod exit;
 mod import;
 mod log;
@@ -37,9 +37,9 @@ Without a command the server is started. Without a configuration it is a develop
 
 Exit codes:
   0  done
-  1  failed: something went wrong that may go well another time
+  1  failed: a retry may succeed
   2  the command line or the configuration is wrong
-  3  refused: asking again changes nothing (the account exists, or does not); a check found something
+  3  refused: a retry will not help (the account exists, or does not); a check found a problem
   4  the running server does not answer, or none runs where one has to
   5  done in part: some lines of an import were refused, or a node still has sessions";
 
@@ -47,7 +47,7 @@ Exit codes:
 #[derive(Debug, Parser)]
 #[command(name = "rookery", version = build::VERSION, after_help = AFTER_HELP)]
 struct Cli {
-    /// The configuration; else rookery.toml in the working directory, if there is one
+    /// The configuration file; by default rookery.toml in the working directory, if it exists
     #[arg(long, global = true, value_name = "FILE", env = "ROOKERY_CONFIG")]
     config: Option<PathBuf>,
     #[command(subcommand)]
@@ -56,84 +56,84 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run the server until it is told to end (SIGTERM, SIGINT)
+    /// Run the server until SIGTERM or SIGINT
     Serve,
-    /// Check a configuration and print everything that is wrong with it
+    /// Check a configuration and print all its problems
     CheckConfig {
-        /// The configuration; else the one that the server would read
+        /// The configuration file; by default the one that the server would read
         file: Option<PathBuf>,
     },
-    /// Compare the configuration with that of the running server, and print documents about it
+    /// Compare the file with the running settings, or print the configuration reference
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Manage accounts, by the running server or, when none runs, in the store
+    /// Manage accounts through the running server, or directly in the store if none runs
     #[command(subcommand)]
     User(user::UserCommand),
-    /// See and change the rooms of the running server
+    /// Manage the rooms of the running server
     #[command(subcommand)]
     Room(room::RoomCommand),
-    /// See and end streams with other servers, and look why there is none
+    /// List, diagnose and close server-to-server streams
     #[command(subcommand)]
     S2s(s2s::S2sCommand),
-    /// See how the cluster is that the running server takes part in
+    /// Show, check, rebalance or recover the cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// See the nodes of the cluster, and have them come and go
+    /// List, drain and remove cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// See how the nodes agree with each other, and have another one lead
+    /// Show the Raft status, or transfer leadership
     #[command(subcommand)]
     Raft(cluster::RaftCommand),
-    /// Give others access to the administration interface
+    /// Create tokens for the administration API
     #[command(subcommand)]
     Admin(admin::AdminCommand),
-    /// Write all that is stored for accounts into a file, check it, and put it back
+    /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Look through the message log, and repair it, while no server runs
+    /// Check and repair the message log while the server is stopped
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Put load on any XMPP server and measure what it does
+    /// Benchmark any XMPP server
     Bench(Box<rookery_bench::Command>),
-    /// See whether a running server works, as its clients and operators do: exit code 0 or 1
+    /// Test a running server from the outside: exit code 0 or 1
     #[command(subcommand)]
     Check(check::CheckCommand),
-    /// Print documents about the metrics
+    /// List the metrics
     #[command(subcommand)]
     Metrics(MetricsCommand),
     /// Print documents about the supported standards
     #[command(subcommand, hide = true)]
     Docs(DocsCommand),
-    /// Print what completes these commands in a shell
+    /// Print a shell completion script
     Completions {
-        /// Which shell
+        /// The shell
         shell: Shell,
     },
     /// Print the manual page
     Man,
-    /// Print which program this is
+    /// Print the version and build information
     Version,
 }
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Which settings of the file the running server does not follow: exit code 0 or 3. Secrets are hidden
-    Diff(cluster::Form),
-    /// Every key with its default and meaning, as a document
+    /// Show where the running settings differ from the file: exit code 0 or 3. Secrets are hidden
+    Diff(cluster::OutputFormat),
+    /// Print the reference of all keys as Markdown
     Reference,
-    /// A configuration file with every key and its default
+    /// Print a configuration file with every key and its default
     Example,
 }
 
 #[derive(Debug, Subcommand)]
 enum MetricsCommand {
-    /// Every metric with its labels, for programs
+    /// List every metric with its labels
     List {
-        /// How
+        /// The output format
         #[arg(long, value_enum, default_value_t = Format::Text)]
         format: Format,
     },
-    /// Every metric with its labels, as a document
+    /// Print the reference of all metrics as Markdown
     Reference,
 }
 
@@ -143,7 +143,7 @@ enum DocsCommand {
     Support,
     /// The DOAP file
     Doap,
-    /// The description of the administration interface
+    /// The OpenAPI document of the administration API
     Openapi,
 }
 
@@ -151,11 +151,11 @@ enum DocsCommand {
 enum Format {
     Text,
     Json,
-    /// As the document
+    /// Markdown, like the reference
     Md,
 }
 
-/// Runs the command that the process was started with; says on standard error what went wrong.
+/// Runs the command given on the command line, and prints any error to standard error.
 pub fn run() -> Exit {
     match execute(Cli::parse()) {
         Ok(()) => Exit::Done,
@@ -173,7 +173,7 @@ fn execute(cli: Cli) -> Result<(), Failure> {
     match cli.command.unwrap_or(Command::Serve) {
         Command::Serve => Ok(run::serve(load(file)?)?),
         Command::CheckConfig { file: named } => check_config(named.or(file)),
-        Command::Config(ConfigCommand::Diff(form)) => differences::tell(form, &load(file)?.config),
+        Command::Config(ConfigCommand::Diff(form)) => differences::print(form, &load(file)?.config),
         Command::Config(ConfigCommand::Reference) => output::print_document(&reference::text()),
         Command::Config(ConfigCommand::Example) => output::print_document(&example::text()),
         Command::User(command) => user::execute(command, &load(file)?.config),
@@ -207,7 +207,7 @@ fn execute(cli: Cli) -> Result<(), Failure> {
     }
 }
 
-/// The configuration by the file, or the usual one, and the environment.
+/// Loads the configuration from `file`, or the default file, and the environment.
 fn load(file: Option<PathBuf>) -> Result<Loaded, Failure> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os()

@@ -1,4 +1,4 @@
-//! `rookery node`: the nodes of a cluster come and go.
+//! `rookery node`: lists, drains and removes cluster nodes.
 
 use std::time::{Duration, Instant};
 
@@ -6,48 +6,48 @@ use clap::{Args, Subcommand};
 use rookery_admin::cluster::{Cluster, Node, State};
 use rookery_admin::{Request, Response};
 
-use super::cluster::{Form, Server, find};
+use super::cluster::{OutputFormat, RunningNode, find};
 use super::exit::Failure;
 use super::output;
 use super::overview::{self, Column};
 use super::user::unexpected;
 use crate::config::Config;
 
-/// How often is looked how many sessions are left.
-const LOOK: Duration = Duration::from_millis(500);
+/// How often the remaining sessions are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {
-    /// The nodes, what each does and how many sessions it has
-    List(Form),
-    /// Have a node take nothing new and hand its sessions to the others; wait until it has none
-    Drain(Drained),
-    /// Have a node take its share again
+    /// List the nodes with their states and session counts
+    List(OutputFormat),
+    /// Stop a node from accepting work, move its sessions to other nodes, and wait until it has none
+    Drain(DrainArgs),
+    /// Return a drained node to service
     Undrain {
-        /// Its number or address; this one if it is left out
+        /// The node's id or address; by default this node
         node: Option<String>,
     },
-    /// Drain a node and take it out of the cluster for good; also one that is lost
+    /// Drain a node and remove it permanently; also works for a lost node
     Decommission {
         #[command(flatten)]
-        drained: Drained,
-        /// That this is meant
+        drained: DrainArgs,
+        /// Confirm the removal
         #[arg(long)]
         yes: bool,
     },
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Drained {
-    /// Its number or address; this one if it is left out
+pub(super) struct DrainArgs {
+    /// The node's id or address; by default this node
     node: Option<String>,
-    /// How many seconds to wait at most; it goes on after that
+    /// How many seconds to wait at most; the drain continues after that
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     timeout: u64,
 }
 
 pub(super) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failure> {
-    let mut server = Server::reach(config)?;
+    let mut server = RunningNode::connect(config)?;
     let cluster = server.cluster()?;
     match command {
         NodeCommand::List(form) => form.print(&cluster, |cluster| {
@@ -63,59 +63,59 @@ pub(super) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failu
             )
         }),
         NodeCommand::Drain(drained) => {
-            let node = meant(&cluster, drained.node.as_deref())?;
+            let node = resolve_node(&cluster, drained.node.as_deref())?;
             drain(&mut server, node, Duration::from_secs(drained.timeout))
         }
         NodeCommand::Undrain { node } => {
-            let node = meant(&cluster, node.as_deref())?;
+            let node = resolve_node(&cluster, node.as_deref())?;
             done(server.ask(&Request::UndrainNode { node })?)?;
-            output::print(&format!("node {node} takes its share again\n"))
+            output::print(&format!("node {node} is back in service\n"))
         }
         NodeCommand::Decommission { drained, yes } => {
-            let node = meant(&cluster, drained.node.as_deref())?;
+            let node = resolve_node(&cluster, drained.node.as_deref())?;
             let timeout = Duration::from_secs(drained.timeout);
             decommission(&mut server, &cluster, node, yes, timeout)
         }
     }
 }
 
-fn meant(cluster: &Cluster, name: Option<&str>) -> Result<u64, Failure> {
+fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, Failure> {
     name.map_or(Ok(cluster.seen_by), |name| find(cluster, name))
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "nobody else needs the thread of a command"
+    reason = "a command may block its own thread"
 )]
-fn drain(server: &mut Server, node: u64, timeout: Duration) -> Result<(), Failure> {
+fn drain(server: &mut RunningNode, node: u64, timeout: Duration) -> Result<(), Failure> {
     done(server.ask(&Request::DrainNode { node })?)?;
     let deadline = Instant::now() + timeout;
-    let mut told = None;
+    let mut last_printed = None;
     loop {
         let cluster = server.cluster()?;
         let Some(now) = cluster.node(node).filter(|node| node.state != State::Down) else {
             return output::print(&format!("node {node} has ended\n"));
         };
-        if told != Some(now.sessions) {
+        if last_printed != Some(now.sessions) {
             output::print(&format!("{now} has {} sessions\n", now.sessions))?;
-            told = Some(now.sessions);
+            last_printed = Some(now.sessions);
         }
         if now.sessions == 0 {
             return Ok(());
         }
         if Instant::now() > deadline {
             return Err(Failure::Partly(format!(
-                "{now} still has {} sessions; it goes on handing them over: see `rookery node list`",
+                "{now} still has {} sessions; the drain continues: see `rookery node list`",
                 now.sessions
             )));
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Whether it may be is asked first, so that no node is drained in vain.
+/// Drains and removes a node. Checks first that removal is allowed, so that no node is drained in vain.
 fn decommission(
-    server: &mut Server,
+    server: &mut RunningNode,
     cluster: &Cluster,
     node: u64,
     yes: bool,
@@ -126,7 +126,7 @@ fn decommission(
         Response::Unconfirmed { consequence } if !yes => {
             return Err(Failure::RefusedWithDetails(vec![
                 format!("{consequence}."),
-                "If that is meant, say so with --yes".to_owned(),
+                "To confirm, add --yes".to_owned(),
             ]));
         }
         Response::Unconfirmed { consequence } => output::print(&format!("{consequence}\n"))?,
@@ -137,7 +137,7 @@ fn decommission(
     }
     done(server.ask(&remove(true))?)?;
     output::print(&format!(
-        "node {node} does not belong to the cluster any more: end its process, if it runs\n"
+        "node {node} does not belong to the cluster any more: stop its process, if it runs\n"
     ))
 }
 

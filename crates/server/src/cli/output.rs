@@ -1,7 +1,7 @@
 //! Command output: results on standard output, errors on standard error.
 //!
-//! Names, descriptions and error texts come from users and remote servers. Everything printed here is escaped, so that they can
-//! neither forge lines nor control the terminal.
+//! Names, descriptions and error texts come from users and remote servers. Everything printed here is escaped, so
+//! that they can neither forge lines nor control the terminal.
 
 use std::io::{self, Write};
 

@@ -1,8 +1,8 @@
-//! What a cluster looks like on a terminal.
+//! Formats the cluster status for a terminal.
 
 use rookery_admin::cluster::{Cluster, Node};
 
-/// What can be told of a node.
+/// A column of the node table.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Column {
     Node,
@@ -15,7 +15,7 @@ pub(super) enum Column {
     Behind,
 }
 
-/// How a cluster is, in full.
+/// The output of `rookery cluster status`.
 pub(super) fn status(cluster: &Cluster) -> String {
     use Column::{Address, Behind, Node, Role, Sessions, State};
     let problems = cluster.problems();
@@ -45,7 +45,7 @@ pub(super) fn status(cluster: &Cluster) -> String {
     text + &table(cluster, &[Node, Address, State, Role, Sessions, Behind])
 }
 
-/// Who agrees on the log, and how far everybody is.
+/// The output of `rookery raft status`.
 pub(super) fn log(cluster: &Cluster) -> String {
     use Column::{Address, Applied, Behind, Node, Role};
     let Cluster {
@@ -66,7 +66,7 @@ fn leader(cluster: &Cluster) -> String {
 fn voters(cluster: &Cluster) -> String {
     let (voters, answering) = cluster.voters();
     let spare = match cluster.spare() {
-        _ if !cluster.has_quorum() => "too few to go on".to_owned(),
+        _ if !cluster.has_quorum() => "no quorum".to_owned(),
         None | Some(0) => "none may be lost".to_owned(),
         Some(spare) => format!("{spare} may be lost"),
     };
@@ -76,7 +76,7 @@ fn voters(cluster: &Cluster) -> String {
     }
 }
 
-/// The nodes, a line each, below the names of the columns.
+/// A table with a header and one line per node.
 pub(super) fn table(cluster: &Cluster, columns: &[Column]) -> String {
     let head = columns
         .iter()

@@ -1,4 +1,4 @@
-//! Where a password comes from: the command line, a terminal without echo, or standard input.
+//! Reads a password from the command line, a terminal without echo, or standard input.
 
 use std::io::{self, IsTerminal};
 
@@ -24,11 +24,11 @@ pub(super) fn password(given: Option<String>, jid: &str) -> Result<String, Failu
 
 fn ask(jid: &str) -> io::Result<String> {
     let password = rpassword::prompt_password(format!("Password for {jid}: "))?;
-    if rpassword::prompt_password("The same again: ")? == password {
+    if rpassword::prompt_password("Repeat the password: ")? == password {
         Ok(password)
     } else {
         Err(io::Error::other(
-            "the two are not the same; run the command again",
+            "the passwords do not match; run the command again",
         ))
     }
 }

@@ -1,4 +1,4 @@
-//! `rookery cluster rebalance`: nodes with many sessions give some to nodes with few.
+//! `rookery cluster rebalance`: moves sessions from overloaded nodes to the others.
 
 use std::time::Duration;
 
@@ -6,36 +6,36 @@ use clap::Args;
 use rookery_admin::cluster::Node;
 use rookery_admin::{Request, Response};
 
-use super::cluster::Server;
+use super::cluster::RunningNode;
 use super::exit::Failure;
 use super::output;
 use super::overview::{self, Column};
 use super::user::unexpected;
 use crate::config::Config;
 
-/// How often is looked how many sessions are still to go.
-const LOOK: Duration = Duration::from_millis(500);
+/// How often the sessions still to move are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(super) struct Rebalance {
-    /// As many sessions leave each node in a second at most: each of their clients logs in anew
+    /// Maximum sessions per second that leave each node; each of their clients has to reconnect
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rate: u32,
-    /// Leave sessions alone that have been on their node for less than so many seconds
+    /// Skip sessions that have been on their node for less than this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     min_age: u32,
-    /// Have no more sessions leave
+    /// Stop rebalancing
     #[arg(long, conflicts_with_all = ["rate", "min_age"])]
     stop: bool,
 }
 
-/// Has it begin, and waits until it is over. It goes on if nobody waits.
+/// Starts rebalancing and waits for it to finish. It continues if the command is interrupted.
 #[expect(
     clippy::disallowed_methods,
-    reason = "nobody else needs the thread of a command"
+    reason = "a command may block its own thread"
 )]
 pub(super) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failure> {
-    let mut server = Server::reach(config)?;
+    let mut server = RunningNode::connect(config)?;
     let Rebalance {
         rate,
         min_age,
@@ -57,9 +57,9 @@ pub(super) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failu
             });
         }
         if told != Some(left) {
-            output::print(&format!("{left} sessions are still to go\n"))?;
+            output::print(&format!("{left} sessions are still to move\n"))?;
             told = Some(left);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

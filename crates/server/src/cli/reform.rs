@@ -1,4 +1,4 @@
-//! `rookery cluster reform`: what is left of a cluster that has lost its majority goes on as another one.
+//! `rookery cluster reform`: recovers from the loss of a quorum by forming a new cluster.
 
 use rookery_admin::{Client, Request, Response};
 
@@ -7,9 +7,9 @@ use super::output;
 use crate::config::Config;
 use crate::run::{DataDirectory, StartError};
 
-/// Writes down that the cluster of this node is lost. Nothing changes before the node is started again.
+/// Records that this node's cluster is lost. Takes effect when the node restarts.
 pub(super) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Failure> {
-    DataDirectory::go_on_as_owner(&config.data_dir)?;
+    DataDirectory::switch_to_owner(&config.data_dir)?;
     let directory = DataDirectory::prepare(&config.data_dir)?.cluster();
     let failed = |error: rookery_cluster::IdentityError| {
         Failure::from(StartError::from(rookery_cluster::ClusterError::from(error)))
@@ -22,21 +22,21 @@ pub(super) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Fai
     if confirmed != Some(&*cluster) {
         return Err(Failure::RefusedWithDetails(vec![
             format!(
-                "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can go on as another \
-             cluster, with the same store. Nodes of {cluster} that come back after that have to join that one, which they do by \
-             themselves."
+                "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can \
+                 form a new cluster with the same store. Nodes of {cluster} that come back after that join the \
+                 new cluster automatically."
             ),
-            format!("If that is meant, say so with --confirm {cluster}"),
+            format!("To confirm, add --confirm {cluster}"),
         ]));
     }
     rookery_cluster::give_up(&directory, &cluster).map_err(failed)?;
     output::print(&format!(
-        "cluster {cluster} is given up. Now start this node again, in order (SIGTERM), so that its sessions go on: it founds another \
-         cluster, which all other nodes join when they are started again\n"
+        "cluster {cluster} is abandoned. Now restart this node gracefully (SIGTERM), so that its sessions \
+         survive: it founds a new cluster, which all other nodes join when they restart\n"
     ))
 }
 
-/// Refuses if the running node says that its cluster can still decide. One that does not run, or waits for the others, says nothing.
+/// Refuses if the running node reports a quorum. A node that is stopped or still joining does not object.
 fn is_lost(config: &Config) -> Result<(), Failure> {
     let Some(mut server) = Client::connect(&config.admin_socket())? else {
         return Ok(());

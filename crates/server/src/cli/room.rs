@@ -1,10 +1,10 @@
-//! `rookery room`: rooms.
+//! `rookery room`: room administration.
 
 use clap::{Subcommand, ValueEnum};
-use rookery_admin::rooms::{MOST_ROOMS, Room};
+use rookery_admin::rooms::{MAX_ROOMS_PER_PAGE, Room};
 use rookery_admin::{Request, Response};
 
-use super::door::Door;
+use super::target::AdminTarget;
 use super::exit::Failure;
 use super::output;
 use super::user::{ask, unexpected};
@@ -12,44 +12,44 @@ use crate::config::Config;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum RoomCommand {
-    /// List rooms, one a line
+    /// List rooms, one per line
     List,
-    /// Show a room, and who is in it
+    /// Show a room and its occupants
     Show {
         /// The room
         jid: String,
     },
-    /// Make a room that stays when it is empty
+    /// Create a persistent room
     Create {
         /// The room
         jid: String,
         /// The account that owns it
         #[arg(long, value_name = "JID")]
         owner: String,
-        /// Its name for people
+        /// Its display name
         #[arg(long)]
         name: Option<String>,
     },
-    /// Remove everybody from a room, and the room with all that was said there
+    /// Remove all occupants, then the room and its archive
     Destroy {
         /// The room
         jid: String,
-        /// Why; its occupants are told
+        /// The reason, which is sent to the occupants
         #[arg(long)]
         reason: Option<String>,
     },
-    /// List who belongs to a room or is banned, or change that for one account
+    /// List a room's affiliations and bans, or set one account's affiliation
     Affiliations {
         /// The room
         jid: String,
         /// The account
         #[arg(requires = "affiliation")]
         user: Option<String>,
-        /// What it is from now on
+        /// The new affiliation
         #[arg(value_enum)]
         affiliation: Option<Affiliation>,
     },
-    /// Erase all that an account has said in a room
+    /// Erase all of an account's messages in a room
     Erase {
         /// The room
         jid: String,
@@ -58,14 +58,14 @@ pub(super) enum RoomCommand {
     },
 }
 
-/// The affiliations, as the command line has them.
+/// The affiliation argument.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Affiliation {
     /// May do everything
     Owner,
     /// May ban, and add members
     Admin,
-    /// May enter where only members may
+    /// May enter a members-only room
     Member,
     /// None
     None,
@@ -81,11 +81,11 @@ pub(super) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
             output::print_table(&room, shown)
         }
         RoomCommand::Create { jid, owner, name } => {
-            let done = format!("{jid} is made\n");
+            let done = format!("{jid} created\n");
             ask(config, Request::CreateRoom { jid, owner, name }, &done)
         }
         RoomCommand::Destroy { jid, reason } => {
-            let done = format!("{jid} is removed\n");
+            let done = format!("{jid} removed\n");
             ask(config, Request::DestroyRoom { jid, reason }, &done)
         }
         RoomCommand::Affiliations {
@@ -110,7 +110,7 @@ pub(super) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
             ask(config, request, &done)
         }
         RoomCommand::Erase { jid, user } => {
-            match Door::open(config)?.ask(Request::EraseMessages { jid, user })? {
+            match AdminTarget::open(config)?.ask(Request::EraseMessages { jid, user })? {
                 Response::Erased { messages } => {
                     output::print(&format!("{messages} messages are erased\n"))
                 }
@@ -126,7 +126,7 @@ pub(super) fn execute(command: RoomCommand, config: &Config) -> Result<(), Failu
 }
 
 fn find(config: &Config, jid: String) -> Result<Room, Failure> {
-    match Door::open(config)?.ask(Request::ShowRoom { jid })? {
+    match AdminTarget::open(config)?.ask(Request::ShowRoom { jid })? {
         Response::Room(room) => Ok(room),
         other => Err(unexpected(other)),
     }
@@ -154,15 +154,15 @@ fn shown(room: &Room) -> String {
 }
 
 fn list(config: &Config) -> Result<(), Failure> {
-    let mut door = Door::open(config)?;
+    let mut target = AdminTarget::open(config)?;
     let mut after = None;
     loop {
-        let rooms = match door.ask(Request::ListRooms { after })? {
+        let rooms = match target.ask(Request::ListRooms { after })? {
             Response::Rooms { rooms } => rooms,
             other => return Err(unexpected(other)),
         };
         rooms.iter().try_for_each(|room| output::print(room))?;
-        after = rooms.last().filter(|_| rooms.len() == MOST_ROOMS).cloned();
+        after = rooms.last().filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE).cloned();
         if after.is_none() {
             return Ok(());
         }

@@ -1,11 +1,11 @@
-//! `rookery s2s`: streams with other servers.
+//! `rookery s2s`: server-to-server streams.
 
 use clap::Subcommand;
-use rookery_admin::streams::{Direction, MOST_STREAMS, Stream};
+use rookery_admin::streams::{Direction, MAX_LISTED_STREAMS, Stream};
 use rookery_admin::{Request, Response};
 use tokio::runtime::Runtime;
 
-use super::cluster::{Form, Server};
+use super::cluster::{OutputFormat, RunningNode};
 use super::exit::Failure;
 use super::output;
 use super::user::unexpected;
@@ -14,16 +14,16 @@ use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum S2sCommand {
-    /// List the streams of the running server with others, or of the node of a cluster that runs here
+    /// List the server-to-server streams of the server or cluster node that runs here
     List {
         /// Only those with this domain
         domain: Option<String>,
         #[command(flatten)]
-        form: Form,
+        form: OutputFormat,
     },
-    /// Test federation with another domain: the stream to its server, and the way back to this one
+    /// Test federation with another domain in both directions
     ///
-    /// The way back covers our DNS records, port and certificate, so the server has to be running.
+    /// The inbound test covers our DNS records, port and certificate, so the server has to be running.
     Check {
         /// The domain, such as example.org
         domain: String,
@@ -31,7 +31,7 @@ pub(super) enum S2sCommand {
         #[arg(long, value_name = "DOMAIN")]
         from: Option<String>,
     },
-    /// End the streams with a domain, when all is sent. The next stanza makes a new one, also where the server could not be reached
+    /// Close the streams with a domain once their queues are sent. The next stanza reconnects, even after a failure
     Close {
         /// The domain
         domain: String,
@@ -45,7 +45,7 @@ pub(super) fn execute(
     match command {
         S2sCommand::List { domain, form } => {
             let request = Request::ListStreams { domain };
-            match Server::reach(&load()?)?.ask(&request)? {
+            match RunningNode::connect(&load()?)?.ask(&request)? {
                 Response::Streams { streams } => form.print(&streams, |streams| table(streams)),
                 other => Err(unexpected(other)),
             }
@@ -58,9 +58,9 @@ pub(super) fn execute(
         }
         S2sCommand::Close { domain } => {
             let request = Request::CloseStreams { domain };
-            match Server::reach(&load()?)?.ask(&request)? {
-                Response::Closed { streams: 1 } => output::print("1 stream ends\n"),
-                Response::Closed { streams } => output::print(&format!("{streams} streams end\n")),
+            match RunningNode::connect(&load()?)?.ask(&request)? {
+                Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
+                Response::Closed { streams } => output::print(&format!("closing {streams} streams\n")),
                 other => Err(unexpected(other)),
             }
         }
@@ -70,12 +70,12 @@ pub(super) fn execute(
 async fn check(config: &Config, domain: &str, from: Option<String>) -> Result<String, Failure> {
     let tell = |step: String| {
         if output::print(&format!("{step}\n")).is_err() {
-            tracing::debug!(step, "nobody reads what is printed");
+            tracing::debug!(step, "cannot write to standard output");
         }
     };
     let checked = run::check_federation(config, from, domain, tell).await;
     match checked.map_err(|error| Failure::Failed(error.to_string()))? {
-        Ok(()) => Ok(format!("people here can write to {domain}")),
+        Ok(()) => Ok(format!("local users can send to {domain}")),
         Err(reason) => Err(Failure::Failed(format!("{domain}: {reason}"))),
     }
 }
@@ -95,10 +95,10 @@ fn table(streams: &[Stream]) -> String {
     };
     let mut table = format!(
         "{:<30} {:<4} {:>7}  {:<24} HOST\n",
-        "DOMAIN", "WAY", "WAITING", "ADDRESS"
+        "DOMAIN", "DIR", "WAITING", "ADDRESS"
     );
     table.extend(streams.iter().map(line));
-    if streams.len() == MOST_STREAMS {
+    if streams.len() == MAX_LISTED_STREAMS {
         table.push_str("There may be more: name a domain.\n");
     }
     table

@@ -1,9 +1,9 @@
-//! `rookery user`: accounts.
+//! `rookery user`: account administration.
 
 use clap::{Args, Subcommand};
-use rookery_admin::{MOST_USERS, NewUser, Request, Response, Secret};
+use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 
-use super::door::Door;
+use super::target::AdminTarget;
 use super::exit::Failure;
 use super::password::password;
 use super::{import, output};
@@ -11,41 +11,41 @@ use crate::config::Config;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
-    /// Make an account
-    Add(WithPassword),
+    /// Create an account
+    Add(AccountArgs),
     /// Remove an account and all that is stored for it, and end its sessions
     Delete {
         /// The account
         jid: String,
     },
     /// Change the password of an account, and end its sessions
-    Password(WithPassword),
-    /// List accounts, one a line
+    Password(AccountArgs),
+    /// List accounts, one per line
     List {
-        /// Those of this host; else those of all
+        /// Only accounts of this host
         host: Option<String>,
     },
-    /// Whether there is an account: exit code 0 or 3
+    /// Check whether an account exists: exit code 0 or 3
     Exists {
         /// The account
         jid: String,
     },
-    /// Make many accounts from a file
+    /// Create accounts from a file
     ///
-    /// Each line has a JID, blanks and a password. Or the file is a table, as spreadsheets and other servers write it, with
-    /// a header that names the columns: jid and password, or user, host and password. # begins a comment line.
+    /// Each line has a JID, whitespace and a password. Or the file is a table exported by a spreadsheet or another
+    /// server, with a header that names the columns: jid and password, or user, host and password. # begins a comment.
     Import(import::ImportCommand),
 }
 
 #[derive(Debug, Args)]
-pub(super) struct WithPassword {
+pub(super) struct AccountArgs {
     /// The account
     jid: String,
-    /// The password; other users of this machine can see it. Without it you are asked, or the first
-    /// line of standard input is taken
+    /// The password; other users of this machine can see it. Without this option it is prompted for, or read
+    /// from the first line of standard input
     #[arg(long, value_name = "PASSWORD")]
     password: Option<String>,
-    /// Where other servers' commands have the password. A complaint about it must not repeat it.
+    /// Catches a positional password, as other servers' commands take it, so that no error message echoes it.
     #[arg(hide = true)]
     rest: Vec<String>,
 }
@@ -54,16 +54,16 @@ pub(super) fn execute(command: UserCommand, config: &Config) -> Result<(), Failu
     match command {
         UserCommand::Add(user) => {
             let user = user.ask()?;
-            let done = format!("{} is made\n", user.jid);
+            let done = format!("{} created\n", user.jid);
             ask(config, Request::AddUser(user), &done)
         }
         UserCommand::Password(user) => {
             let user = user.ask()?;
-            let done = format!("{} has another password\n", user.jid);
+            let done = format!("password of {} changed\n", user.jid);
             ask(config, Request::SetPassword(user), &done)
         }
         UserCommand::Delete { jid } => {
-            let done = format!("{jid} is removed\n");
+            let done = format!("{jid} removed\n");
             ask(config, Request::DeleteUser { jid }, &done)
         }
         UserCommand::Exists { jid } => exists(config, jid),
@@ -72,9 +72,9 @@ pub(super) fn execute(command: UserCommand, config: &Config) -> Result<(), Failu
     }
 }
 
-// === impl WithPassword ===
+// === impl AccountArgs ===
 
-impl WithPassword {
+impl AccountArgs {
     fn ask(self) -> Result<NewUser, Failure> {
         if !self.rest.is_empty() {
             let text = "too many arguments; a password is given by --password, or is asked for";
@@ -89,7 +89,7 @@ impl WithPassword {
 }
 
 pub(super) fn ask(config: &Config, request: Request, done: &str) -> Result<(), Failure> {
-    match Door::open(config)?.ask(request)? {
+    match AdminTarget::open(config)?.ask(request)? {
         Response::Done => output::print(done),
         other => Err(unexpected(other)),
     }
@@ -97,7 +97,7 @@ pub(super) fn ask(config: &Config, request: Request, done: &str) -> Result<(), F
 
 fn exists(config: &Config, jid: String) -> Result<(), Failure> {
     let request = Request::UserExists { jid: jid.clone() };
-    match Door::open(config)?.ask(request)? {
+    match AdminTarget::open(config)?.ask(request)? {
         Response::Exists { exists: true } => output::print(&format!("{jid} exists\n")),
         Response::Exists { exists: false } => {
             Err(Failure::Refused(format!("there is no account {jid}")))
@@ -107,10 +107,10 @@ fn exists(config: &Config, jid: String) -> Result<(), Failure> {
 }
 
 fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
-    let mut door = Door::open(config)?;
+    let mut target = AdminTarget::open(config)?;
     let hosts = match host {
         Some(host) => vec![host],
-        None => match door.ask(Request::ListHosts)? {
+        None => match target.ask(Request::ListHosts)? {
             Response::Hosts { hosts } => hosts,
             other => return Err(unexpected(other)),
         },
@@ -122,13 +122,13 @@ fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
                 host: host.clone(),
                 after: after.clone(),
             };
-            let users = match door.ask(request)? {
+            let users = match target.ask(request)? {
                 Response::Users { users } => users,
                 other => return Err(unexpected(other)),
             };
             users.iter().try_for_each(|user| output::print(user))?;
             let last = users.last().and_then(|user| user.split_once('@'));
-            let Some((local, _)) = last.filter(|_| users.len() == MOST_USERS) else {
+            let Some((local, _)) = last.filter(|_| users.len() == MAX_USERS_PER_BATCH) else {
                 break;
             };
             after = Some(local.to_owned());
@@ -137,13 +137,13 @@ fn list(config: &Config, host: Option<String>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The failure that an answer stands for.
+/// Converts an unsuccessful or unexpected response to a failure.
 pub(super) fn unexpected(response: Response) -> Failure {
     match response {
         Response::Refused { reason } | Response::Forbidden { reason } => Failure::Refused(reason),
         Response::Failed { reason } => Failure::Failed(reason),
         _ => Failure::Failed(
-            "the server's answer does not fit; use the same version of rookery".to_owned(),
+            "unexpected response from the server; use the same version of rookery".to_owned(),
         ),
     }
 }

@@ -1,4 +1,4 @@
-//! What no single key can say: settings that exclude or need each other.
+//! Validation across keys: settings that exclude or need each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -8,24 +8,24 @@ use rookery_stream::StartTls;
 
 use super::sections::{Component, Config, Contact, Host, StoreKind};
 
-/// A secret that is shorter is soon guessed.
-pub const SHORTEST_SECRET: usize = 8;
+/// Minimum secret length; a shorter one is easy to guess.
+pub const MIN_SECRET_LENGTH: usize = 8;
 
-/// More threads than any machine has processors.
-const MOST_THREADS: usize = 1024;
+/// Maximum thread count, above any machine's CPU count.
+const MAX_THREADS: usize = 1024;
 
-/// Fewer logins at one time than this would let a few slow clients keep all others out.
-const FEWEST_LOGINS: usize = 16;
+/// Minimum of concurrent logins; with fewer, a few slow clients could block all others.
+const MIN_CONCURRENT_LOGINS: usize = 16;
 
-/// Whoever sends clients here for longer than this, in seconds, does not look whether the server is ready.
-const LONGEST_GRACE: u64 = 300;
+/// Maximum shutdown grace period. A load balancer that needs longer is not checking readiness.
+const MAX_GRACE_SECONDS: u64 = 300;
 
-/// The key and what is wrong with it, for everything that is.
+/// Returns the key and description of every problem.
 pub(super) fn check(config: &Config) -> Vec<(String, String)> {
     let mut found = Findings::default();
     found.hosts(&config.host);
     found.components(config);
-    found.domains_beside(config);
+    found.service_domains(config);
     found.pair(
         "tls",
         config.tls.certificate.is_some(),
@@ -34,7 +34,7 @@ pub(super) fn check(config: &Config) -> Vec<(String, String)> {
     if config.tls.client_crl.is_some() && config.tls.client_ca.is_none() {
         found.add(
             "tls.client_crl",
-            "is of no use without tls.client_ca; set both or none",
+            "has no effect without tls.client_ca; set both or none",
         );
     }
     found.listeners(config);
@@ -43,20 +43,20 @@ pub(super) fn check(config: &Config) -> Vec<(String, String)> {
         ("runtime.arbiters", config.runtime.arbiters),
         ("runtime.control_threads", config.runtime.control_threads),
     ] {
-        if threads > MOST_THREADS {
-            found.add(key, format!("must be at most {MOST_THREADS}"));
+        if threads > MAX_THREADS {
+            found.add(key, format!("must be at most {MAX_THREADS}"));
         }
     }
-    if config.limits.logins_in_progress < FEWEST_LOGINS {
+    if config.limits.logins_in_progress < MIN_CONCURRENT_LOGINS {
         found.add(
             "limits.logins_in_progress",
-            format!("must be at least {FEWEST_LOGINS}"),
+            format!("must be at least {MIN_CONCURRENT_LOGINS}"),
         );
     }
-    if config.shutdown.grace_seconds > LONGEST_GRACE {
+    if config.shutdown.grace_seconds > MAX_GRACE_SECONDS {
         found.add(
             "shutdown.grace_seconds",
-            format!("must be at most {LONGEST_GRACE}"),
+            format!("must be at most {MAX_GRACE_SECONDS}"),
         );
     }
     if config.shutdown.timeout_seconds == 0 {
@@ -138,18 +138,18 @@ impl Findings {
                     "is missing; set it, or secret_file to a file that holds it",
                 ),
                 ("", Some(_)) => {}
-                (_, Some(_)) => self.add(at("secret"), "is of no use beside secret_file; set one"),
-                (secret, None) if secret.chars().count() < SHORTEST_SECRET => self.add(
+                (_, Some(_)) => self.add(at("secret"), "conflicts with secret_file; set one"),
+                (secret, None) if secret.chars().count() < MIN_SECRET_LENGTH => self.add(
                     at("secret"),
-                    format!("must have at least {SHORTEST_SECRET} characters"),
+                    format!("must have at least {MIN_SECRET_LENGTH} characters"),
                 ),
                 _ => {}
             }
         }
     }
 
-    /// Rooms and nodes that many share have domains of their own.
-    fn domains_beside(&mut self, config: &Config) {
+    /// Checks that the MUC and pubsub domains are valid and not served by anything else.
+    fn service_domains(&mut self, config: &Config) {
         let hosts = config.host.iter().map(|host| (&host.name, "[[host]]"));
         let components = config.component.iter();
         let components = components.map(|component| (&component.name, "[[component]]"));
@@ -187,7 +187,7 @@ impl Findings {
             (false, true) => {
                 self.add(
                     format!("{table}.certificate"),
-                    "is missing; tls.key is of no use alone",
+                    "is missing; tls.key needs a certificate",
                 );
             }
             _ => {}
@@ -205,8 +205,8 @@ impl Findings {
             && let Some(address) = open.first()
         {
             let text = format!(
-                "must be \"required\", since {address} can be reached from other machines: what \
-                 clients say would be readable on the way; or listen on loopback only"
+                "must be \"required\", since {address} can be reached from other machines: client traffic would \
+                 be unencrypted; or listen on loopback only"
             );
             self.add("listener.c2s.starttls", text);
         }
@@ -216,7 +216,7 @@ impl Findings {
             && !component.allow_remote
         {
             let text = format!(
-                "{address} can be reached from other machines, and what is said there is not encrypted: \
+                "{address} can be reached from other machines, and component traffic is not encrypted: \
                  listen on loopback, or set allow_remote = true where the network is trusted"
             );
             self.add("listener.component.address", text);
@@ -236,12 +236,12 @@ impl Findings {
         if let Some(url) = &http.url
             && !is_web(url)
         {
-            let text = format!("\"{url}\" is not one; write it like https://chat.example.org");
+            let text = format!("\"{url}\" is not a valid URL; write it like https://chat.example.org");
             self.add("listener.http.url", text);
         }
         let mut taken = BTreeMap::new();
         for (key, addresses) in listeners {
-            // Port 0 is whichever is free.
+            // Port 0 means any free port.
             for address in addresses.iter().filter(|address| address.port() != 0) {
                 if let Some(other) = taken.insert(*address, key) {
                     self.add(key, format!("{address} is used by {other} already"));
@@ -250,7 +250,7 @@ impl Findings {
         }
     }
 
-    /// What the crates check themselves.
+    /// Runs each crate's own validation.
     fn of_crates(&mut self, config: &Config) {
         if let Err(error) = config.stream.validate() {
             self.add(
@@ -271,7 +271,7 @@ impl Findings {
             );
         }
         if let Err(error) = config.store.redis.validate() {
-            // Somebody may have written a password into an address.
+            // The URLs may contain a password.
             let urls = config.store.redis.urls.iter().map(|url| format!("{url:?}"));
             let what = urls.fold(error.what, |what, url| what.replace(&url, "an address"));
             self.add(format!("store.redis.{}", error.key), what);
@@ -282,19 +282,20 @@ impl Findings {
         if config.cluster.listen.is_some() && config.store.kind != StoreKind::Redis {
             self.add(
                 "store.kind",
-                "must be \"redis\" where cluster.listen is set: nodes have one store together",
+                "must be \"redis\" where cluster.listen is set: the nodes must share one store",
             );
         }
         if config.cluster.listen.is_some() && config.acme.enabled {
             self.add(
                 "acme.enabled",
-                "is for one node: an authority would ask any of them for what another one knows; have your platform get the certificate",
+                "works on a single node only: in a cluster the CA's challenge could reach the wrong node; get \
+                 the certificate from your platform",
             );
         }
         if config.acme.enabled && config.listener.http.address.is_empty() {
             self.add(
                 "acme.enabled",
-                "needs listener.http.address: that is where the authority looks for the proof",
+                "needs listener.http.address: the CA validates the HTTP challenge there",
             );
         }
         self.keyed(rookery_admin::Tokens::new(&config.admin.token).err());
@@ -340,13 +341,13 @@ fn domain(name: &str) -> Result<String, String> {
     match BareJid::parse(name) {
         Ok(jid) if jid.local().is_none() => Ok(jid.domain().to_owned()),
         Ok(_) => Err(format!(
-            "\"{name}\" is not a domain; leave out what stands before the @"
+            "\"{name}\" is not a domain; remove the part before the @"
         )),
         Err(error) => Err(format!("\"{name}\" is not a domain: {error}")),
     }
 }
 
-/// Whether a text begins like a URI (RFC 3986 §3.1) and goes on.
+/// Whether a text has a URI scheme (RFC 3986 §3.1) and a non-empty remainder.
 fn is_uri(text: &str) -> bool {
     let is_scheme = |scheme: &str| {
         scheme.starts_with(|first: char| first.is_ascii_alphabetic())
@@ -359,7 +360,7 @@ fn is_uri(text: &str) -> bool {
     })
 }
 
-/// Whether a text is an address of the web without anything that belongs to one request only.
+/// Whether a text is an HTTP or HTTPS URL without a query or fragment.
 fn is_web(text: &str) -> bool {
     let rest = text
         .strip_prefix("https://")

@@ -1,4 +1,4 @@
-//! What the file says now beside what the server runs by, and what of it can hold without a restart.
+//! Compares the file with the running configuration, and finds the changes that apply without a restart.
 
 use serde_json::{Map, Value};
 
@@ -6,29 +6,29 @@ use super::keys::{Entry, Key, Keys, Section, join, written};
 use super::problem::{Origin, Problem, Problems};
 use super::sections::Config;
 
-/// A key with another value.
+/// A key whose value has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The key; in a repeated section with the name of the table: `host[example.org].registration`.
     pub key: String,
-    /// What the server runs by, as the file writes it; secrets are hidden.
+    /// The running value in TOML syntax; secrets are hidden.
     pub running: Option<String>,
-    /// What is in the file.
+    /// The value in the file.
     pub file: Option<String>,
-    /// Whether it is read again while the server runs.
+    /// Whether the key is reloadable.
     pub reload: bool,
 }
 
-/// A configuration beside another one.
+/// The result of comparing two configurations.
 #[derive(Clone, Debug)]
 pub struct Comparison {
-    /// What can hold from now on: the running one, with everything of the file that is read again.
+    /// The running configuration with all reloadable changes applied.
     pub config: Config,
-    /// What differs, in the order of the keys.
+    /// The changes, ordered by key.
     pub changes: Vec<Change>,
 }
 
-/// What becomes of `running` when the file says `file`.
+/// Compares `running` with `file`, and applies the reloadable changes.
 ///
 /// # Errors
 /// Never, for configurations that were read from files.
@@ -45,12 +45,12 @@ pub fn compare(running: &Config, file: &Config) -> Result<Comparison, Problems> 
 fn compared(running: &Config, file: &Config) -> serde_json::Result<Comparison> {
     let mut config = serde_json::to_value(running)?;
     let file = serde_json::to_value(file)?;
-    let mut walk = Walk {
+    let mut walk = Differ {
         keys: Keys::new(),
         changes: Vec::new(),
     };
     if let (Value::Object(config), Value::Object(file)) = (&mut config, &file) {
-        walk.table(&Path::default(), config, file);
+        walk.table(&KeyPath::default(), config, file);
     }
     walk.changes.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(Comparison {
@@ -59,23 +59,23 @@ fn compared(running: &Config, file: &Config) -> serde_json::Result<Comparison> {
     })
 }
 
-/// The path of a key by the names of the schema, and as people are told.
+/// The path of a key, in the schema and as displayed.
 #[derive(Default)]
-struct Path {
+struct KeyPath {
     schema: String,
     shown: String,
 }
 
-struct Walk {
+struct Differ {
     keys: Keys,
     changes: Vec<Change>,
 }
 
-// === impl Walk ===
+// === impl Differ ===
 
-impl Walk {
-    /// Puts into the running table what is read again. Both have all keys.
-    fn table(&mut self, at: &Path, running: &mut Map<String, Value>, file: &Map<String, Value>) {
+impl Differ {
+    /// Copies the reloadable values into the running table. Both tables have all keys.
+    fn table(&mut self, at: &KeyPath, running: &mut Map<String, Value>, file: &Map<String, Value>) {
         for (name, running) in running {
             let Some(file) = file.get(name).filter(|file| *file != running) else {
                 continue;
@@ -105,8 +105,8 @@ impl Walk {
         }
     }
 
-    /// The tables of a repeated section belong together by their names.
-    fn tables(&mut self, section: &Section, at: &Path, running: &mut Vec<Value>, file: &[Value]) {
+    /// Compares the tables of a repeated section, matched by name.
+    fn tables(&mut self, section: &Section, at: &KeyPath, running: &mut Vec<Value>, file: &[Value]) {
         let (before, after) = (names(running), names(file));
         if before != after {
             let values = [&before, &after].map(|names| Some(written(names)));
@@ -148,9 +148,9 @@ fn shown(key: &Key, value: &Value) -> Option<String> {
     }
 }
 
-// === impl Path ===
+// === impl KeyPath ===
 
-impl Path {
+impl KeyPath {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),

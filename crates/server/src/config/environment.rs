@@ -1,24 +1,24 @@
-//! Lays the environment over the file: `ROOKERY_LISTENER_C2S_ADDRESS` is `listener.c2s.address`.
+//! Environment overrides: `ROOKERY_LISTENER_C2S_ADDRESS` sets `listener.c2s.address`.
 
 use super::hints;
 use super::keys::{Key, Keys, Kind, shown};
 use super::load::{Draft, understood};
 use super::problem::Origin;
 
-/// What every variable of ours begins with.
+/// The prefix of Rookery's variables.
 const PREFIX: &str = "ROOKERY_";
 
 /// Names the hosts.
 const HOST: &str = "ROOKERY_HOST";
 
-/// Variables that others read.
-const OTHERS: [&str; 1] = ["ROOKERY_CONFIG"];
+/// Variables with the prefix that are not settings.
+const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
 
-/// Kubernetes sets variables with these words for each service, of which some may be called `rookery` or `rookery-redis`; no
-/// setting has them in its name.
+/// Kubernetes sets variables with these words for each service, of which some may be called `rookery` or
+/// `rookery-redis`; no setting has them in its name.
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
 
-/// Reads all variables of ours into the draft.
+/// Reads all `ROOKERY_` variables into the draft.
 pub(super) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draft) {
     for (name, text) in variables.iter().filter(|(name, _)| is_ours(name)) {
         let origin = Origin::Variable(name.clone());
@@ -44,7 +44,7 @@ fn known<'a>(keys: &'a Keys, name: &str) -> Option<&'a Key> {
 
 fn is_ours(name: &str) -> bool {
     name.starts_with(PREFIX)
-        && !OTHERS.contains(&name)
+        && !NON_SETTINGS.contains(&name)
         && !SERVICE_LINKS.iter().any(|link| name.contains(link))
 }
 
@@ -59,7 +59,7 @@ fn setting(keys: &Keys, key: &Key, text: &str, origin: Origin, draft: &mut Draft
     }
 }
 
-/// These hosts and no others are served; those that the file knows keep their settings.
+/// Replaces the list of hosts. Hosts that are also in the file keep their settings.
 fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
     let known = match draft.table.remove("host") {
         Some(toml::Value::Array(known)) => known,
@@ -77,7 +77,7 @@ fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
         known.cloned().unwrap_or_else(new)
     };
     let hosts: Vec<toml::Value> = items(text).map(named).collect();
-    // Lines of the file no longer say where a host stands.
+    // The hosts' line numbers in the file no longer apply.
     draft.origins.retain(|path, _| !path.starts_with("host"));
     draft.origins.insert("host".to_owned(), origin);
     draft
@@ -85,7 +85,7 @@ fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
         .insert("host".to_owned(), toml::Value::Array(hosts));
 }
 
-/// Reads the text of a variable as what its key expects.
+/// Parses a variable as the type of its key.
 fn value(kind: &Kind, text: &str) -> Result<toml::Value, String> {
     let expected = |kind: &Kind| Err(format!("expected {}, found {}", plain(kind), shown(text)));
     match kind {
@@ -108,7 +108,7 @@ fn value(kind: &Kind, text: &str) -> Result<toml::Value, String> {
     }
 }
 
-/// What is expected of a variable, which has no quotes and brackets.
+/// Describes the expected value of a variable, which has no quotes or brackets.
 fn plain(kind: &Kind) -> String {
     match kind {
         Kind::Text => "text".to_owned(),

@@ -1,4 +1,4 @@
-//! The example file: every key with its text and its default.
+//! Generates the example file: every key with its description and default.
 
 use super::keys::{Key, Keys, Section};
 
@@ -32,8 +32,7 @@ pub fn text() -> String {
     text
 }
 
-/// What stands before the lines of a section: there is one host without being named, and nothing else of
-/// which there may be several.
+/// The line prefix of a section. Repeated sections are commented out, except `[[host]]`, which has a default entry.
 fn mark(section: &Section) -> String {
     let is_absent = section.repeated && section.path != "host";
     (if is_absent { "#" } else { "" }).to_owned()
@@ -42,14 +41,14 @@ fn mark(section: &Section) -> String {
 /// The key with its default; a key that has none is commented out.
 fn setting(key: &Key) -> String {
     match (key.path.as_str(), key.default_text()) {
-        // The one host that is there when none is named.
+        // The default host.
         ("host.name", _) => "name = \"localhost\"".to_owned(),
         (_, Some(default)) => format!("{} = {default}", key.name),
         (_, None) => format!("#{} = {}", key.name, key.kind.placeholder()),
     }
 }
 
-/// A text as comments of lines that are not too long.
+/// Wraps a text into comment lines.
 fn comment(text: &str) -> Vec<String> {
     let mut lines = Vec::new();
     let mut line = "#".to_owned();

@@ -1,4 +1,4 @@
-//! Reads the TOML file: every key is looked up, every value compared with what its key expects.
+//! Reads the TOML file, checking every key and the type of its value.
 
 use std::ops::Range;
 
@@ -10,9 +10,9 @@ use super::keys::{Entry, Key, Keys, Kind, Section, join, shown};
 use super::load::{Draft, understood};
 use super::problem::Origin;
 
-/// A path into the file: by the names of the schema, and with the places in repeated sections.
+/// A key path, in the schema and with the indices of repeated sections.
 #[derive(Clone, Default)]
-struct Path {
+struct KeyPath {
     schema: String,
     concrete: String,
 }
@@ -35,23 +35,23 @@ pub(super) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
     let (document, errors) = DeTable::parse_recoverable(text);
     let mut told = None;
     for error in &errors {
-        // The message says what TOML wants there; it never has anything of the line, which may hold a secret.
+        // The message names what TOML expects. It never quotes the line, which may hold a secret.
         let span = error.span().unwrap_or_default();
         let hint = hints::look_alike(line(text, span.start)).unwrap_or_default();
         let problem = format!("this is not TOML: {}{hint}", error.message());
         let origin = reader.origin(span);
-        // What follows from the first mistake in a line helps nobody.
+        // Report only the first error in each line.
         if told.replace(origin.clone()) != Some(origin.clone()) {
             reader.draft.problem(origin, "", problem);
         }
     }
     if errors.is_empty() {
-        let table = reader.table(document.get_ref(), &Path::default());
+        let table = reader.table(document.get_ref(), &KeyPath::default());
         reader.draft.table = table;
     }
 }
 
-/// The line in which a byte stands.
+/// The line that contains byte offset `at`.
 fn line(text: &str, at: usize) -> &str {
     let (before, behind) = text.split_at_checked(at).unwrap_or((text, ""));
     let begin = before.rfind('\n').map_or(0, |end| end + 1);
@@ -62,7 +62,7 @@ fn line(text: &str, at: usize) -> &str {
 // === impl Reader ===
 
 impl Reader<'_> {
-    fn table(&mut self, table: &DeTable<'_>, at: &Path) -> toml::Table {
+    fn table(&mut self, table: &DeTable<'_>, at: &KeyPath) -> toml::Table {
         let mut read = toml::Table::new();
         for (name, value) in table {
             let path = at.child(name.get_ref());
@@ -90,7 +90,7 @@ impl Reader<'_> {
         &mut self,
         section: &Section,
         value: &Spanned<DeValue<'_>>,
-        path: &Path,
+        path: &KeyPath,
         origin: Origin,
     ) -> Option<toml::Value> {
         let read = match value.get_ref() {
@@ -107,8 +107,8 @@ impl Reader<'_> {
         read
     }
 
-    /// The tables of a repeated section; nothing when something else is among them.
-    fn tables(&mut self, items: &DeArray<'_>, path: &Path) -> Option<toml::Value> {
+    /// Reads the tables of a repeated section; `None` if any item is not a table.
+    fn tables(&mut self, items: &DeArray<'_>, path: &KeyPath) -> Option<toml::Value> {
         let mut read = Vec::new();
         for (index, item) in items.iter().enumerate() {
             let (table, path) = (item.get_ref().as_table()?, path.item(index));
@@ -144,9 +144,9 @@ impl Reader<'_> {
     }
 }
 
-// === impl Path ===
+// === impl KeyPath ===
 
-impl Path {
+impl KeyPath {
     fn child(&self, name: &str) -> Self {
         Self {
             schema: join(&self.schema, name),
@@ -162,7 +162,7 @@ impl Path {
     }
 }
 
-/// The value, if it is of the kind that is expected; else what is wrong with it.
+/// Converts the value if it has the expected kind; otherwise describes the mismatch.
 fn fits(kind: &Kind, value: &DeValue<'_>) -> Result<toml::Value, String> {
     let expected = || format!("expected {}, found {}", kind.expected(), found(value));
     match (kind, value) {
@@ -188,7 +188,7 @@ fn fits(kind: &Kind, value: &DeValue<'_>) -> Result<toml::Value, String> {
     }
 }
 
-/// What was found, for a sentence.
+/// Describes a value for an error message.
 fn found(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => shown(text),

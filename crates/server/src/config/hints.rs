@@ -1,9 +1,9 @@
-//! What was probably meant by a key or a variable that there is not.
+//! "Did you mean" suggestions for unknown keys and variables.
 
 use super::keys::{Keys, Section, join};
 
-/// A setting, and what Prosody, ejabberd and others call it.
-const FOREIGN: [(&str, &str); 13] = [
+/// Settings, each with its names in Prosody, ejabberd and other servers.
+const FOREIGN_NAMES: [(&str, &str); 13] = [
     (
         "host",
         "domain domains hostname server_name virtual_host virtualhost",
@@ -37,7 +37,7 @@ const FOREIGN: [(&str, &str); 13] = [
     ("archive.max_age_days", "archive_expires_after"),
 ];
 
-/// Says that a name is unknown in a section, and which key was probably meant.
+/// The error message for an unknown key, with a suggestion.
 pub(super) fn unknown_key(keys: &Keys, section: &str, name: &str) -> String {
     let Some(path) = meant(keys, section, name) else {
         return "unknown key; `rookery config reference` lists all keys".to_owned();
@@ -52,14 +52,14 @@ pub(super) fn unknown_key(keys: &Keys, section: &str, name: &str) -> String {
     } else if parent == section {
         format!("unknown key; did you mean \"{last}\"?")
     } else if parent.is_empty() {
-        format!("unknown key; \"{last}\" stands at the top of the file, above the first [section]")
+        format!("unknown key; \"{last}\" belongs at the top of the file, above the first [section]")
     } else {
         format!("unknown key; did you mean \"{path}\"?")
     }
 }
 
-/// Says that a variable is unknown, and which one was probably meant. What stands in repeated sections has none, but for
-/// the names of hosts.
+/// The error message for an unknown variable, with a suggestion. Keys in repeated sections have no variable,
+/// except for the host names.
 pub(super) fn unknown_variable(keys: &Keys, name: &str) -> String {
     if let Some(key) = keys.keys().find(|key| key.variable() == name) {
         let section = keys
@@ -94,7 +94,7 @@ pub(super) fn unknown_variable(keys: &Keys, name: &str) -> String {
     }
 }
 
-/// What a line has that only looks like TOML: text from web pages, chats and word processors.
+/// A hint if the line has artefacts of copying from a web page, chat or word processor.
 pub(super) fn look_alike(line: &str) -> Option<&'static str> {
     let quotes = [
         '\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}', '\u{ff02}', '\u{ab}', '\u{bb}',
@@ -108,7 +108,7 @@ pub(super) fn look_alike(line: &str) -> Option<&'static str> {
         Some("; the line has typographic quotes: write \" in their place")
     } else if line.contains(blanks) {
         Some(
-            "; the line has a blank of another kind, as web pages have them: type its blanks again",
+            "; the line has a non-ASCII space, as copied from a web page: retype its spaces",
         )
     } else {
         None
@@ -118,7 +118,7 @@ pub(super) fn look_alike(line: &str) -> Option<&'static str> {
 /// The path of the key or section that was probably meant.
 fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
     let name = name.to_lowercase().replace('-', "_");
-    let (here, session_transfer): (Vec<&str>, Vec<&str>) =
+    let (here, elsewhere): (Vec<&str>, Vec<&str>) =
         paths(keys).partition(|path| parent(path) == section);
     let here = |enough| {
         let names = here.iter().map(|path| last(path));
@@ -127,7 +127,7 @@ fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
     };
     // The same name in another section: the nearest one below this one, else the one with the shortest path.
     let same = || {
-        let same = session_transfer
+        let same = elsewhere
             .iter()
             .copied()
             .filter(|path| last(path) == name);
@@ -144,7 +144,7 @@ fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
 
 fn foreign(name: &str) -> Option<&'static str> {
     let is_named = |names: &str| names.split(' ').any(|known| known == name);
-    let known = FOREIGN.iter().find(|(_, names)| is_named(names));
+    let known = FOREIGN_NAMES.iter().find(|(_, names)| is_named(names));
     known.map(|(path, _)| *path)
 }
 
@@ -163,7 +163,7 @@ fn last(path: &str) -> &str {
     path.rsplit_once('.').map_or(path, |(_, last)| last)
 }
 
-/// The name that is most like another, if any is alike enough: from 0, nothing in common, to 1.
+/// The most similar name, if its similarity (0 to 1) is at least `enough`.
 fn most_alike<'a>(
     name: &str,
     known: impl Iterator<Item = &'a str>,
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn what_others_call_a_setting_leads_to_one_that_there_is() {
         let keys = Keys::new();
-        for (path, names) in FOREIGN {
+        for (path, names) in FOREIGN_NAMES {
             assert!(paths(&keys).any(|known| known == path), "{path}");
             for name in names.split(' ') {
                 assert_eq!(meant(&keys, "", name), Some(path), "{name}");
@@ -197,12 +197,12 @@ mod tests {
             (
                 "host",
                 "data_dir",
-                "\"data_dir\" stands at the top of the file, above the first [section]",
+                "\"data_dir\" belongs at the top of the file, above the first [section]",
             ),
             (
                 "listener.c2s",
                 "data-dir",
-                "\"data_dir\" stands at the top of the file, above the first [section]",
+                "\"data_dir\" belongs at the top of the file, above the first [section]",
             ),
             ("", "certificate", "did you mean \"tls.certificate\"?"),
             (

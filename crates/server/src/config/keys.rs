@@ -1,4 +1,4 @@
-//! What can be configured, read from the schema of [`Config`]: the one list of sections and keys.
+//! The list of all sections and keys, derived from the schema of [`Config`].
 
 use rookery_admin::access::Token;
 use schemars::generate::SchemaSettings;
@@ -19,9 +19,9 @@ pub struct Section {
     pub path: String,
     /// Whether there may be several: `[[host]]`.
     pub repeated: bool,
-    /// Whether it is read again while the server runs: for a repeated section, which of them there are.
+    /// Whether it is reloadable; for a repeated section, whether tables can be added and removed at run time.
     pub reload: bool,
-    /// What it is about.
+    /// Its description.
     pub text: String,
     /// Its keys.
     pub keys: Vec<Key>,
@@ -34,20 +34,20 @@ pub struct Key {
     pub name: String,
     /// Its section and name, such as `listener.c2s.address`.
     pub path: String,
-    /// What can be set.
+    /// The type of its value.
     pub kind: Kind,
-    /// Whether it is read again while the server runs; else a change needs a restart.
+    /// Whether it is reloadable; otherwise a change needs a restart.
     pub reload: bool,
-    /// What holds when nothing is set; `Null` when that is nothing.
+    /// The default; `Null` if there is none.
     pub default: Value,
-    /// What it means.
+    /// Its description.
     pub text: String,
 }
 
-/// What a value may be.
+/// The type of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Any text that the key understands.
+    /// A string.
     Text,
     /// A whole number that is not negative.
     Whole,
@@ -59,7 +59,7 @@ pub enum Kind {
     List(Box<Kind>),
 }
 
-/// What stands at a path.
+/// The section or key at a path.
 pub(super) enum Entry<'a> {
     Section(&'a Section),
     Key(&'a Key),
@@ -68,14 +68,14 @@ pub(super) enum Entry<'a> {
 // === impl Keys ===
 
 impl Keys {
-    /// What this version understands.
+    /// Builds the list from the schema.
     pub fn new() -> Self {
         let schema = SchemaSettings::default()
             .into_generator()
             .into_root_schema_for::<Config>();
         let schema = schema.to_value();
         let mut defaults = serde_json::to_value(Config::default()).unwrap_or_default();
-        // The default of a repeated section is what one such table holds when nothing is set in it.
+        // The default of a repeated section is the default of one of its tables.
         if let Some(host) = defaults.get_mut("host") {
             *host = serde_json::to_value(Host::default()).unwrap_or_default();
         }
@@ -85,11 +85,11 @@ impl Keys {
         if let Some(component) = defaults.get_mut("component") {
             *component = serde_json::to_value(Component::default()).unwrap_or_default();
         }
-        let mut walk = Walk {
+        let mut walk = SchemaWalk {
             definitions: schema.get("$defs"),
             sections: Vec::new(),
         };
-        let top = Place {
+        let top = SectionContext {
             path: String::new(),
             repeated: false,
             reload: is_reloaded(&schema).unwrap_or_default(),
@@ -135,7 +135,7 @@ impl Default for Keys {
 // === impl Section ===
 
 impl Section {
-    /// How its beginning is written in the file; empty for the top.
+    /// Its TOML header; empty for the top level.
     pub fn heading(&self) -> String {
         match (self.path.as_str(), self.repeated) {
             ("", _) => String::new(),
@@ -153,18 +153,18 @@ impl Key {
         format!("ROOKERY_{}", self.path.to_uppercase().replace('.', "_"))
     }
 
-    /// The default as it is written in the file, if there is one: what has to be set has none.
+    /// The default in TOML syntax; `None` for a key without a default.
     pub fn default_text(&self) -> Option<String> {
         let none = self.default.is_null() || self.default.as_str() == Some("");
         (!none).then(|| written(&self.default))
     }
 
-    /// Whether nobody may see its value.
+    /// Whether its value must be hidden.
     pub(super) fn is_secret(&self) -> bool {
         ["secret", "sha256", "urls"].contains(&self.name.as_str())
     }
 
-    /// What is wrong with its value, without the value where that is a secret.
+    /// Replaces an error message that may quote a secret value.
     pub(super) fn without_secret(&self, text: String) -> String {
         if self.is_secret() {
             format!("expected {}, found something else", self.kind.expected())
@@ -174,7 +174,7 @@ impl Key {
     }
 }
 
-/// A text in quotes as a message repeats it, but for addresses with a password in them.
+/// Quotes a value for an error message, but hides URLs that contain a password.
 pub(super) fn shown(text: &str) -> String {
     match text.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => format!("an address of {scheme}"),
@@ -182,7 +182,7 @@ pub(super) fn shown(text: &str) -> String {
     }
 }
 
-/// A value as TOML writes it. JSON's text and lists are TOML's, for all that a default holds.
+/// Formats a value as TOML. For the types that defaults use, JSON syntax is valid TOML.
 pub(super) fn written(value: &Value) -> String {
     match value {
         Value::Array(items) => {
@@ -196,7 +196,7 @@ pub(super) fn written(value: &Value) -> String {
 // === impl Kind ===
 
 impl Kind {
-    /// What is expected, for a sentence.
+    /// Describes the expected value for an error message.
     pub fn expected(&self) -> String {
         match self {
             Self::Text => "text in quotes".to_owned(),
@@ -221,7 +221,7 @@ impl Kind {
         }
     }
 
-    fn of(schema: &Value, walk: &Walk<'_>) -> Self {
+    fn of(schema: &Value, walk: &SchemaWalk<'_>) -> Self {
         let schema = walk.resolve(schema);
         if let Some(words) = words(schema) {
             return Self::Choice(words);
@@ -243,7 +243,7 @@ impl Kind {
     }
 }
 
-/// The words of an enumeration: listed, or one by one with their texts.
+/// The values of an enum schema, in either `enum` or `oneOf` form.
 fn words(schema: &Value) -> Option<Vec<String>> {
     if let Some(words) = schema.get("enum").and_then(Value::as_array) {
         return words
@@ -261,23 +261,23 @@ fn words(schema: &Value) -> Option<Vec<String>> {
     one_of.iter().map(word).collect()
 }
 
-/// The walk through the schema.
-struct Walk<'a> {
+/// The state of a schema traversal.
+struct SchemaWalk<'a> {
     definitions: Option<&'a Value>,
     sections: Vec<Section>,
 }
 
-/// Where a section is, and what holds for all of it.
-struct Place {
+/// A section's path, and the properties that its keys inherit.
+struct SectionContext {
     path: String,
     repeated: bool,
     reload: bool,
 }
 
-// === impl Walk ===
+// === impl SchemaWalk ===
 
-impl<'a> Walk<'a> {
-    fn section(&mut self, at: Place, schema: &'a Value, defaults: &Value) {
+impl<'a> SchemaWalk<'a> {
+    fn section(&mut self, at: SectionContext, schema: &'a Value, defaults: &Value) {
         let place = self.sections.len();
         let mut section = Section {
             text: text(schema),
@@ -299,10 +299,10 @@ impl<'a> Walk<'a> {
             let target = self.resolve(property);
             let items = target.get("items").map(|items| self.resolve(items));
             let items = items.filter(|items| items.get("properties").is_some());
-            // What stands at the key counts before what stands at its type, and that before what is around it.
+            // Precedence: the key's annotation, then its type's, then the enclosing section's.
             let own = is_reloaded(property).or_else(|| is_reloaded(items.unwrap_or(target)));
             let reload = own.unwrap_or(section.reload);
-            let place = |repeated| Place {
+            let place = |repeated| SectionContext {
                 path: path.clone(),
                 repeated,
                 reload,
@@ -322,7 +322,7 @@ impl<'a> Walk<'a> {
                 }),
             }
         }
-        // A section's keys come before its tables: so it is written in the file.
+        // A section's keys come before its subtables, as in the file.
         if let Some(stored) = self.sections.get_mut(place) {
             *stored = section;
         }
@@ -343,12 +343,12 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// What a schema itself says of whether it is read again.
+/// The schema's own `x-reload` annotation.
 fn is_reloaded(schema: &Value) -> Option<bool> {
     schema.get("x-reload").and_then(Value::as_bool)
 }
 
-/// The text of a schema in one line.
+/// The schema's description, on one line.
 fn text(schema: &Value) -> String {
     let text = schema
         .get("description")

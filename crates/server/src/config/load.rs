@@ -1,4 +1,4 @@
-//! Reads the configuration: the file, the environment over it, then what no single key can say.
+//! Loads the configuration: the file, then environment overrides, then validation across keys.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,41 +13,41 @@ use crate::text;
 /// Where the configuration comes from.
 #[derive(Clone, Default)]
 pub struct Sources {
-    /// The file that was asked for.
+    /// The file given by `--config` or `ROOKERY_CONFIG`.
     pub file: Option<PathBuf>,
-    /// The environment: all variables, ours among them.
+    /// All environment variables.
     pub variables: Vec<(String, String)>,
 }
 
-/// A configuration that holds together.
+/// A validated configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded {
     /// The settings.
     pub config: Config,
     /// The file that was read, if any.
     pub file: Option<PathBuf>,
-    /// Whether there was nothing in it.
+    /// Whether the file was empty.
     pub is_empty: bool,
-    /// Where it came from, to read it again: from the same file.
+    /// The sources, for reloading from the same file.
     pub sources: Sources,
 }
 
-/// The configuration while it is put together.
+/// A configuration being assembled.
 #[derive(Debug, Default)]
 pub(super) struct Draft {
-    /// What was read and is understood.
+    /// The valid settings read so far.
     pub(super) table: toml::Table,
-    /// Where each setting was made, by its path; repeated sections with the place: `host.0.name`.
+    /// The origin of each setting, by path. Paths in repeated sections include the index: `host.0.name`.
     pub(super) origins: BTreeMap<String, Origin>,
     pub(super) problems: Vec<Problem>,
 }
 
-/// The file that is read when none is asked for and it is there.
-const USUAL: &str = "rookery.toml";
+/// The file that is read by default, if it exists.
+const DEFAULT_FILE: &str = "rookery.toml";
 
 /// Reads and checks the configuration.
 ///
-/// Without a file that was asked for, `rookery.toml` of the working directory is read if it is there.
+/// If no file is given, `rookery.toml` in the working directory is read if it exists.
 ///
 /// # Errors
 /// All problems at once.
@@ -72,7 +72,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
     })
 }
 
-/// Reads the text of a file of this name, lays the environment over it, and checks the whole.
+/// Parses the text of the file `name`, applies environment overrides, and validates the result.
 ///
 /// # Errors
 /// All problems at once.
@@ -102,7 +102,7 @@ fn read_file(path: &Path) -> Result<String, Problem> {
     })
 }
 
-/// Whether all of it fits together, where it was not read from one file.
+/// Validates a configuration that was not read from a single file.
 ///
 /// # Errors
 /// All problems at once.
@@ -125,7 +125,7 @@ pub fn validate(config: &Config) -> Result<(), Problems> {
 impl Sources {
     /// The file that is read, if there is one.
     pub fn file(&self) -> Option<PathBuf> {
-        let usual = || Some(PathBuf::from(USUAL)).filter(|path| path.exists());
+        let usual = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
         self.file.clone().or_else(usual)
     }
 }
@@ -172,7 +172,7 @@ impl Draft {
         }
     }
 
-    /// Where a setting was made: the nearest place that is known.
+    /// The origin of a setting, or of its nearest ancestor that has one.
     fn origin(&self, path: &str) -> Origin {
         let mut path = path;
         loop {
@@ -185,8 +185,7 @@ impl Draft {
     }
 }
 
-/// Whether the crate that owns the key understands the value: it reads a configuration in which
-/// nothing else is set.
+/// Checks that the owning crate accepts the value, by deserialising a configuration with only this key set.
 pub(super) fn understood(
     keys: &Keys,
     key: &Key,
@@ -210,7 +209,7 @@ pub(super) fn understood(
     }
 }
 
-/// A path without the places in repeated sections.
+/// Removes the indices of repeated sections from a path.
 fn named(path: &str) -> String {
     let names = path
         .split('.')

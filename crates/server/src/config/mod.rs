@@ -1,8 +1,7 @@
-//! The configuration: the settings of all crates, put together; a TOML file with the environment laid
-//! over it.
+//! The configuration of all crates: a TOML file with environment overrides.
 //!
-//! [`Config`] is the shape, [`Keys`] what can be said (read from its schema), [`load`] reads what was
-//! said and reports every problem at once, [`compare()`] says what of a changed file holds without a restart, and [`mod@reference`] and [`mod@example`] print it for people.
+//! [`Config`] is the structure, and [`Keys`] lists its keys. [`load`] reads it and reports all problems at once.
+//! [`compare()`] finds the changes that apply without a restart. [`mod@reference`] and [`mod@example`] document it.
 
 mod check;
 mod compare;
@@ -19,7 +18,7 @@ mod sections;
 #[cfg(test)]
 mod tests;
 
-pub use check::SHORTEST_SECRET;
+pub use check::MIN_SECRET_LENGTH;
 pub use compare::{Change, Comparison, compare};
 pub use keys::{Key, Keys, Kind, Section};
 pub use load::{Loaded, Sources, load, parse, validate};

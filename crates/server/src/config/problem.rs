@@ -1,4 +1,4 @@
-//! What is wrong with a configuration, where it stands, and what to do.
+//! Configuration errors, with their location and remedy.
 
 use std::fmt;
 
@@ -12,17 +12,17 @@ pub enum Origin {
         /// The line.
         line: usize,
     },
-    /// A variable of the environment.
+    /// An environment variable.
     Variable(String),
-    /// Nowhere: the default, or something that is missing.
+    /// No location: a default, or a missing setting.
     #[default]
     Default,
 }
 
-/// One thing that is wrong.
+/// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Where it stands.
+    /// Its location.
     pub origin: Origin,
     /// The key, or empty when it is about the file.
     pub key: String,
@@ -30,7 +30,7 @@ pub struct Problem {
     pub text: String,
 }
 
-/// Everything that is wrong, at least one thing.
+/// All errors of a configuration; never empty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Problems(pub Vec<Problem>);
 

@@ -1,4 +1,4 @@
-//! The reference of the configuration, as a document.
+//! Generates the configuration reference as Markdown.
 
 use super::keys::{Keys, Kind, Section};
 
@@ -20,11 +20,11 @@ ROOKERY_LISTENER_C2S_ADDRESS=0.0.0.0:5222,[::]:5222
 ROOKERY_LOG_FORMAT=json
 ```
 
-What stands within `[[host]]` has no variables; `ROOKERY_HOST` names the hosts. An unknown key or variable is an
+Keys within `[[host]]` have no variables; `ROOKERY_HOST` names the hosts. An unknown key or variable is an
 error that names the nearest known one. `rookery check-config FILE` reports everything that is wrong at once.
 
-A change of the file holds within seconds, without a restart, where `live` stands below: at once, or for what begins from then on, such as a
-connection or a session. Everything else needs a restart. `rookery config diff` shows what differs between the running server and its
+A change to a key marked `live` applies within seconds, without a restart: either at once, or to each new
+connection or session. Everything else needs a restart. `rookery config diff` shows what differs between the running server and its
 file; [running a server](../operations/running.md#settings-that-change) says more.
 ";
 
@@ -49,7 +49,7 @@ fn write_section(keys: &Keys, section: &Section, text: &mut String) {
         format!("`{}`", section.heading())
     };
     text.extend(["\n## ", &heading, "\n\n"]);
-    // The heading says the name; the text need not say it again.
+    // Drop the section name from the text, since the heading has it.
     let name = format!("`{}`: ", section.heading());
     let about = section.text.strip_prefix(&name).unwrap_or(&section.text);
     if !section.path.is_empty() {

@@ -1,7 +1,7 @@
-//! The shape of the configuration. The comments are the text of the reference.
+//! The configuration structs. Their doc comments are the text of the reference.
 //!
-//! `#[schemars(extend("x-reload" = true))]` at a key, or at a table for all in it, says that it is read again while the server runs.
-//! Whoever marks one has the parts that go by it told in `run/`; all others need a restart.
+//! `#[schemars(extend("x-reload" = true))]` marks a key, or all keys of a table, as reloadable.
+//! A reloadable key needs a listener in `run/` (`RunningSettings::on_change`). All other keys need a restart.
 
 use std::path::PathBuf;
 
@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The directory that holds everything the server keeps: accounts, messages, secrets, the
-    /// development certificate. It is made at the first start, readable by the server's user only. Like
-    /// every path it is relative to the working directory.
+    /// The directory for all of the server's data: accounts, messages, secrets, the development certificate. It is
+    /// created at the first start, readable only by the server's user. Like every path, it is relative to the
+    /// working directory.
     pub data_dir: PathBuf,
     /// The hosts.
     pub host: Vec<Host>,
@@ -23,15 +23,15 @@ pub struct Config {
     pub component: Vec<Component>,
     /// The listeners.
     pub listener: Listeners,
-    /// The other servers.
+    /// Federation.
     pub federation: rookery_s2s::Federation,
     /// The certificates.
     pub tls: rookery_tls::Config,
-    /// Certificates that the server gets itself.
+    /// Automatic certificates.
     pub acme: rookery_web::AcmeConfig,
     /// The store.
     pub store: Store,
-    /// The other nodes.
+    /// Clustering.
     pub cluster: rookery_cluster::Config,
     /// The log.
     pub log: rookery_telemetry::LogConfig,
@@ -39,72 +39,72 @@ pub struct Config {
     pub tracing: rookery_telemetry::TracingConfig,
     /// The runtime.
     pub runtime: Runtime,
-    /// The end.
+    /// Shutdown.
     pub shutdown: Shutdown,
     /// The administration.
     pub admin: rookery_admin::Config,
-    /// The passwords.
+    /// Authentication.
     pub auth: rookery_auth::Config,
-    /// The connections.
+    /// Connection limits.
     pub limits: rookery_c2s::Limits,
     /// The streams.
     pub stream: rookery_stream::Config,
     /// The sessions.
     pub session: rookery_session::Config,
-    /// The accounts.
+    /// Stanza routing for accounts.
     pub router: rookery_accounts::Config,
     /// The rooms.
     pub muc: rookery_muc::Config,
-    /// The nodes that many share.
+    /// The pubsub service.
     pub pubsub: rookery_pubsub::Config,
     /// The features.
     pub features: rookery_features::Config,
     /// The archives.
     pub archive: rookery_features::archive::Config,
-    /// The files.
+    /// File uploads.
     pub uploads: rookery_files::Config,
 }
 
-/// `[[host]]`: a domain that is served. More hosts are more tables, each with its own certificate and
-/// switches. `ROOKERY_HOST=a.example,b.example` names the hosts from the environment; a host that has a
+/// `[[host]]`: a served domain. Add one table per host, each with its own certificate and
+/// options. `ROOKERY_HOST=a.example,b.example` names the hosts from the environment; a host that has a
 /// table in the file keeps its settings.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Host {
-    /// The domain, as it stands in the addresses of its accounts.
+    /// The domain part of its accounts' JIDs.
     pub name: String,
-    /// Whether anybody may make an account from a client, before logging in (XEP-0077); how many is limited
-    /// by `[features.registration]`. Where this is off, accounts are made with `rookery user add`.
+    /// Whether in-band registration (XEP-0077) is open to anyone; `[features.registration]` sets its limits.
+    /// If it is off, create accounts with `rookery user add`.
     pub registration: bool,
-    /// Whether somebody who was invited by a user of this host may make an account (XEP-0445), also where `registration` is
-    /// off. How invitations are made is said in `[features.invitations]`.
+    /// Whether people invited by a user of this host may register (XEP-0445), even if `registration` is
+    /// off. `[features.invitations]` configures invitations.
     pub invitations: bool,
-    /// Whether users who are logged in here find each other by name, nickname and email address, as far as
-    /// these stand in their vCards (XEP-0055).
+    /// Whether logged-in users can search for each other by the name, nickname and email address in their
+    /// vCards (XEP-0055).
     pub user_search: bool,
-    /// Whether accounts may have privacy lists (XEP-0016), for old clients; others block by address, which needs no
-    /// switch (XEP-0191). Lists that were made go on to hold when this is turned off.
+    /// Whether accounts may have privacy lists (XEP-0016), for old clients. Blocking (XEP-0191) is always
+    /// available. Existing lists still apply after this is turned off.
     pub privacy_lists: bool,
-    /// Whether messages of this host's accounts are archived (XEP-0313); what `[archive]` says if it is left out.
+    /// Whether messages of this host's accounts are archived (XEP-0313). Default: the value in `[archive]`.
     pub archive: Option<bool>,
-    /// How many days messages of this host's accounts are kept; what `[archive]` says if it is left out.
+    /// How many days messages of this host's accounts are kept. Default: the value in `[archive]`.
     #[schemars(extend("x-reload" = true))]
     pub archive_max_age_days: Option<u32>,
-    /// The most messages of one archive of this host; what `[archive]` says if it is left out.
+    /// Maximum number of messages in one archive of this host. Default: the value in `[archive]`.
     #[schemars(extend("x-reload" = true))]
     pub archive_max_messages: Option<usize>,
-    /// URIs of documents that tell about outages of this host, best on another machine. Clients remember
-    /// them and look there when they cannot connect (XEP-0455).
+    /// URIs of outage status documents for this host, ideally on another machine. Clients cache
+    /// the URIs and check them when they cannot connect (XEP-0455).
     pub outages: Vec<String>,
     /// The certificate.
     pub tls: rookery_tls::HostConfig,
-    /// The ways to log in.
+    /// Authentication methods.
     pub auth: rookery_auth::HostConfig,
-    /// The people.
+    /// Contact addresses.
     pub contact: Contact,
 }
 
-/// `[host.contact]`: how to reach the people behind the host, as URIs such as
+/// `[host.contact]`: contact addresses of the host's operators, as URIs such as
 /// `mailto:abuse@example.org` or `xmpp:admin@example.org`. Clients and other operators can ask for them
 /// (XEP-0157).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -112,17 +112,17 @@ pub struct Host {
 pub struct Contact {
     /// Where to report abuse.
     pub abuse: Vec<String>,
-    /// Who runs the server.
+    /// The server's administrators.
     pub admin: Vec<String>,
     /// Where to send feedback.
     pub feedback: Vec<String>,
-    /// Who sells.
+    /// The sales contact.
     pub sales: Vec<String>,
     /// Where to report security problems.
     pub security: Vec<String>,
-    /// Where the state of the service is shown.
+    /// The service's status page.
     pub status: Vec<String>,
-    /// Who helps users.
+    /// User support.
     pub support: Vec<String>,
 }
 
@@ -138,7 +138,7 @@ pub struct Listeners {
     pub component: rookery_component::Listener,
     /// HTTP for clients.
     pub http: rookery_web::HttpListener,
-    /// The relay for files.
+    /// The file transfer proxy.
     pub relay: rookery_relay::Config,
     /// HTTP for operators.
     pub ops: rookery_web::OpsListener,
@@ -158,7 +158,7 @@ pub struct Store {
     pub redis: rookery_storage_redis::Config,
 }
 
-/// Which store keeps everything.
+/// The storage backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StoreKind {
@@ -173,23 +173,23 @@ pub enum StoreKind {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Runtime {
-    /// How many threads carry connections and sessions; 0 is one for each processor.
+    /// Number of threads for connections and sessions; 0 means one per CPU.
     pub arbiters: usize,
-    /// How many threads do everything else: the store, password hashing, HTTP; 0 is one for each
-    /// processor, and at least two.
+    /// Number of threads for everything else: the store, password hashing, HTTP; 0 means one per
+    /// CPU, and at least two.
     pub control_threads: usize,
 }
 
-/// `[shutdown]`: how the server ends after SIGTERM or SIGINT. A second signal ends it at once.
+/// `[shutdown]`: graceful shutdown after SIGTERM or SIGINT. A second signal stops the server at once.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Shutdown {
-    /// For how many seconds clients are still let in after the signal, up to 300: load balancers and Kubernetes send some until
-    /// they know that the server is not ready any more. Only where somebody has asked `/readyz` within the last minute; set it
-    /// to what that one needs to notice.
+    /// For how many seconds new clients are still accepted after the signal, up to 300. Load balancers and Kubernetes
+    /// keep sending clients until they notice that the server is not ready; set this to the time they need. Applies
+    /// only if `/readyz` was requested within the last minute.
     pub grace_seconds: u64,
-    /// How long the end may take after that, in seconds: letting every client go, and writing what is to be kept.
+    /// How many seconds shutdown may take after the grace period, to disconnect clients and save state.
     pub timeout_seconds: u64,
 }
 
@@ -231,7 +231,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// The socket that `rookery user` and other commands reach the running server by.
+    /// The path of the administration socket, which `rookery user` and other commands use.
     pub fn admin_socket(&self) -> PathBuf {
         let configured = self.admin.socket.clone();
         configured.unwrap_or_else(|| self.data_dir.join("admin.sock"))

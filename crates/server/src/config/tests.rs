@@ -159,7 +159,7 @@ fn components_are_named_and_have_secrets() {
     );
     assert_eq!(
         component("name = \"a.example\"\nsecret = \"correct horse\"\nsecret_file = \"x\""),
-        ["rookery.toml:3: component.secret: is of no use beside secret_file; set one"]
+        ["rookery.toml:3: component.secret: conflicts with secret_file; set one"]
     );
 }
 
@@ -254,7 +254,7 @@ fn a_file_is_understood_however_editors_save_it() {
 fn text_from_web_pages_and_word_processors_is_told_what_it_has() {
     for (line, cause) in [
         ("level = \u{201c}warn\u{201d}", "typographic quotes"),
-        ("level\u{a0}= \"warn\"", "a blank of another kind"),
+        ("level\u{a0}= \"warn\"", "a non-ASCII space"),
         ("```toml", "remove it"),
     ] {
         let found = problems(&format!("[log]\n{line}\n"));
@@ -436,7 +436,7 @@ timeout_seconds = 0
         ":14: listener.c2s.starttls: must be \"required\"",
         ":16: listener.ops.address: 0.0.0.0:5222 is used by listener.c2s.address already",
         ":17: tls.key: is missing",
-        ":19: tls.client_crl: is of no use without tls.client_ca",
+        ":19: tls.client_crl: has no effect without tls.client_ca",
         ":21: log.level: \"loud\" is not a level",
         ":23: auth.iterations: must be",
         ":25: stream.max_stanza_bytes: must be",

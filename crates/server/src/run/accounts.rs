@@ -1,4 +1,4 @@
-//! The hosts, and what needs them: authentication, and the operations on accounts.
+//! Builds the hosts, the authenticator and the account operations.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use rookery_telemetry::Registry;
 use tokio::runtime::Handle;
 
 use super::stores::Stores;
-use super::{beside, files};
+use super::{service_names, files};
 use crate::config::{self, Config};
 
-/// What the parts that work with accounts are made of.
+/// The dependencies of authentication and account administration.
 #[derive(Debug)]
 pub struct Accounts<'a> {
     /// The configuration.
@@ -25,20 +25,20 @@ pub struct Accounts<'a> {
     pub hosts: &'a Hosts,
     /// The store, with the message log.
     pub stores: Stores,
-    /// Whose blocking threads hash passwords.
+    /// The runtime whose blocking threads hash passwords.
     pub runtime: &'a Handle,
     /// Where metrics are registered.
     pub registry: &'a Registry,
     /// The server's secret.
     pub secret: [u8; 32],
-    /// The files that accounts have sent.
+    /// The upload store.
     pub files: Option<Files>,
 }
 
 // === impl Accounts ===
 
 impl Accounts<'_> {
-    /// What logs clients in.
+    /// Builds the authenticator.
     pub fn authenticator(&self) -> Authenticator {
         let services = Services {
             store: self.stores.store(),
@@ -53,7 +53,7 @@ impl Accounts<'_> {
         Authenticator::new(&self.config.auth, hosts, services)
     }
 
-    /// What an operator can do.
+    /// Builds the administration operations.
     pub fn operations(
         &self,
         authenticator: &Authenticator,
@@ -63,7 +63,7 @@ impl Accounts<'_> {
         Operations::new(accounts, self.names(), sessions, self.registry)
     }
 
-    /// What makes, changes and removes accounts.
+    /// Builds the service that creates, changes and deletes accounts.
     pub fn accounts(&self, authenticator: &Authenticator) -> rookery_auth::Accounts {
         let hashing = authenticator.hashing().clone();
         let store = self.stores.store();
@@ -77,11 +77,11 @@ impl Accounts<'_> {
         }
     }
 
-    /// Where accounts are named: in rooms, and at nodes, which accounts have, too.
+    /// The lists that refer to accounts: those of rooms, and of pubsub and PEP nodes.
     fn lists(&self) -> Lists {
         let hosts = self.names();
-        let rooms = beside::rooms(self.config, &hosts);
-        let pubsub = beside::pubsub(self.config, &hosts);
+        let rooms = service_names::rooms(self.config, &hosts);
+        let pubsub = service_names::pubsub(self.config, &hosts);
         Lists {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
             kinds: Rooms::LISTS
@@ -98,7 +98,7 @@ impl Accounts<'_> {
     }
 }
 
-/// The hosts of a configuration that was checked.
+/// The hosts of a validated configuration.
 pub fn hosts(config: &Config) -> Hosts {
     Hosts::new(prepared(config).map(|(jid, host)| Host {
         contacts: contacts(&host.contact),
@@ -115,7 +115,7 @@ pub fn hosts(config: &Config) -> Hosts {
     }))
 }
 
-/// The hosts with their prepared names, the first one first.
+/// The hosts with their normalised names, in configuration order.
 pub(super) fn prepared(config: &Config) -> impl Iterator<Item = (BareJid, &config::Host)> {
     config
         .host
@@ -123,7 +123,7 @@ pub(super) fn prepared(config: &Config) -> impl Iterator<Item = (BareJid, &confi
         .filter_map(|host| Some((BareJid::parse(&host.name).ok()?, host)))
 }
 
-/// How the archives of each host are kept.
+/// The archive retention settings of each host.
 pub(super) fn archives(config: &Config) -> Vec<(String, rookery_features::archive::Config)> {
     let hosts = prepared(config);
     hosts

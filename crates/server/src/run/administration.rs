@@ -1,4 +1,4 @@
-//! What operators see of the cluster, and what they have it do.
+//! Implements cluster administration on top of the local node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use rookery_routing::{Answer, Command, Member, MemberId, Standing};
 use rookery_web::Health;
 use tokio::time::timeout;
 
-/// How long the others may take to go on without the vote of a node.
-const REMOVAL: Duration = Duration::from_secs(45);
+/// How long the cluster may take to remove a node from the voters.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The cluster, as this node sees it.
+/// Cluster administration through this node.
 #[derive(Debug)]
-pub(super) struct Oversight {
+pub(super) struct ClusterAdmin {
     pub(super) node: Arc<ClusterNode>,
     pub(super) health: Health,
     pub(super) peer_sessions: PeerSessions,
 }
 
 #[async_trait]
-impl Nodes for Oversight {
+impl Nodes for ClusterAdmin {
     async fn look(&self) -> Cluster {
         let node = &self.node;
         let shut = self.health.closed_gates();
@@ -84,8 +84,8 @@ impl Nodes for Oversight {
     }
 
     async fn remove(&self, node: u64) -> Result<(), String> {
-        let removed = timeout(REMOVAL, self.node.remove(MemberId(node))).await;
-        let removed = removed.map_err(|_| format!("the others have not agreed yet that node {node} has no vote: see `rookery raft status`"))?;
+        let removed = timeout(REMOVAL_TIMEOUT, self.node.remove(MemberId(node))).await;
+        let removed = removed.map_err(|_| format!("timed out removing node {node} from the voters: see `rookery raft status`"))?;
         removed.map_err(|error| error.to_string())
     }
 

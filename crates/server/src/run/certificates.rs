@@ -1,4 +1,4 @@
-//! The certificates: those of the configuration, or one for development.
+//! Loads the configured certificates, or a development certificate.
 
 use std::slice;
 use std::sync::Arc;
@@ -28,15 +28,15 @@ pub(super) fn load(
         tracing::warn!(
             hosts = without(&hosts).join(","),
             ca = %directory.tls().join("ca.pem").display(),
-            "no certificate is configured: one for development is used, which clients trust only if they \
-             are told to trust the authority that signed it; set tls.certificate and tls.key"
+            "no certificate is configured: using a development certificate, which clients accept only if they \
+             trust its CA; set tls.certificate and tls.key"
         );
     }
     let store = CertificateStore::load(&tls, &hosts, clock.clone(), registry)?;
     Ok(store)
 }
 
-/// Takes the files into use that the configuration names now. They were looked at before.
+/// Switches to the certificate files of a reloaded configuration. The caller has validated them.
 pub(super) fn change(
     store: &CertificateStore,
     config: &Config,
@@ -46,7 +46,7 @@ pub(super) fn change(
     let changed =
         files(config, directory, clock).and_then(|(tls, hosts)| Ok(store.configure(&tls, &hosts)?));
     if let Err(error) = changed {
-        tracing::error!(%error, "the certificates stay as they were");
+        tracing::error!(%error, "cannot reload the certificates; keeping the current ones");
     }
 }
 
@@ -62,7 +62,7 @@ fn files(
     if tls.certificate.is_none() && !without.is_empty() {
         let made = ensure_development_certificate(&directory.tls(), &without, clock)?;
         if config.acme.enabled {
-            acme::stand_in(&directory.tls(), &made)?;
+            acme::install_placeholder(&directory.tls(), &made)?;
             let path = acme::path(&directory.tls());
             tls.certificate = Some(path.clone());
             tls.key = Some(path);
@@ -80,12 +80,12 @@ fn without(hosts: &[(String, HostConfig)]) -> Vec<String> {
     without.map(|(name, _)| name.clone()).collect()
 }
 
-/// Whether other files are named, or for other hosts.
+/// Whether two configurations differ in their certificate files or hosts.
 pub(super) fn differ(one: &Config, other: &Config) -> bool {
     one.tls != other.tls || hosts(one) != hosts(other)
 }
 
-/// Loads what the configuration names, to see whether it can be loaded: for these hosts.
+/// Test-loads the configured certificates, and returns the hosts that they cover.
 pub(super) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, StartError> {
     let mut hosts = hosts(config);
     if config.tls.certificate.is_none() {
@@ -97,8 +97,8 @@ pub(super) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, Sta
     Ok(hosts)
 }
 
-/// Loads what the configuration names, to see whether it can be loaded, and says on standard error what clients or other
-/// nodes may not like about it. Returns how many warnings that were.
+/// Test-loads the configured certificates, and prints to standard error anything that clients or other nodes may
+/// reject. Returns the number of warnings.
 ///
 /// # Errors
 /// The first certificate that cannot be used.
@@ -112,11 +112,12 @@ pub fn check(config: &Config) -> Result<usize, StartError> {
         let nodes = NodeTls::load(&config.cluster.tls)?;
         findings.extend(nodes.iter().flat_map(NodeTls::findings));
     }
-    tell(&findings);
+    print_findings(&findings);
     Ok(findings.iter().filter(|finding| finding.is_certain).count())
 }
 
-/// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the configuration.
+/// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the
+/// configuration.
 fn service_findings(
     config: &Config,
     configured: &[(String, HostConfig)],
@@ -144,8 +145,8 @@ fn service_findings(
     Ok(findings)
 }
 
-/// A command has no log.
-fn tell(findings: &[Finding]) {
+/// Prints findings to standard error, since commands have no log.
+fn print_findings(findings: &[Finding]) {
     for finding in findings {
         let kind = if finding.is_certain {
             "warning"

@@ -1,4 +1,4 @@
-//! The edge towards clients: what it is made with, and how many connections there can be.
+//! Sets up the client listeners and their connection limits.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use super::error::StartError;
 use super::threads::Arbiters;
 use crate::config::Config;
 
-/// How many files are kept for what is not a client: store and message log, components, operators, other nodes.
-const OTHER_FILES: u64 = 512;
+/// File descriptors reserved for the store, message log, components, operators and other nodes.
+const RESERVED_FILES: u64 = 512;
 
-/// The homes of all accounts, and the other nodes if there are any, as sessions see them; and whether this node may serve them.
-pub(super) type Ways = (Arc<dyn Homes>, Option<Arc<dyn SessionTransfer>>, Lease);
+/// The dependencies of sessions: account homes, session transfer between nodes, and this node's lease.
+pub(super) type SessionDependencies = (Arc<dyn Homes>, Option<Arc<dyn SessionTransfer>>, Lease);
 
 // === impl NodeContext ===
 
@@ -30,11 +30,11 @@ impl NodeContext {
         authenticator: Authenticator,
         certificates: &Arc<CertificateStore>,
         features: Features,
-        (homes, session_transfer, lease): Ways,
+        (homes, session_transfer, lease): SessionDependencies,
     ) -> Result<Clients, StartError> {
         let for_settings = authenticator.clone();
         self.settings
-            .tell(move |config| for_settings.configure(config.auth.clone()));
+            .on_change(move |config| for_settings.configure(config.auth.clone()));
         let first = accounts::prepared(&self.config).next();
         let services = rookery_c2s::Services {
             arbiters: arbiters.handles(),
@@ -58,7 +58,7 @@ impl NodeContext {
     }
 }
 
-/// The settings of the edge.
+/// The settings of the client listeners.
 pub(super) fn settings(config: &Config) -> rookery_c2s::Config {
     rookery_c2s::Config {
         starttls: config.listener.c2s.clone(),
@@ -69,7 +69,7 @@ pub(super) fn settings(config: &Config) -> rookery_c2s::Config {
     }
 }
 
-/// The most connections of clients that speak HTTP: a quarter of all, if there are any.
+/// The limit of HTTP client connections: a quarter of all connections, if HTTP is enabled.
 pub(super) fn http_connections(config: &Config) -> usize {
     let http = &config.listener.http;
     if http.address.is_empty() && http.tls_address.is_empty() {
@@ -79,11 +79,10 @@ pub(super) fn http_connections(config: &Config) -> usize {
     }
 }
 
-/// The limits of clients. Each connection is an open file: no more are taken than leave some for everything else, or the
-/// store would be the one that fails.
+/// The client limits, capped so that connections cannot use up the file descriptors that the store needs.
 fn limits(config: &Config) -> Limits {
     let mut limits = config.limits.clone();
-    // Where the system does not say, nothing is limited.
+    // If the limit is unknown, assume none.
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     let possible = files_for_connections() - http_connections(config);
     if possible < limits.connections {
@@ -91,17 +90,17 @@ fn limits(config: &Config) -> Limits {
             files,
             possible,
             configured = limits.connections,
-            "this process may open too few files for limits.connections, and takes as many connections as are possible: \
-             raise the limit of open files (LimitNOFILE= of a systemd service, --ulimit nofile= of a container, ulimit -n)"
+            "the open-file limit is too low for limits.connections, so fewer connections are accepted: raise \
+             the limit of open files (LimitNOFILE= of a systemd service, --ulimit nofile= of a container, ulimit -n)"
         );
         limits.connections = possible;
     }
     limits
 }
 
-/// How many connections can be open at one time. Where the system does not say, nothing is limited.
+/// How many connections the open-file limit allows. An unknown limit counts as none.
 fn files_for_connections() -> usize {
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
-    let possible = files - OTHER_FILES.min(files / 2);
+    let possible = files - RESERVED_FILES.min(files / 2);
     usize::try_from(possible).unwrap_or(usize::MAX)
 }

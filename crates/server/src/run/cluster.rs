@@ -1,4 +1,4 @@
-//! This node as a member of its cluster, if it is configured to be one.
+//! Joins and leaves the cluster, if one is configured.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -21,37 +21,37 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 
 use super::context::NodeContext;
-use super::drained::Drained;
+use super::drain_metrics::DrainMetrics;
 use super::error::StartError;
 use super::handover::Handover;
 use super::stores::Stores;
 
-/// As many entries of the log that others than their proposer have to know of wait at most; then the table of this
-/// node stands still until they are taken.
-const EVENTS: usize = 4096;
+/// Capacity of the queue of applied Raft entries that this node must react to. While it is full, the routing
+/// table stops advancing.
+const EVENT_QUEUE_CAPACITY: usize = 4096;
 
-/// How long the others are told that this node is gone. If they do not hear it, they find out.
-const GOING: Duration = Duration::from_secs(2);
+/// Timeout for announcing that this node stops. Otherwise the others detect it themselves.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node that a quorum has registered may be unable to serve before it exits. Longer than DNS caches are stale, since
-/// nodes of the previous release find each other by DNS only.
+/// How long a node that a quorum has registered may be unable to serve before it exits. Longer than DNS caches are
+/// stale, since nodes of the previous release find each other by DNS only.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What joins this node to the others.
+/// This node's cluster membership.
 #[derive(Clone, Debug)]
 pub(super) struct Cluster {
     /// The node as a member.
     pub(super) node: Arc<Node>,
-    /// Where its homes and sessions live among the others.
+    /// The placement of homes and sessions across the nodes.
     view: Arc<ClusterView>,
     scope: TaskScope,
 }
 
-/// What the log of the cluster means for this node, in its order.
+/// Applied Raft entries that concern this node, in log order.
 pub(super) type Events = mpsc::Receiver<Applied>;
 
-/// Starts the node. It goes through its log once more, and what that meant for former runs is nothing to this one, which has
-/// nobody yet.
+/// Starts the node. Events from replaying its Raft log are discarded: they concern earlier runs, and this one has
+/// no sessions yet.
 async fn start(
     settings: Settings,
     listener: TcpListener,
@@ -71,14 +71,14 @@ async fn start(
 // === impl Cluster ===
 
 impl Cluster {
-    /// Takes part in the cluster of the configuration, if there is one there. Returns when this run of the node is
-    /// known to all; the others give it nothing before [`serve`](Self::serve).
+    /// Joins the configured cluster, if any. Returns once this run is registered. Other nodes assign it no work
+    /// before [`serve`](Self::serve).
     pub(super) async fn join(
         context: &NodeContext,
         stores: &Stores,
         certificates: &CertificateStore,
     ) -> Result<Option<(Self, Events)>, StartError> {
-        // A store that nodes cannot share was refused with the configuration.
+        // Validation has already rejected a cluster whose store cannot be shared.
         let Some(claims) = stores.claims() else {
             return Ok(None);
         };
@@ -86,7 +86,8 @@ impl Cluster {
             if let Some(cluster) = rookery_cluster::cluster_of(&*claims).await {
                 tracing::warn!(
                     cluster,
-                    "the store is that of a cluster, and this node is alone: if other nodes use it, messages are lost; set cluster.listen"
+                    "the store belongs to a cluster, but this node is standalone: if other nodes use it, \
+                     messages are lost; set cluster.listen"
                 );
             }
             return Ok(None);
@@ -96,12 +97,12 @@ impl Cluster {
         if let Some(tls) = &tls {
             certificates.look_after(tls.clone());
         }
-        let (applied, mut events) = mpsc::channel(EVENTS);
+        let (applied, mut events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let scope = context.scopes.cluster.clone();
         let (answer, joined) = oneshot::channel();
         let (config, registry) = (context.config.clone(), context.registry.clone());
         let mut settings = settings(context, claims, tls)?;
-        // What the node starts stays on the runtime that it is started on.
+        // The node's tasks stay on the runtime that starts it.
         let join = async move {
             let bound = bind(listen).await;
             let node = match bound.map_err(|error| StartError::address(&config, listen, &error)) {
@@ -124,13 +125,13 @@ impl Cluster {
                 let cluster = Self { node, view, scope };
                 (cluster, events)
             });
-            // Whoever waited is being stopped.
+            // The receiver is gone only during shutdown.
             drop(answer.send(cluster));
         };
         context.scopes.cluster.spawn("join", join)?;
         let ended = rookery_lifecycle::ScopeClosed::Ended;
         let (cluster, events) = joined.await.unwrap_or(Err(ended.into()))?;
-        // A client logs in anywhere with the token that any node has given it.
+        // With a shared secret, a login token issued by one node is valid on all.
         context.directory.adopt(&cluster.node.secret().0)?;
         Ok(Some((cluster, events)))
     }
@@ -140,17 +141,17 @@ impl Cluster {
         self.view.clone()
     }
 
-    /// Whether this node may serve anybody: one that is alone always may.
+    /// This node's lease to serve. A standalone server's lease is unlimited.
     pub(super) fn lease(cluster: Option<&Self>) -> Lease {
         cluster.map_or_else(Lease::unlimited, |it| it.node.lease().clone())
     }
 
-    /// Who is told of components that come and go.
+    /// The directory that is notified when components connect and disconnect.
     pub(super) fn attendance(&self) -> Arc<dyn ServiceDirectory> {
         self.view.clone()
     }
 
-    /// The homes of this node take part: how its sessions see those of all accounts.
+    /// Connects the local homes to the cluster, and returns the cluster-wide `Homes` for sessions.
     pub(super) fn open(
         &self,
         router: &Router,
@@ -176,16 +177,15 @@ impl Cluster {
         PeerSessions::new(Arc::clone(&self.view))
     }
 
-    /// Tells the others, if there are any, that this node takes its share. Its sessions can go to them from now on, and theirs
-    /// come here.
+    /// Announces to the cluster, if any, that this node serves. From now on sessions can move to and from it.
     pub(super) async fn serve(
         cluster: Option<&Self>,
         context: &NodeContext,
         router: &Router,
         listening: &Listening,
     ) -> Result<Option<Handover>, StartError> {
-        // Its metrics are there on a server that is alone, too.
-        let drained = Drained::of(&context.registry);
+        // A standalone server exports the drain metrics too.
+        let drained = DrainMetrics::of(&context.registry);
         let Some(cluster) = cluster else {
             return Ok(None);
         };
@@ -214,16 +214,16 @@ impl Cluster {
         Ok(Some(handover))
     }
 
-    /// Tells the others that this run is over, and stops taking part.
+    /// Announces the end of this run, and leaves the cluster.
     pub(super) async fn leave(&self) {
         // During the drain another node may have left, or have made this one the leader.
         if self.node.is_led() {
             self.node.step_down().await;
         }
         let down = Command::Down(self.node.run_id());
-        let told = tokio::time::timeout(GOING, self.node.propose(&down)).await;
+        let told = tokio::time::timeout(LEAVE_TIMEOUT, self.node.propose(&down)).await;
         if !matches!(told, Ok(Ok(_))) {
-            tracing::info!("the other nodes were not told that this one ends");
+            tracing::info!("could not announce this node's shutdown to the cluster");
         }
         self.node.stop().await;
         self.scope.close(Duration::ZERO).await;
@@ -236,7 +236,7 @@ async fn bind(address: SocketAddr) -> std::io::Result<(TcpListener, SocketAddr)>
     Ok((listener, bound))
 }
 
-/// How this node takes part; without an address of its own, the others reach it where it listens.
+/// The node's cluster settings. Without `advertise`, other nodes use its listen address.
 fn settings(
     context: &NodeContext,
     claims: Arc<dyn ClaimStore>,

@@ -10,10 +10,10 @@ use rookery_telemetry::Registry;
 use zeroize::Zeroizing;
 
 use super::error::StartError;
-use crate::config::{Component, Config, SHORTEST_SECRET};
+use crate::config::{Component, Config, MIN_SECRET_LENGTH};
 use crate::text;
 
-/// All components, none of them connected.
+/// Loads the configured components, initially disconnected.
 pub(super) fn load(
     config: &Config,
     hosts: &Hosts,
@@ -29,14 +29,14 @@ pub(super) fn load(
     Ok(Components::new(components, limits, registry))
 }
 
-/// All domains beside the hosts: those of components, and of these services.
+/// All service domains: those of components and of the given services.
 pub(super) fn domains(config: &Config, services: [&dyn Service; 4]) -> Vec<String> {
     let components = config.component.iter().filter_map(name);
     let others = services.iter().flat_map(|service| service.domains());
     components.chain(others).collect()
 }
 
-/// What components may do for accounts (XEP-0356), by their domains.
+/// The privileges of components (XEP-0356), by domain.
 pub(super) fn privileges(config: &Config) -> BTreeMap<String, Privileges> {
     let privileges = config.component.iter().filter_map(|component| {
         let privileges = Privileges {
@@ -50,7 +50,7 @@ pub(super) fn privileges(config: &Config) -> BTreeMap<String, Privileges> {
     privileges.collect()
 }
 
-/// Each host says what the component may do for its accounts (XEP-0356 §3.2).
+/// The messages in which each host advertises the component's privileges (XEP-0356 §3.2).
 fn greeting(component: &str, hosts: &Hosts) -> Vec<u8> {
     let mut written = Vec::new();
     for host in hosts.iter() {
@@ -67,20 +67,20 @@ fn greeting(component: &str, hosts: &Hosts) -> Vec<u8> {
     written
 }
 
-/// Takes the secrets into use that the configuration has now. They were looked at before.
+/// Applies the secrets of a reloaded configuration. The caller has validated them.
 pub(super) fn change_secrets(components: &Components, config: &Config) {
     match credentials(config) {
         Ok(credentials) => {
             let changed = components.change_secrets(credentials);
             if changed > 0 {
-                tracing::info!(changed, "components have other secrets now");
+                tracing::info!(changed, "component secrets updated");
             }
         }
-        Err(error) => tracing::error!(%error, "secrets of components stay as they were"),
+        Err(error) => tracing::error!(%error, "cannot reload the component secrets; keeping the current ones"),
     }
 }
 
-/// Reads the secrets, to see whether they can be read.
+/// Checks that the secrets can be read.
 ///
 /// # Errors
 /// The first secret that cannot be used.
@@ -124,9 +124,9 @@ fn secret(index: usize, component: &Component) -> Result<Secret, StartError> {
     let text = text::decode(&bytes, None).map(Zeroizing::new);
     let text = text.map_err(|error| unusable(format!("cannot be read: {error}")))?;
     let secret = text.trim();
-    if secret.chars().count() < SHORTEST_SECRET {
+    if secret.chars().count() < MIN_SECRET_LENGTH {
         return Err(unusable(format!(
-            "must hold at least {SHORTEST_SECRET} characters"
+            "must hold at least {MIN_SECRET_LENGTH} characters"
         )));
     }
     Ok(Secret::new(secret))

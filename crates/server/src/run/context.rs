@@ -1,4 +1,4 @@
-//! What every part of a node is made with, and how each part is made of it.
+//! The shared dependencies of a node, and the constructors of its subsystems.
 
 use std::sync::Arc;
 
@@ -40,14 +40,14 @@ use super::{
 use crate::build;
 use crate::config::{Config, Loaded};
 
-/// What every part is made with.
+/// The dependencies that all subsystems of a node share.
 #[derive(Debug)]
 pub(super) struct NodeContext {
-    /// What it was started with.
+    /// The configuration at start-up.
     pub(super) config: Config,
-    /// What holds now.
+    /// The current configuration, including reloads.
     pub(super) settings: RunningSettings,
-    /// Whether nobody has configured it.
+    /// Whether this is an unconfigured development server.
     pub(super) is_development: bool,
     pub(super) clock: Clock,
     pub(super) registry: Registry,
@@ -59,9 +59,9 @@ pub(super) struct NodeContext {
     pub(super) pubsub: Pubsub,
     pub(super) relay: RelayService,
     upload: rookery_features::UploadService,
-    /// Those of other domains.
+    /// Federation with remote servers.
     pub(super) servers: Servers,
-    /// Whoever serves domains beside the hosts.
+    /// The services that own domains other than the hosts.
     pub(super) services: Services,
     pub(super) directory: DataDirectory,
     /// Held as long as the server runs.
@@ -70,10 +70,10 @@ pub(super) struct NodeContext {
     pub(super) scopes: Scopes,
 }
 
-/// Everything that is a feature, installed.
+/// Installs all features.
 ///
 /// # Errors
-/// When two of them do not fit together.
+/// When two features conflict.
 pub fn features(
     settings: &Settings<rookery_features::Config>,
     parts: &rookery_features::Parts,
@@ -88,7 +88,7 @@ pub fn features(
 // === impl NodeContext ===
 
 impl NodeContext {
-    pub(super) fn lay(
+    pub(super) fn new(
         loaded: Loaded,
         control: Handle,
         registry: Registry,
@@ -158,12 +158,12 @@ impl NodeContext {
 
     pub(super) fn certificates(&self) -> Result<Arc<CertificateStore>, StartError> {
         let store = certificates::load(&self.config, &self.directory, &self.clock, &self.registry)?;
-        gates::look_at_certificates(&store, &self.health, &self.clock);
+        gates::check_certificate_expiry(&store, &self.health, &self.clock);
         rookery_tls::watch(store.clone(), &self.scopes.own, self.signal.clone())?;
         let (changed, directory) = (store.clone(), self.directory.clone());
         let clock = self.clock.clone();
         self.settings
-            .tell(move |config| certificates::change(&changed, config, &directory, &clock));
+            .on_change(move |config| certificates::change(&changed, config, &directory, &clock));
         Ok(store)
     }
 
@@ -177,7 +177,7 @@ impl NodeContext {
         Ok(stores)
     }
 
-    /// The arbiters, and what shows that they and the control runtime live.
+    /// Starts the arbiters, and the heartbeats of the arbiters and the control runtime.
     pub(super) fn threads(&self) -> Result<Arbiters, StartError> {
         let heartbeats = self.health.heartbeats();
         threads::beat_control(
@@ -195,7 +195,7 @@ impl NodeContext {
         ))
     }
 
-    /// Everything that is a feature, installed.
+    /// Installs all features.
     pub(super) fn features(
         &self,
         stores: &Stores,
@@ -206,7 +206,7 @@ impl NodeContext {
         let settings = Settings::new(self.config.features.clone());
         let archive = Settings::new(self.config.archive.clone());
         let changed = (settings.clone(), archive.clone());
-        self.settings.tell(move |config| {
+        self.settings.on_change(move |config| {
             changed.0.set(config.features.clone());
             changed.1.set(config.archive.clone());
         });
@@ -223,12 +223,12 @@ impl NodeContext {
         features(&settings, &parts)
     }
 
-    /// Has old messages leave the log.
+    /// Starts the task that removes expired messages from the log.
     fn retain(&self, log: Arc<dyn MessageLog>) -> Result<(), StartError> {
         let hosts = Settings::new(accounts::archives(&self.config));
         let changed = hosts.clone();
         self.settings
-            .tell(move |config| changed.set(accounts::archives(config)));
+            .on_change(move |config| changed.set(accounts::archives(config)));
         let parts = retention::Parts {
             log,
             hosts,
@@ -260,11 +260,11 @@ impl NodeContext {
         let router = Router::start(parts, &arbiters.handles());
         let changed = router.clone();
         self.settings
-            .tell(move |config| changed.configure(config.router.clone()));
+            .on_change(move |config| changed.configure(config.router.clone()));
         router
     }
 
-    /// Files that users send, where they can. Old ones leave.
+    /// Opens the upload store, if uploads are enabled, and starts the sweep of expired files.
     pub(super) fn files(&self) -> Result<Option<Files>, StartError> {
         let files = files::open(&self.config, &self.directory, &self.registry)?;
         files::check(&self.config);
@@ -272,7 +272,7 @@ impl NodeContext {
             rookery_files::sweep(files.clone(), &self.scopes.own)?;
             let changed = files.clone();
             self.settings
-                .tell(move |config| changed.configure(config.uploads.clone()));
+                .on_change(move |config| changed.configure(config.uploads.clone()));
         } else {
             rookery_files::describe(&self.registry);
         }
@@ -317,7 +317,7 @@ impl NodeContext {
         let listening = rookery_component::listen(&self.config.listener.component, services);
         let listening = listening.map_err(|error| self.not_listening(error))?;
         let (components, stream) = (self.components.clone(), listening.stream());
-        self.settings.tell(move |config| {
+        self.settings.on_change(move |config| {
             components::change_secrets(&components, config);
             stream.set(config.stream.clone());
         });
@@ -336,7 +336,7 @@ impl NodeContext {
         });
     }
 
-    /// Rooms can be entered, and nodes published to, from now on.
+    /// Opens federation, rooms, pubsub and the file transfer proxy.
     pub(super) fn open_services(
         &self,
         (stores, arbiters): (&Stores, &Arbiters),
@@ -360,7 +360,7 @@ impl NodeContext {
         self.pubsub.open(environment);
         let (rooms, pubsub) = (self.rooms.clone(), self.pubsub.clone());
         let relay = self.relay.relay().clone();
-        self.settings.tell(move |config| {
+        self.settings.on_change(move |config| {
             rooms.configure(config.muc.clone());
             pubsub.configure(config.pubsub.clone());
             relay.configure(config.listener.relay.clone());
@@ -378,7 +378,7 @@ impl NodeContext {
         }
     }
 
-    /// The way in for administration, which is opened when there is something to do it with.
+    /// Creates the administration endpoint. It accepts operations only after it is opened.
     pub(super) fn administration(&self) -> Result<Administration, StartError> {
         let tokens = Tokens::new(&self.config.admin.token)?;
         let scope = self.scopes.admin.clone();
@@ -386,9 +386,9 @@ impl NodeContext {
             Administration::new(tokens, scope, &self.registry).showing(self.health.wait().clone());
         let changed = administration.clone();
         self.settings
-            .tell(move |config| match Tokens::new(&config.admin.token) {
+            .on_change(move |config| match Tokens::new(&config.admin.token) {
                 Ok(tokens) => changed.admit(tokens),
-                Err(error) => tracing::error!(%error, "the tokens stay as they were"),
+                Err(error) => tracing::error!(%error, "cannot reload the admin tokens; keeping the current ones"),
             });
         Ok(administration)
     }
@@ -409,7 +409,7 @@ impl NodeContext {
         })
     }
 
-    /// Opens the last gates: everything is there. Changed settings are followed from now on.
+    /// Opens the last readiness gates, and starts watching the configuration for changes.
     pub(super) fn serve(
         &self,
         stores: &Stores,
@@ -421,7 +421,7 @@ impl NodeContext {
         memory::watch(settings, listening.clone(), &self.registry, scope)?;
         let changed = listening.clone();
         self.settings
-            .tell(move |config| changed.configure(clients::settings(config)));
+            .on_change(move |config| changed.configure(clients::settings(config)));
         self.settings.watch(scope, self.signal.clone())?;
         let (health, clock) = (self.health.clone(), self.clock.clone());
         gates::watch(

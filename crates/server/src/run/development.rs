@@ -1,4 +1,4 @@
-//! A server for those who try it: on loopback, with two accounts, and told how to connect.
+//! The development server: listens on loopback, creates two accounts, and prints how to connect.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -15,11 +15,10 @@ const HOST: &str = "localhost";
 const NAMES: [&str; 2] = ["alice", "bob"];
 /// Characters of a password: 80 bits.
 const LENGTH: usize = 16;
-/// Without those that are taken for others.
+/// The password alphabet, without easily confused characters.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
 
-/// Whether a server is one for development: nobody has written a configuration, it serves `localhost`,
-/// and no other machine can reach it.
+/// Whether this is a development server: it has no configuration file, serves `localhost`, and listens on loopback.
 pub(super) fn is_meant(loaded: &Loaded) -> bool {
     let listener = &loaded.config.listener;
     let mut addresses = listener.c2s.address.iter().chain(&listener.c2s_tls.address);
@@ -29,7 +28,7 @@ pub(super) fn is_meant(loaded: &Loaded) -> bool {
         && addresses.all(|address| address.ip().is_loopback())
 }
 
-/// Makes the accounts at the first start, and says what a newcomer needs.
+/// Creates the accounts at the first start, and prints connection instructions.
 pub(super) async fn welcome(node: &Node) -> Result<(), StartError> {
     let path = node.directory().development_accounts();
     let accounts = match std::fs::read_to_string(&path) {
@@ -48,7 +47,7 @@ pub(super) async fn welcome(node: &Node) -> Result<(), StartError> {
         .map_err(StartError::Output)
 }
 
-/// Makes the accounts that are not there: a line each.
+/// Creates the missing accounts, and returns one line for each.
 async fn make_accounts(node: &Node) -> Result<String, StartError> {
     let mut accounts = String::new();
     for name in NAMES {
@@ -60,7 +59,7 @@ async fn make_accounts(node: &Node) -> Result<String, StartError> {
         let request = Request::AddUser(user);
         match node.operations().perform(&Actor::local(), request).await {
             Response::Done => writeln!(accounts, "{jid} {password}").unwrap_or_default(),
-            other => tracing::warn!(jid, ?other, "no account for development is made"),
+            other => tracing::warn!(jid, ?other, "cannot create a development account"),
         }
     }
     Ok(accounts)
@@ -103,7 +102,7 @@ fn text(node: &Node, accounts: &str) -> String {
     line(
         "authority",
         &format!(
-            "{} (the certificate's; clients have to trust it)",
+            "{} (the CA certificate; clients have to trust it)",
             authority.display()
         ),
     );
@@ -121,7 +120,7 @@ fn text(node: &Node, accounts: &str) -> String {
         );
         text.push_str(&examples);
     }
-    // As it was typed: it need not be where the shell looks for programs.
+    // Use the name as typed, since the binary may not be on the `PATH`.
     let program = std::env::args_os()
         .next()
         .unwrap_or_else(|| "rookery".into());

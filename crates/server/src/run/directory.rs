@@ -1,5 +1,4 @@
-//! What lies in `data_dir`: the store, the secret, sessions that wait for the node, the development certificate and
-//! accounts.
+//! The layout of `data_dir`: the store, the secret, saved sessions, and the development certificate and accounts.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -27,7 +26,7 @@ const SECRET: usize = 32;
 // === impl DataDirectory ===
 
 impl DataDirectory {
-    /// Makes the directory, for this user only, if it is not there.
+    /// Creates the directory if it is missing, accessible only to this user.
     ///
     /// # Errors
     /// When it can neither be made nor used.
@@ -47,13 +46,14 @@ impl DataDirectory {
         })
     }
 
-    /// Has a command that root runs go on as the user who owns the directory, or what there is of the way to it: the server
-    /// could not use the files that root made. Threads that are started from now on belong to that user too.
+    /// If running as root, switches to the owner of the directory or of its nearest existing ancestor.
+    ///
+    /// The server could not use files created by root. Threads started afterwards also run as that user.
     ///
     /// # Errors
-    /// When the system does not let the command be that user.
-    pub fn go_on_as_owner(path: &Path) -> Result<(), StartError> {
-        // Where there is a secret, whoever wrote it runs the server.
+    /// When the switch fails.
+    pub fn switch_to_owner(path: &Path) -> Result<(), StartError> {
+        // The owner of the secret, if there is one, is the server's user.
         let secret = path.join("secret");
         let known = [secret.as_path()].into_iter().chain(path.ancestors());
         let mut known = known.map(|path| {
@@ -76,18 +76,18 @@ impl DataDirectory {
         gone_on.map_err(|error| StartError::Directory {
             path: path.to_owned(),
             source: io::Error::other(format!(
-                "it belongs to user {}, whom this command cannot be: {error}",
+                "it belongs to user {}, and switching to that user failed: {error}",
                 owned.uid()
             )),
         })
     }
 
-    /// Whether only root can use it.
+    /// Whether root owns the directory.
     pub fn is_of_root(&self) -> bool {
         fs::metadata(&self.path).is_ok_and(|owned| owned.uid() == 0)
     }
 
-    /// Keeps every other server out for as long as it is held: two that have one directory would be one node twice.
+    /// Locks the directory against other servers. Two servers sharing it would have the same node identity.
     ///
     /// # Errors
     /// When another server has it.
@@ -123,7 +123,7 @@ impl DataDirectory {
     /// The directory of the message log below this data directory, if there is one.
     ///
     /// # Errors
-    /// When that cannot be found out.
+    /// When its existence cannot be checked.
     pub fn find_messages(path: &Path) -> Result<Option<PathBuf>, StartError> {
         let path = path.join(MESSAGES);
         match path.try_exists() {
@@ -132,17 +132,17 @@ impl DataDirectory {
         }
     }
 
-    /// Where the files of users are, if nothing else is said.
+    /// The default directory for uploads.
     pub(crate) fn uploads(&self) -> PathBuf {
         self.path.join("uploads")
     }
 
-    /// The directory of the log that the nodes of a cluster share.
+    /// The directory of the Raft log.
     pub(crate) fn cluster(&self) -> PathBuf {
         self.path.join("cluster")
     }
 
-    /// What waits for its clients while the node is not there.
+    /// The file with the resumable sessions saved across a restart.
     pub(crate) fn saved_sessions(&self) -> PathBuf {
         self.path.join("hibernation")
     }
@@ -175,7 +175,7 @@ impl DataDirectory {
         }
     }
 
-    /// Keeps the secret of the cluster in the place of the server's own.
+    /// Replaces the server's secret with the cluster's.
     ///
     /// # Errors
     /// When its file cannot be used.
@@ -187,7 +187,7 @@ impl DataDirectory {
     }
 }
 
-/// Writes a file that only this user can read; it is there in full or not at all.
+/// Atomically writes a file that only this user can read.
 pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), StartError> {
     let new = path.with_extension("new");
     let write = || -> io::Result<()> {
@@ -204,7 +204,7 @@ pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), StartErr
         file.write_all(contents)?;
         file.sync_all()?;
         fs::rename(&new, path)?;
-        // Without this a loss of power could still take the name away.
+        // Sync the directory, or a power loss could undo the rename.
         path.parent()
             .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     };

@@ -1,4 +1,4 @@
-//! Why a node did not start or did not end well, in words for whoever runs it.
+//! Start-up and shutdown errors, worded for operators.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use rookery_web::{OpsError, SocketError};
 
 use crate::config::Config;
 
-/// Why a node did not start, or did not end well.
+/// Why a node failed to start or to stop cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The log cannot be written as configured.
@@ -30,10 +30,10 @@ pub enum StartError {
     /// A certificate cannot be used.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
-    /// A token for administration is none.
+    /// An administration token entry is invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// Files cannot be kept as configured.
+    /// The upload store cannot be opened.
     #[error(transparent)]
     Files(#[from] rookery_files::OpenError),
     /// The store cannot be opened.
@@ -48,7 +48,7 @@ pub enum StartError {
     /// Messages that an earlier version kept cannot be moved into the message log.
     #[error("messages of an earlier version cannot be moved into the message log: {0}")]
     KeptMessages(#[from] StoreError),
-    /// A list of who is refused cannot be used, or the DNS not be asked for other servers.
+    /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
     #[error(transparent)]
     Federation(#[from] rookery_s2s::OpenError),
     /// An address cannot be listened on.
@@ -58,7 +58,7 @@ pub enum StartError {
         key: &'static str,
         /// The address.
         address: SocketAddr,
-        /// What is the matter with it, and what to do.
+        /// The problem and its remedy.
         what: String,
     },
     /// A directory cannot be used.
@@ -66,21 +66,21 @@ pub enum StartError {
     Directory {
         /// The directory.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// Another server runs with this data directory.
     #[error("data_dir: {} is in use by {}; stop that server, or give this one a directory of its own", .0.display(), holder(*.1))]
     Occupied(PathBuf, Option<u32>),
     /// A file in the data directory cannot be used.
-    #[error("{} cannot be read or written: {source}; look after its owner and permissions", path.display())]
+    #[error("{} cannot be read or written: {source}; check its owner and permissions", path.display())]
     File {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The server's secret is not what the server wrote.
+    /// The server's secret file is damaged.
     #[error("{} is damaged; restore it, or remove it to have a new one made", .0.display())]
     Secret(PathBuf),
     /// The secret of a component cannot be read.
@@ -90,13 +90,13 @@ pub enum StartError {
         index: usize,
         /// The file.
         path: PathBuf,
-        /// What is the matter with it.
+        /// The problem.
         what: String,
     },
-    /// The system gives no random numbers.
-    #[error("the system gives no random numbers: {0}")]
+    /// No random bytes are available.
+    #[error("no random bytes available: {0}")]
     Randomness(getrandom::Error),
-    /// Two features do not fit together.
+    /// Two features conflict.
     #[error(transparent)]
     Features(#[from] RegistryError),
     /// The administration socket cannot be made.
@@ -106,38 +106,41 @@ pub enum StartError {
     #[error(transparent)]
     Operators(#[from] OpsError),
     /// An account for development cannot be made.
-    #[error("an account for development cannot be made: {0}")]
+    #[error("cannot create a development account: {0}")]
     Account(#[from] AccountError),
     /// A task cannot be started.
     #[error(transparent)]
     Scope(#[from] ScopeClosed),
     /// Threads cannot be started.
-    #[error("threads cannot be started: {0}; look after the limits of this user")]
+    #[error("threads cannot be started: {0}; check the resource limits of this user")]
     Threads(io::Error),
     /// Signals cannot be received.
     #[error("signals cannot be received: {0}")]
     Signals(io::Error),
-    /// What a newcomer needs cannot be printed.
+    /// The development server's instructions cannot be printed.
     #[error("cannot write the output: {0}")]
     Output(io::Error),
-    /// The others have taken over from this node.
+    /// The other nodes declared this node dead.
     #[error(
-        "the other nodes declared this node dead while it was cut off or frozen; it exits so that its supervisor restarts it"
+        "the other nodes declared this node dead while it was cut off or frozen; it exits so that its \
+         supervisor restarts it"
     )]
     GivenUp,
-    /// Another cluster has the place of this node's.
+    /// A new cluster has replaced this node's cluster.
     #[error(
-        "the cluster of this node has lost its majority and was given up; the node ends, and joins the next one when it is started again"
+        "the cluster of this node lost its majority and was replaced; the node exits, and joins the new cluster \
+         when it restarts"
     )]
     Over,
-    /// The end took longer than it may.
+    /// Shutdown timed out.
     #[error(
-        "the end took longer than shutdown.timeout_seconds{}; some clients were not told, nothing that was confirmed is lost",
+        "shutdown took longer than shutdown.timeout_seconds{}; some clients were not notified, but no \
+         acknowledged data is lost",
         .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
     )]
     SlowEnd(Option<Wait>),
     /// A second signal came.
-    #[error("ended at once by a second signal; nothing that was confirmed is lost")]
+    #[error("stopped at once by a second signal; no acknowledged data is lost")]
     ForcedEnd,
 }
 
@@ -174,7 +177,7 @@ impl StartError {
         )
     }
 
-    /// An address of this configuration that could not be bound.
+    /// The error for a configured address that could not be bound.
     pub(crate) fn address(config: &Config, address: SocketAddr, error: &io::Error) -> Self {
         let listeners = [
             ("listener.c2s.address", &config.listener.c2s.address),

@@ -1,4 +1,4 @@
-//! Other servers: who this one is to them, and where they connect.
+//! Sets up federation: this server's identity and its server-to-server listeners.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use super::cluster::Cluster;
 use super::context::NodeContext;
 use super::directory::DataDirectory;
 use super::error::StartError;
-use super::{accounts, beside, certificates as own};
+use super::{accounts, service_names, certificates as own};
 use crate::config::Config;
 
-/// Has stanzas go to other servers, if `[federation]` says so.
+/// Starts outbound federation, if `[federation]` enables it.
 pub(super) fn open(
     context: &NodeContext,
     certificates: &Arc<CertificateStore>,
@@ -46,21 +46,21 @@ pub(super) fn open(
     let servers = context.servers.clone();
     context
         .settings
-        .tell(move |config| servers.configure(&config.federation, &config.stream));
+        .on_change(move |config| servers.configure(&config.federation, &config.stream));
     Ok(context.servers.open(config, running)?)
 }
 
-/// Lets other servers connect.
+/// Starts the server-to-server listeners.
 pub(super) fn listen(context: &NodeContext) -> Result<(), StartError> {
     let listening = context.servers.listen(&context.config.federation);
     let addresses = listening.map_err(|error| context.not_listening(error))?;
     if !addresses.is_empty() {
-        tracing::info!(?addresses, "other servers can connect");
+        tracing::info!(?addresses, "listening for server-to-server connections");
     }
     Ok(())
 }
 
-/// Reads the files that `[federation]` names, as a node does that starts.
+/// Test-loads the files named in `[federation]`.
 ///
 /// # Errors
 /// The first one that cannot be used.
@@ -79,16 +79,17 @@ pub(super) fn service_domains(config: &Config) -> Vec<String> {
     let hosts: Vec<String> = hosts.collect();
     let components = config.component.iter();
     let components = components.filter_map(|component| BareJid::parse(&component.name).ok());
-    let mut domains = beside::rooms(config, &hosts);
-    domains.extend(beside::pubsub(config, &hosts));
+    let mut domains = service_names::rooms(config, &hosts);
+    domains.extend(service_names::pubsub(config, &hosts));
     domains.extend(components.map(|jid| jid.domain().to_owned()));
     domains
 }
 
-/// Tests both directions between `host` and the server of `domain`, and reports each step. The default is the first host.
+/// Tests both directions between `host` and the server of `domain`, and reports each step. The default is the first
+/// host.
 ///
 /// # Errors
-/// Why this server cannot make any.
+/// When the local configuration prevents the test.
 pub async fn check(
     config: &Config,
     host: Option<String>,
@@ -113,13 +114,13 @@ pub async fn check(
     Ok(rookery_s2s::check(federation, identity, [&host, domain], tell).await)
 }
 
-/// The streams with other servers, for the administration.
+/// Administration of server-to-server streams.
 #[derive(Debug)]
-pub(super) struct StreamsOf(pub(super) Servers);
+pub(super) struct StreamAdmin(pub(super) Servers);
 
-// === impl StreamsOf ===
+// === impl StreamAdmin ===
 
-impl Streams for StreamsOf {
+impl Streams for StreamAdmin {
     fn list(&self, domain: Option<&str>) -> Vec<Stream> {
         let streams = self.0.streams().into_iter().map(|stream| {
             let (domain, host) = stream.domains.unzip();

@@ -1,4 +1,4 @@
-//! Files that users send: whether they can, and by which addresses others get them.
+//! Sets up file uploads and their public URLs.
 
 use std::net::SocketAddr;
 
@@ -11,10 +11,10 @@ use rustix::fs::{Access, access};
 
 use super::directory::DataDirectory;
 use super::error::StartError;
-use super::{accounts, beside};
+use super::{accounts, service_names};
 use crate::config::Config;
 
-/// Whether files are taken. Those in the data directory of a node are of no use to the others.
+/// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
 fn are_taken(config: &Config) -> bool {
     let uploads = &config.uploads;
     let is_alone = config.cluster.listen.is_none();
@@ -22,10 +22,10 @@ fn are_taken(config: &Config) -> bool {
     uploads.enabled && (is_alone || has_place)
 }
 
-/// Files as the configuration has them; nothing where none are taken.
+/// Opens the upload store; `None` if uploads are not accepted.
 ///
 /// # Errors
-/// When they cannot be kept there.
+/// When the store cannot be opened.
 pub fn open(
     config: &Config,
     directory: &DataDirectory,
@@ -57,7 +57,8 @@ pub fn open_with_secret(
     Ok(Some(Files::open(uploads, parts)?))
 }
 
-/// Logs why uploads will not work although they are enabled, and returns the number of warnings. None of this stops chat.
+/// Logs why uploads will not work although they are enabled, and returns the number of warnings. None of this stops
+/// chat.
 pub fn check(config: &Config) -> usize {
     let Some(problem) = problem(config) else {
         return 0;
@@ -87,7 +88,8 @@ fn problem(config: &Config) -> Option<String> {
         .filter(|directory| directory.exists())?;
     let error = access(directory, Access::WRITE_OK).err()?;
     Some(format!(
-        "uploads.directory {} is not writable ({error}); check its owner, its mount options, and ReadWritePaths under systemd",
+        "uploads.directory {} is not writable ({error}); check its owner, its mount options, and ReadWritePaths \
+         under systemd",
         directory.display()
     ))
 }
@@ -97,11 +99,11 @@ pub(super) fn service(config: &Config) -> UploadService {
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
     let taken = [
-        beside::rooms(config, &hosts),
-        beside::pubsub(config, &hosts),
+        service_names::rooms(config, &hosts),
+        service_names::pubsub(config, &hosts),
     ]
     .concat();
-    let mut domains = beside::domains(config, &hosts, None, "upload");
+    let mut domains = service_names::domains(config, &hosts, None, "upload");
     domains.retain(|domain| {
         let host = domain.trim_start_matches("upload.");
         !taken.contains(domain) && of_host(config, host).is_some()
@@ -109,7 +111,7 @@ pub(super) fn service(config: &Config) -> UploadService {
     UploadService::new(domains)
 }
 
-/// What the users of a host can send. Nothing where others could not get it.
+/// The upload settings of a host; `None` if recipients could not download the files.
 pub(super) fn of_host(config: &Config, host: &str) -> Option<Uploads> {
     let url = url(config, host).filter(|_| are_taken(config))?;
     Some(Uploads {
@@ -118,8 +120,8 @@ pub(super) fn of_host(config: &Config, host: &str) -> Option<Uploads> {
     })
 }
 
-/// Where others reach the HTTP listener: as the operator says, or else by TLS at the host; on a server that only this machine reaches,
-/// without TLS.
+/// The public URL of the HTTP listener: the configured one, else HTTPS on the host, else plain HTTP if the server
+/// is loopback-only.
 fn url(config: &Config, host: &str) -> Option<String> {
     let http = &config.listener.http;
     if let Some(url) = &http.url {

@@ -14,22 +14,21 @@ use tokio::time::Instant;
 use super::error::StartError;
 use super::stores::Stores;
 
-/// How often is looked.
-const PERIOD: Duration = Duration::from_secs(1);
-/// For how long the store has to fail until its gate is shut: a short trouble passes by itself, and
-/// meanwhile logins are told to try again.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How often the gates are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the store may fail before its gate closes. During a short outage, logins are told to retry.
+const STORE_GRACE: Duration = Duration::from_secs(30);
 
-/// For how long nobody may lead the cluster until its gate is shut: an election is over sooner.
-const ELECTION: Duration = Duration::from_secs(10);
+/// How long the cluster may be leaderless before its gate closes. An election takes less.
+const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
 
-/// Whether something fails, and for how long.
+/// Tracks how long a dependency has been failing.
 #[derive(Debug, Default)]
-struct Trouble {
+struct Outage {
     since: Option<Instant>,
 }
 
-/// Keeps the store gate true while the node starts, which may take long.
+/// Keeps the store gate up to date during start-up, which may take long.
 pub(super) fn watch_start(
     stores: Stores,
     health: Health,
@@ -39,7 +38,7 @@ pub(super) fn watch_start(
     let watch = async move {
         while matches!(health.state(), State::Starting | State::Joining) {
             health.set(Gate::Store, stores.health().is_ok());
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     Ok(scope.spawn("start gates", watch)?)
@@ -54,17 +53,17 @@ pub(super) fn watch(
     clock: Clock,
     scope: &TaskScope,
 ) -> Result<(), StartError> {
-    // Whoever has loaded them has told of these.
-    let mut expired = look_at_certificates(&certificates, &health, &clock);
+    // Certificates that are already expired were logged when they were loaded.
+    let mut expired = check_certificate_expiry(&certificates, &health, &clock);
     let watch = async move {
-        let (mut trouble, mut leaderless) = (Trouble::default(), Trouble::default());
-        // A store that has never been well is not given time.
+        let (mut store_outage, mut leaderless) = (Outage::default(), Outage::default());
+        // A store that has never been healthy gets no grace period.
         let mut begun = stores.health().is_ok();
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let well = stores.health().is_ok();
             begun |= well;
-            let open = trouble.is_bearable(well, clock.now(), PATIENCE);
+            let open = store_outage.is_within_grace(well, clock.now(), STORE_GRACE);
             health.set(Gate::Store, begun && open);
             if let Some(node) = cluster
                 .as_ref()
@@ -72,10 +71,10 @@ pub(super) fn watch(
             {
                 let follows = node.is_led() && !node.has_stopped();
                 let open =
-                    leaderless.is_bearable(follows, clock.now(), ELECTION) && node.lease().holds();
-                look_at_cluster(node, open, &health);
+                    leaderless.is_within_grace(follows, clock.now(), LEADERLESS_GRACE) && node.lease().holds();
+                update_cluster_gates(node, open, &health);
             }
-            let over = look_at_certificates(&certificates, &health, &clock);
+            let over = check_certificate_expiry(&certificates, &health, &clock);
             for table in over.difference(&expired) {
                 tracing::error!(
                     table,
@@ -91,8 +90,8 @@ pub(super) fn watch(
     Ok(scope.spawn("gates", watch)?)
 }
 
-/// Takes note of what the cluster says about this node.
-fn look_at_cluster(node: &Node, follows: bool, health: &Health) {
+/// Updates the cluster and drain gates, and liveness, from the cluster state.
+fn update_cluster_gates(node: &Node, follows: bool, health: &Health) {
     health.set(Gate::Cluster, follows);
     if follows {
         health.wait().end();
@@ -106,15 +105,15 @@ fn look_at_cluster(node: &Node, follows: bool, health: &Health) {
     let drains = own.is_none_or(|own| own.standing == Standing::Draining);
     health.set(Gate::NotDraining, !drains);
     if own.is_some() && !members.is_alive(node.run_id()) {
-        health.fail("the other nodes have given this run of the node up");
+        health.fail("the other nodes declared this node dead");
     }
     if node.has_stopped() {
-        health.fail("the log that this node shares with its cluster has stopped");
+        health.fail("this node's Raft log has stopped");
     }
 }
 
-/// Which have expired. One must not keep clients of other hosts away.
-pub(super) fn look_at_certificates(
+/// Updates the certificate gate, and returns the expired certificates. The gate closes only if all have expired.
+pub(super) fn check_certificate_expiry(
     certificates: &CertificateStore,
     health: &Health,
     clock: &Clock,
@@ -127,17 +126,17 @@ pub(super) fn look_at_certificates(
     over.map(|one| one.table.clone()).collect()
 }
 
-// === impl Trouble ===
+// === impl Outage ===
 
-impl Trouble {
-    /// Takes note of how the store is, and says whether that is bearable.
-    fn is_bearable(&mut self, well: bool, now: Instant, patience: Duration) -> bool {
+impl Outage {
+    /// Records the current health, and returns whether any failure is still within the grace period.
+    fn is_within_grace(&mut self, well: bool, now: Instant, grace: Duration) -> bool {
         if well {
             self.since = None;
             return true;
         }
         let since = *self.since.get_or_insert(now);
-        now.duration_since(since) < patience
+        now.duration_since(since) < grace
     }
 }
 
@@ -147,17 +146,17 @@ mod tests {
 
     #[test]
     fn the_store_may_fail_for_30_seconds() {
-        let (mut trouble, start) = (Trouble::default(), Instant::now());
+        let (mut store_outage, start) = (Outage::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        assert!(trouble.is_bearable(false, at(0), PATIENCE));
-        assert!(trouble.is_bearable(false, at(29), PATIENCE));
-        assert!(!trouble.is_bearable(false, at(30), PATIENCE));
+        assert!(store_outage.is_within_grace(false, at(0), STORE_GRACE));
+        assert!(store_outage.is_within_grace(false, at(29), STORE_GRACE));
+        assert!(!store_outage.is_within_grace(false, at(30), STORE_GRACE));
         assert!(
-            trouble.is_bearable(true, at(31), PATIENCE),
+            store_outage.is_within_grace(true, at(31), STORE_GRACE),
             "it recovers at once"
         );
         assert!(
-            trouble.is_bearable(false, at(32), PATIENCE),
+            store_outage.is_within_grace(false, at(32), STORE_GRACE),
             "and is given time again"
         );
     }

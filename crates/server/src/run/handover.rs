@@ -1,4 +1,4 @@
-//! What a node of a cluster has goes to the others: when it ends, and while an operator drains it.
+//! Moves a node's sessions and homes to other nodes, during shutdown or a drain.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use rookery_web::{Gate, Health, State};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-use super::drained::Drained;
+use super::drain_metrics::DrainMetrics;
 use super::quiet::until_quiet;
 use super::settings::RunningSettings;
 
-/// How long the log may take to note that this node drains. The others find out anyway.
-const NOTE: Duration = Duration::from_secs(2);
+/// Timeout for recording the drain in the Raft log. The others find out anyway.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often a node that drains looks for sessions that were just being bound when it began.
-const AGAIN: Duration = Duration::from_secs(2);
+/// How often a draining node checks for sessions that were still binding when the drain began.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How long all that was sent to other nodes may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for other nodes to acknowledge everything sent to them.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Hands over what a node has. Cheap to clone.
+/// Moves this node's work to other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Handover {
     pub(super) node: Arc<Node>,
@@ -39,18 +39,17 @@ pub(super) struct Handover {
     pub(super) listening: Listening,
     pub(super) health: Health,
     pub(super) settings: RunningSettings,
-    pub(super) drained: Drained,
+    pub(super) drained: DrainMetrics,
     pub(super) registry: Registry,
     pub(super) clock: Clock,
-    /// Of whoever does it.
+    /// Allows only one handover at a time.
     pub(super) turn: Arc<Mutex<()>>,
 }
 
 // === impl Handover ===
 
 impl Handover {
-    /// Hands over whenever the routing table says that this node drains, and some when an operator says that it has too much, until
-    /// the node ends: then [`leave`](Self::leave) does.
+    /// Starts the tasks that carry out drain and rebalance requests. At shutdown, [`leave`](Self::leave) takes over.
     pub(super) fn follow(&self, scope: &TaskScope, end: &DrainSignal) -> Result<(), ScopeClosed> {
         let until_end = |work: BoxFuture<'static, ()>| {
             let mut end = end.clone();
@@ -80,10 +79,10 @@ impl Handover {
             self.health.enter(State::Draining);
             self.listening.set_draining(true);
             self.carry_out().await;
-            // They have heard of the sessions that are gone.
+            // Services drain last, after they have been notified of the ended sessions.
             self.services.set_draining(true);
             let serves = || self.peer_sessions.until_draining(false);
-            while timeout(AGAIN, serves()).await.is_err() {
+            while timeout(RECHECK_INTERVAL, serves()).await.is_err() {
                 if self.router.sessions().await > 0 {
                     self.carry_out().await;
                 }
@@ -96,17 +95,17 @@ impl Handover {
         }
     }
 
-    /// The node ends: the others learn that it takes nothing new, and get what it has. False if no other serves: then it
-    /// keeps what it still has.
+    /// Announces the drain and moves the sessions, at shutdown. Returns false if no other node can take them: then
+    /// this node keeps the rest.
     pub(super) async fn leave(&self) -> bool {
         self.health
             .wait()
             .begin("the cluster to record that this node drains");
         let drain = Command::Drain(self.node.id());
-        let noted = timeout(NOTE, self.node.propose(&drain)).await;
+        let noted = timeout(ANNOUNCE_TIMEOUT, self.node.propose(&drain)).await;
         let is_noted = matches!(noted, Ok(Ok(_)));
         if !is_noted {
-            tracing::info!("the other nodes were not told that this one drains");
+            tracing::info!("could not announce this node's drain to the cluster");
         }
         let can_give = is_noted || self.node.is_led();
         if can_give && !self.peer_sessions.are_none() {
@@ -120,7 +119,7 @@ impl Handover {
         are_elsewhere
     }
 
-    /// Gives away the sessions whose streams can be resumed, and ends the rest.
+    /// Moves the resumable sessions, and closes the rest.
     async fn carry_out(&self) {
         let _turn = self.turn.lock().await;
         self.give().await;
@@ -130,7 +129,7 @@ impl Handover {
         self.health.wait().end();
     }
 
-    /// Has another node lead, and gives away the sessions whose streams can be resumed.
+    /// Steps down as leader, and moves the resumable sessions.
     async fn give(&self) {
         self.health
             .wait()
@@ -141,7 +140,7 @@ impl Handover {
             .begin("the sessions to move to other nodes");
         let local_sessions = self.listening.local_sessions();
         let sessions = self.router.sessions().await;
-        // The other half is for the rest.
+        // The other half is for the remaining shutdown steps.
         let within = Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2;
         self.drained.begin(sessions, within, &self.clock);
         let moved = || self.drained.moved();
@@ -150,10 +149,10 @@ impl Handover {
             .give_all(&*local_sessions, within, moved)
             .await;
         let (gone, left) = (given.gone, given.left);
-        tracing::info!(gone, left, "sessions have gone to other nodes");
+        tracing::info!(gone, left, "sessions moved to other nodes");
     }
 
-    /// Waits until the others have all that was sent to them, homes of accounts among it.
+    /// Waits until other nodes have acknowledged everything sent to them, including account homes.
     pub(super) async fn finish(&self) {
         let waits = async || self.router.waits_for_nodes().await || !self.peer_sessions.is_quiet();
         let finished = async {
@@ -161,12 +160,12 @@ impl Handover {
             self.peer_sessions.flush().await;
             until_quiet(waits).await;
         };
-        if timeout(PATIENCE, finished).await.is_err() {
-            tracing::warn!("some of what was sent to other nodes has not arrived");
+        if timeout(FLUSH_TIMEOUT, finished).await.is_err() {
+            tracing::warn!("timed out waiting for other nodes to acknowledge forwarded stanzas");
         }
     }
 
-    /// Nothing that still comes is taken.
+    /// Stops accepting stanzas from other nodes.
     pub(super) fn end(&self) {
         self.peer_sessions.stop_acknowledging();
     }

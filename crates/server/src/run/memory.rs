@@ -1,4 +1,4 @@
-//! Watches the memory of the process: above its limit nobody new is let in, until there is less again.
+//! Memory monitor: refuses new connections and logins while the process is above its memory limit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,24 +12,24 @@ use tikv_jemalloc_ctl::{epoch, stats};
 use super::error::StartError;
 use super::settings::RunningSettings;
 
-/// How often is looked.
-const PERIOD: Duration = Duration::from_secs(1);
+/// How often memory use is checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 label! {
-    /// What the allocator has to do with.
-    enum Kind("kind") {
-        /// What the server has asked for.
+    /// An allocator statistic.
+    enum AllocatorStat("kind") {
+        /// Bytes allocated by the server.
         Allocated = "allocated",
-        /// What that takes, with the room in between.
+        /// Resident bytes, including fragmentation.
         Resident = "resident",
-        /// Addresses without memory that are kept for later.
+        /// Unbacked virtual memory kept for reuse.
         Retained = "retained",
     }
 }
 
-/// How much memory there may be, and whether there is more.
+/// The memory limit, and whether it is exceeded.
 #[derive(Debug)]
-struct Watch {
+struct MemoryLimit {
     limit: u64,
     is_short: bool,
 }
@@ -44,45 +44,45 @@ pub(super) fn watch(
     let available = available(Path::new("/"));
     let gauge: Gauge = registry.gauge(
         "memory_limit_bytes",
-        "How much memory may the process have, as it sees it?",
+        "Memory available to the process: the smaller of the machine's memory and its cgroup limits.",
     );
     gauge.set(i64::try_from(available.unwrap_or_default()).unwrap_or(i64::MAX));
     let limit = move || match settings.get().limits.memory_bytes {
         0 => available.map_or(u64::MAX, |available| available / 10 * 9),
         configured => configured,
     };
-    let mut watch = Watch {
+    let mut watch = MemoryLimit {
         limit: limit(),
         is_short: false,
     };
-    let allocator: GaugeFamily<Kind> = registry.gauges(
+    let allocator: GaugeFamily<AllocatorStat> = registry.gauges(
         "memory_allocated_bytes",
-        "What does the allocator have, of the memory of the process?",
+        "Memory held by the allocator, by kind.",
     );
     let look = async move {
         loop {
-            tokio::time::sleep(PERIOD).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             ask_allocator(&allocator);
             let resident = resident().unwrap_or_default();
             watch.limit = limit();
             if let Some(short) = watch.changed(resident) {
                 clients.set_short_of_memory(short);
-                tell(short, resident, watch.limit);
+                log_change(short, resident, watch.limit);
             }
         }
     };
     Ok(scope.spawn("memory", look)?)
 }
 
-/// Has the metrics say what the allocator says; nothing where the process has another one.
-fn ask_allocator(gauges: &GaugeFamily<Kind>) {
+/// Exports the jemalloc statistics. Does nothing with another allocator.
+fn ask_allocator(gauges: &GaugeFamily<AllocatorStat>) {
     if epoch::advance().is_err() {
         return;
     }
     let read = [
-        (Kind::Allocated, stats::allocated::read()),
-        (Kind::Resident, stats::resident::read()),
-        (Kind::Retained, stats::retained::read()),
+        (AllocatorStat::Allocated, stats::allocated::read()),
+        (AllocatorStat::Resident, stats::resident::read()),
+        (AllocatorStat::Retained, stats::retained::read()),
     ];
     for (kind, bytes) in read {
         if let Ok(bytes) = bytes {
@@ -93,22 +93,22 @@ fn ask_allocator(gauges: &GaugeFamily<Kind>) {
     }
 }
 
-fn tell(short: bool, resident: u64, limit: u64) {
+fn log_change(short: bool, resident: u64, limit: u64) {
     if short {
         tracing::error!(
             resident,
             limit,
-            "too much memory is in use: connections and logins are refused until there is less"
+            "too much memory is in use: connections and logins are refused until usage falls"
         );
     } else {
-        tracing::info!(resident, limit, "connections and logins are taken again");
+        tracing::info!(resident, limit, "connections and logins are accepted again");
     }
 }
 
-// === impl Watch ===
+// === impl MemoryLimit ===
 
-impl Watch {
-    /// Whether memory is short now, if that has changed. It stays short until a tenth is free again.
+impl MemoryLimit {
+    /// Returns the new state if it has changed. A shortage lasts until use falls to 90 % of the limit.
     fn changed(&mut self, resident: u64) -> Option<bool> {
         let bound = if self.is_short {
             self.limit / 10 * 9
@@ -122,13 +122,12 @@ impl Watch {
     }
 }
 
-/// The memory that the process occupies.
+/// The resident set size of the process.
 fn resident() -> Option<u64> {
     kibibytes(&fs::read_to_string("/proc/self/status").ok()?, "VmRSS:")
 }
 
-/// What the machine has, or any control group may have that the process is in, if that is less. `root` is the root of the
-/// file system.
+/// The smaller of the machine's memory and the process's cgroup limits. `root` is the file system root.
 fn available(root: &Path) -> Option<u64> {
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
     let machine = kibibytes(&read("proc/meminfo"), "MemTotal:");
@@ -140,8 +139,8 @@ fn available(root: &Path) -> Option<u64> {
     of_groups.chain(machine).min()
 }
 
-/// Where the hierarchy of control groups that limits memory is mounted, and the group of the process in it, both without a
-/// slash in front. `line` is one of `/proc/self/cgroup` (cgroups(7)).
+/// The mount point of the memory cgroup hierarchy and the process's cgroup in it, both without a leading
+/// slash. `line` is from `/proc/self/cgroup` (cgroups(7)).
 fn group(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
     let mut fields = line.splitn(3, ':').skip(1);
     let (controllers, group) = (fields.next()?, fields.next()?);
@@ -169,19 +168,19 @@ fn group(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
     })
 }
 
-/// The limits of a group and of all that it is in. Above `memory.high` the kernel has the processes of a group wait.
+/// The limits of a cgroup and its ancestors. Above `memory.high` the kernel throttles the processes.
 fn limits(mount: &Path, group: &Path) -> Vec<u64> {
     let groups = group.ancestors().map(|group| mount.join(group));
     let files = groups.flat_map(|group| {
         let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
         names.map(|name| group.join(name))
     });
-    // `max` is no number, and no limit.
+    // `max` does not parse, and means no limit.
     let limit = |path: PathBuf| fs::read_to_string(path).ok()?.trim().parse().ok();
     files.filter_map(limit).collect()
 }
 
-/// A line of the kernel's such as `VmRSS:  1234 kB`.
+/// Parses a line such as `VmRSS:  1234 kB` into bytes.
 fn kibibytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     let number: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -194,7 +193,7 @@ mod tests {
 
     #[test]
     fn memory_is_short_above_the_limit_until_a_tenth_is_free() {
-        let mut watch = Watch {
+        let mut watch = MemoryLimit {
             limit: 1_000,
             is_short: false,
         };
@@ -232,7 +231,7 @@ mod tests {
     const SECOND: &str = "25 30 0:22 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n";
     const FIRST: &str = "31 25 0:27 / /sys/fs/cgroup/cpu rw shared:9 - cgroup cgroup rw,cpu,cpuacct\n\
                          32 25 0:28 / /sys/fs/cgroup/memory rw shared:10 - cgroup cgroup rw,memory\n";
-    /// What a limit is in the first version while there is none.
+    /// The cgroup v1 value for "no limit".
     const NONE: &str = "9223372036854771712\n";
 
     #[test]
@@ -278,7 +277,7 @@ mod tests {
         let inner = ("sys/fs/cgroup/memory/app/memory.limit_in_bytes", "300000\n");
         let system = system("4:memory:/docker/1a/app\n", mounts, &[top, inner]);
         assert_eq!(available(system.path()), Some(300_000));
-        let session_transfer = self::system("4:memory:/docker/1a\n", mounts, &[top]);
-        assert_eq!(available(session_transfer.path()), Some(400_000));
+        let at_top = self::system("4:memory:/docker/1a\n", mounts, &[top]);
+        assert_eq!(available(at_top.path()), Some(400_000));
     }
 }

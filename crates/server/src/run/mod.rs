@@ -1,23 +1,20 @@
-//! A node, from its start to its end.
+//! Starts, runs and stops a node.
 //!
-//! * `node` puts the parts together, in order, and takes them apart again; `context.rs` makes each
-//!   of them; `slow_waits.rs` reports the steps that take long;
-//! * `directory.rs` is what lies in `data_dir` besides the store; `certificates.rs`, `acme.rs`, `accounts.rs` and
-//!   `components.rs` make the parts that need more than their configuration;
-//! * `threads.rs` starts the threads and has them beat; `gates.rs` watches what readiness depends on, and
-//!   `memory.rs` how much memory is in use;
-//! * `cluster.rs` joins the other nodes, if there are any, and `administration.rs` is what operators see of them;
-//!   `handover.rs` gives them what this one has, and `saved_sessions.rs` writes it to disk when there are none;
-//! * `stores.rs` opens whichever store is configured; `stopwatch.rs` measures the start;
-//! * `settings.rs` is what holds while the node runs, and follows the file; `clients.rs` the edge towards clients;
-//! * `systemd.rs` tells whoever has started the server how it is;
-//! * `signals.rs` and `panics.rs` are what comes from outside and what should never come;
-//! * `development.rs` is for those who try it.
+//! * `node` starts and stops the subsystems in order; `context.rs` builds them; `slow_waits.rs` reports slow steps;
+//! * `directory.rs` has the layout of `data_dir`; `certificates.rs`, `acme`, `accounts.rs` and `components.rs`
+//!   build the subsystems that need more than their configuration;
+//! * `threads.rs` starts the threads and their heartbeats; `gates.rs` monitors readiness, and `memory.rs` memory use;
+//! * `cluster.rs` joins the cluster, and `administration.rs` exposes it to operators; `handover.rs` moves sessions
+//!   to other nodes, and `saved_sessions.rs` writes them to disk when there are none;
+//! * `stores.rs` opens the configured store; `stopwatch.rs` times start-up;
+//! * `settings.rs` reloads the configuration; `clients.rs` sets up the client listeners;
+//! * `systemd.rs` notifies systemd; `signals.rs` and `panics.rs` handle signals and panics;
+//! * `development.rs` is the development server.
 
 mod accounts;
 mod acme;
 mod administration;
-mod beside;
+mod service_names;
 mod certificates;
 mod clients;
 mod cluster;
@@ -25,7 +22,7 @@ mod components;
 mod context;
 mod development;
 mod directory;
-mod drained;
+mod drain_metrics;
 mod error;
 mod federation;
 mod files;
@@ -79,19 +76,19 @@ use crate::config::{Config, Loaded, Sources, StoreKind};
 use node::Node;
 use signals::{Signal, Signals};
 
-/// How long work that nobody waits for may hold up the very end.
-const LAST_WORK: Duration = Duration::from_secs(1);
+/// How long background tasks may delay the exit of the process.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs a node until it is told to end.
+/// Runs a node until it receives a shutdown signal.
 ///
 /// # Errors
-/// When it does not start; when its end takes too long or is forced.
+/// When start-up fails, or shutdown times out or is forced.
 pub fn serve(loaded: Loaded) -> Result<(), StartError> {
     rookery_telemetry::init_log(&loaded.config.log)?;
     threads::allow_many_files();
     let control = control_runtime(&loaded.config)?;
     let result = System::new().block_on(Box::pin(live(loaded, control.handle().clone())));
-    control.shutdown_timeout(LAST_WORK);
+    control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     result
 }
 
@@ -106,7 +103,7 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
     let started = tokio::select! {
         started = Box::pin(Node::start(loaded, control, registry)) => started,
         () = signals.end() => {
-            tracing::info!("ended while it was starting");
+            tracing::info!("stopped by a signal during start-up");
             return Ok(());
         }
     };
@@ -124,9 +121,9 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
                 }
                 Signal::End => break,
             },
-            // Nothing that it has is its own any more: it ends as by a crash, and whoever looks after it starts it again.
+            // Other nodes own its state now. Exit as in a crash, and let the supervisor restart the process.
             () = node.given_up() => return Err(StartError::GivenUp),
-            // Its sessions go on in the next one.
+            // Shut down gracefully, so that the sessions can resume in the new cluster.
             () = node.cluster_over() => {
                 end(&mut node, &mut signals).await?;
                 return Err(StartError::Over);
@@ -136,7 +133,7 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
     end(&mut node, &mut signals).await
 }
 
-/// Ends the node in order, if neither time nor patience runs out.
+/// Shuts the node down gracefully, unless the timeout expires or a second signal arrives.
 async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     let timeout = Duration::from_secs(node.config().shutdown.timeout_seconds);
     let grace = node.retire();
@@ -146,7 +143,7 @@ async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     tracing::info!(
         grace_seconds,
         seconds,
-        "ending; a second signal ends at once"
+        "shutting down; a second signal stops the server at once"
     );
     let stop = async {
         sleep(grace).await;
@@ -159,10 +156,10 @@ async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
     }
 }
 
-/// The descriptions of all metrics: those that a node has registered which listens nowhere.
+/// Describes all metrics, by starting a temporary node without listeners.
 ///
 /// # Errors
-/// When it does not start, in a directory that is removed again.
+/// When that node fails to start.
 pub fn metrics() -> Result<Vec<Description>, StartError> {
     let directory = Scratch::make()?;
     let mut config = Config {
@@ -181,7 +178,7 @@ pub fn metrics() -> Result<Vec<Description>, StartError> {
     let control = control_runtime(&config)?;
     let registry = Registry::new();
     panics::describe(&registry);
-    drained::Drained::of(&registry);
+    drain_metrics::DrainMetrics::of(&registry);
     rookery_cluster::describe(&registry);
     let loaded = Loaded {
         config,
@@ -195,11 +192,11 @@ pub fn metrics() -> Result<Vec<Description>, StartError> {
         node.stop().await;
         Ok(registry.descriptions())
     }));
-    control.shutdown_timeout(LAST_WORK);
+    control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     Ok(with_redis(described?))
 }
 
-/// Adds what only a store in Redis measures, and what it calls itself.
+/// Adds the metrics and label values that only the Redis store has.
 fn with_redis(mut known: Vec<Description>) -> Vec<Description> {
     let registry = Registry::new();
     rookery_storage_redis::describe(&registry);
@@ -216,7 +213,7 @@ fn with_redis(mut known: Vec<Description>) -> Vec<Description> {
     known
 }
 
-/// A directory that is removed with everything in it.
+/// A temporary directory that is removed on drop.
 struct Scratch(PathBuf);
 
 // === impl Scratch ===
@@ -224,7 +221,7 @@ struct Scratch(PathBuf);
 impl Scratch {
     fn make() -> Result<Self, StartError> {
         let path = std::env::temp_dir().join(format!("rookery-{}", std::process::id()));
-        // Not a directory that somebody else has put there.
+        // Fails if the directory exists, so that one planted by another user is never used.
         match fs::create_dir(&path) {
             Ok(()) => Ok(Self(path)),
             Err(source) => Err(StartError::Directory { path, source }),

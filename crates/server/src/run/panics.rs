@@ -1,4 +1,4 @@
-//! What happens when a part of the program meets a mistake of its own: it is logged and counted.
+//! Logs and counts panics.
 
 use std::panic::{self, PanicHookInfo};
 
@@ -8,11 +8,11 @@ use rookery_telemetry::{Counter, Registry};
 pub(super) fn describe(registry: &Registry) -> Counter {
     registry.counter(
         "panics_total",
-        "How often did a part of the program fail by its own mistake?",
+        "Panics in the process. Each one is a bug.",
     )
 }
 
-/// Has every panic of the process logged, with its place, and counted.
+/// Installs a panic hook that logs each panic with its location, and counts it.
 pub(super) fn install(registry: &Registry) {
     let panics = describe(registry);
     panic::set_hook(Box::new(move |info: &PanicHookInfo<'_>| {
@@ -26,7 +26,7 @@ pub(super) fn install(registry: &Registry) {
             place,
             what,
             thread,
-            "a part of the server has failed; this is a bug"
+            "a part of the server panicked; this is a bug"
         );
         panics.increment();
     }));

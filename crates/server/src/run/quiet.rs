@@ -1,18 +1,18 @@
-//! Waiting until nothing happens any more.
+//! Waits for in-flight work to settle.
 
 use std::time::Duration;
 
-/// How often is looked.
-const LOOK: Duration = Duration::from_millis(10);
+/// How often the condition is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// One home may hand over to another, and that one back.
-const ROUNDS: u32 = 3;
+/// Consecutive idle checks required: one home may pass work to another, which may pass it back.
+const IDLE_CHECKS: u32 = 3;
 
-/// Waits until nothing was busy several times in a row.
+/// Waits until `is_busy` is false several times in a row.
 pub(super) async fn until_quiet(is_busy: impl AsyncFn() -> bool) {
     let mut quiet = 0;
-    while quiet < ROUNDS {
+    while quiet < IDLE_CHECKS {
         quiet = if is_busy().await { 0 } else { quiet + 1 };
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The relay for files between two clients: whether there is one, and where they reach it.
+//! Sets up the file transfer proxy and its advertised addresses.
 
 use std::io;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use tokio::runtime::Handle;
 
 use super::context::NodeContext;
 use super::error::StartError;
-use super::{accounts, beside, files};
+use super::{accounts, service_names, files};
 use crate::config::Config;
 
-/// A service that does not answer yet, with a domain for each host whose clients can reach it.
+/// Creates the service, not yet open, with a domain for each host whose clients can reach it.
 pub(super) fn prepare(config: &Config, control: &Handle, registry: &Registry) -> RelayService {
     let relay = Relay::new(config.listener.relay.clone(), control.clone(), registry);
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
-    let places = beside::domains(config, &hosts, None, "proxy");
+    let places = service_names::domains(config, &hosts, None, "proxy");
     let places = places.into_iter().filter_map(|domain| {
         let host = domain.split_once('.')?.1;
         let place = place(config, host)?;
@@ -29,7 +29,7 @@ pub(super) fn prepare(config: &Config, control: &Handle, registry: &Registry) ->
     RelayService::new(relay, places, hosts)
 }
 
-/// Where the clients of a host reach the relay. Nothing where they could not.
+/// The address advertised to a host's clients; `None` if they could not reach the relay.
 fn place(config: &Config, host: &str) -> Option<(String, u16)> {
     let relay = &config.listener.relay;
     let address = relay.address.first()?;
@@ -42,8 +42,7 @@ fn place(config: &Config, host: &str) -> Option<(String, u16)> {
     files::is_local(config).then(|| (address.ip().to_string(), address.port()))
 }
 
-/// Listens as `[listener.relay]` says, and answers clients. Nobody may have set it: then the server runs without, where another one on
-/// this machine has the address already.
+/// Starts `[listener.relay]`. If its address is the default and is already in use, the server runs without a relay.
 pub(super) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), StartError> {
     let config = &context.config.listener.relay;
     let scope = &context.scopes.listeners;
@@ -56,7 +55,7 @@ pub(super) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Resul
             if source.kind() == io::ErrorKind::AddrInUse
                 && config.address == rookery_relay::Config::default().address =>
         {
-            tracing::warn!(%address, "another program has this address: no files are relayed here; set listener.relay.address");
+            tracing::warn!(%address, "address already in use: the file transfer proxy is disabled; set listener.relay.address");
             Ok(())
         }
         Err(error) => Err(context.not_listening(error)),

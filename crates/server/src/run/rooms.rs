@@ -1,55 +1,55 @@
-//! The rooms of the node, and under which domains.
+//! Sets up the room service and its administration.
 
 use async_trait::async_trait;
-use rookery_admin::rooms::{Affiliation, MOST_ROOMS, Occupant, Refused, Room};
+use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, RoomError, Room};
 use rookery_lifecycle::Clock;
 use rookery_muc::room::Overview;
 use rookery_muc::{NotDone, Parts, Rooms};
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 
-use super::{accounts, beside};
+use super::{accounts, service_names};
 use crate::config::Config;
 
-/// Rooms that nobody can enter yet.
+/// Creates the room service, not yet open.
 pub(super) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Rooms {
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
     Rooms::new(Parts {
         config: config.muc.clone(),
-        domains: beside::rooms(config, &hosts),
+        domains: service_names::rooms(config, &hosts),
         hosts,
         clock: clock.clone(),
         registry: registry.clone(),
     })
 }
 
-/// The rooms, for the administration.
+/// Administration of rooms.
 #[derive(Debug)]
-pub(super) struct RoomsOf(pub(super) Rooms);
+pub(super) struct RoomAdmin(pub(super) Rooms);
 
-fn address(text: &str) -> Result<BareJid, Refused> {
-    BareJid::parse(text).map_err(|error| Refused::Never(format!("\"{text}\": {error}")))
+fn address(text: &str) -> Result<BareJid, RoomError> {
+    BareJid::parse(text).map_err(|error| RoomError::Permanent(format!("\"{text}\": {error}")))
 }
 
-fn refused(error: NotDone) -> Refused {
+fn refused(error: NotDone) -> RoomError {
     let text = error.to_string();
     match error {
-        NotDone::NoRoom(_) | NotDone::Exists(_) | NotDone::NoDomain(_) => Refused::Never(text),
-        NotDone::Closed | NotDone::Store(_) | NotDone::TooLate => Refused::Now(text),
+        NotDone::NoRoom(_) | NotDone::Exists(_) | NotDone::NoDomain(_) => RoomError::Permanent(text),
+        NotDone::Closed | NotDone::Store(_) | NotDone::TooLate => RoomError::Temporary(text),
     }
 }
 
 #[async_trait]
-impl rookery_admin::Rooms for RoomsOf {
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, Refused> {
+impl rookery_admin::Rooms for RoomAdmin {
+    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomError> {
         let after = after.map(address).transpose()?;
-        let rooms = self.0.list(after.as_ref(), MOST_ROOMS).await;
+        let rooms = self.0.list(after.as_ref(), MAX_ROOMS_PER_PAGE).await;
         let rooms = rooms.map_err(refused)?;
         Ok(rooms.iter().map(BareJid::to_string).collect())
     }
 
-    async fn show(&self, room: &str) -> Result<Room, Refused> {
+    async fn show(&self, room: &str) -> Result<Room, RoomError> {
         let read = self.0.read(&address(room)?).await.map_err(refused)?;
         let Overview {
             name,
@@ -77,20 +77,20 @@ impl rookery_admin::Rooms for RoomsOf {
         })
     }
 
-    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), Refused> {
+    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), RoomError> {
         let (room, owner) = (address(room)?, address(owner)?);
         self.0.create(&room, &owner, name).await.map_err(refused)
     }
 
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), Refused> {
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomError> {
         let room = address(room)?;
         self.0.destroy(&room, reason).await.map_err(refused)
     }
 
-    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), Refused> {
+    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), RoomError> {
         let (room, user) = (address(room)?, address(user)?);
         let named = rookery_muc::Affiliation::from_name(affiliation);
-        let unknown = || Refused::Never(format!("{affiliation} is no affiliation"));
+        let unknown = || RoomError::Permanent(format!("{affiliation} is not an affiliation"));
         let affiliation = named.ok_or_else(unknown)?;
         self.0
             .affiliate(&room, &user, affiliation)
@@ -98,7 +98,7 @@ impl rookery_admin::Rooms for RoomsOf {
             .map_err(refused)
     }
 
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, Refused> {
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomError> {
         let (room, user) = (address(room)?, address(user)?);
         self.0.erase(&room, &user).await.map_err(refused)
     }

@@ -11,7 +11,8 @@ use super::context::NodeContext;
 use super::directory::{DataDirectory, write_private};
 use super::error::StartError;
 
-/// Restores the saved sessions before any client is let in. The file stays until then, so a start that fails loses nothing.
+/// Restores the saved sessions before any client is let in. The file stays until then, so a start that fails loses
+/// nothing.
 pub(super) async fn restore(
     sessions: &SavedSessions,
     expected: impl Send + 'static,
@@ -24,12 +25,12 @@ pub(super) async fn restore(
     remove(&context.directory)
 }
 
-/// Keeps what was written down until the next start.
+/// Writes the serialised sessions for the next start.
 pub(super) fn keep(directory: &DataDirectory, contents: &[u8]) -> Result<(), StartError> {
     write_private(&directory.saved_sessions(), contents)
 }
 
-/// What was written down when the node stopped, if it was.
+/// Reads the saved sessions; empty if there are none.
 fn read(directory: &DataDirectory) -> Result<Bytes, StartError> {
     let path = directory.saved_sessions();
     match fs::read(&path) {
@@ -39,12 +40,12 @@ fn read(directory: &DataDirectory) -> Result<Bytes, StartError> {
     }
 }
 
-/// Removes what was written down: it is old as soon as a client is there.
+/// Removes the file, which is stale as soon as a client connects.
 fn remove(directory: &DataDirectory) -> Result<(), StartError> {
     let path = directory.saved_sessions();
     let remove = |path: &Path| -> io::Result<()> {
         fs::remove_file(path)?;
-        // After a loss of power it must not be back.
+        // Sync the directory, so that the file cannot reappear after a power loss.
         path.parent()
             .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     };

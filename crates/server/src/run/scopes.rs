@@ -7,17 +7,16 @@ use tokio::runtime::Handle;
 const OWN_TASKS: usize = 32;
 /// One for each address that clients connect to.
 const LISTENERS: usize = 256;
-/// Connections with other servers, and keys that these have to prove.
+/// Server-to-server connections and dialback verifications.
 const SERVER_TASKS: usize = 65_536;
 /// Tasks that wait for the store or a feature on behalf of accounts.
 const ACCOUNT_TASKS: usize = 65_536;
-/// Operations of administration at one time.
+/// Concurrent administration operations.
 const ADMINISTRATORS: usize = 16;
-/// What a node does for its cluster: the listener, who votes, proposals; and two for each other node, of which there may be
-/// hundreds.
+/// Cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
 const CLUSTER_TASKS: usize = 4096;
 
-/// What owns the tasks of the node, all on the control runtime.
+/// The node's task scopes, all on the control runtime.
 #[derive(Debug)]
 pub(super) struct Scopes {
     pub(super) own: TaskScope,

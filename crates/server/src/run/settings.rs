@@ -1,7 +1,7 @@
-//! The settings that the node runs by, and what its file says meanwhile.
+//! The running configuration, and its reload from the file.
 //!
-//! When the file changes, or a signal asks for it, the file is read and checked as at the start. What can change while the node runs holds
-//! from then on: each part has said at its start how it is told. A file with a mistake changes nothing.
+//! When the file changes, or on SIGHUP, it is read and validated as at start-up. Reloadable changes go to the
+//! listeners that subsystems registered. An invalid file changes nothing.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -18,8 +18,8 @@ use super::error::StartError;
 use super::{certificates, components};
 use crate::config::{self, Change, Comparison, Config, Host, Loaded, Problems, Sources};
 
-/// Tells a part of the node what holds from now on.
-type Tell = Box<dyn Fn(&Config) + Send>;
+/// A callback that applies a reloaded configuration to a subsystem.
+type ReloadListener = Box<dyn Fn(&Config) + Send>;
 
 /// The settings of a node. Cheap to clone.
 #[derive(Clone)]
@@ -28,33 +28,33 @@ pub(super) struct RunningSettings {
 }
 
 struct Inner {
-    holds: Settings<Config>,
+    current: Settings<Config>,
     sources: Sources,
     clock: Clock,
     files: Reloads,
-    /// Settings of the file that hold only after a restart.
+    /// Number of changed settings that need a restart.
     pending: Gauge,
-    told: Mutex<Vec<Tell>>,
-    seen: Mutex<Seen>,
+    listeners: Mutex<Vec<ReloadListener>>,
+    seen: Mutex<FileState>,
 }
 
-/// What the files held, in short.
+/// Hashes of the watched files' contents.
 #[derive(Debug)]
-struct Seen {
-    /// When they were taken into use, or refused.
+struct FileState {
+    /// The hash when the files were last applied or rejected.
     handled: u64,
-    /// When they were last looked at.
+    /// The hash at the last poll.
     last: u64,
-    /// Why they are not in use, as the log has said.
+    /// The rejection reason that was last logged.
     refusal: Option<String>,
 }
 
-/// Why a changed file is not taken into use.
+/// Why a changed file is rejected.
 #[derive(Debug, thiserror::Error)]
-enum Refusal {
+enum ReloadError {
     #[error("the configuration is empty")]
     Empty,
-    #[error("host: {0} is served and no longer named; restart the server if that is meant")]
+    #[error("host: {0} is served and no longer named; restart the server to remove it")]
     HostGone(String),
     #[error(transparent)]
     Settings(#[from] Problems),
@@ -68,16 +68,16 @@ impl RunningSettings {
     pub(super) fn new(loaded: &Loaded, clock: &Clock, registry: &Registry) -> Self {
         let seen = contents(&loaded.sources, &loaded.config);
         let inner = Inner {
-            holds: Settings::new(loaded.config.clone()),
+            current: Settings::new(loaded.config.clone()),
             sources: loaded.sources.clone(),
             clock: clock.clone(),
             files: Reloads::of(registry),
             pending: registry.gauge(
                 "config_settings_pending_restart",
-                "How many settings of the file hold only after a restart?",
+                "Changed settings in the file that take effect only after a restart.",
             ),
-            told: Mutex::new(vec![Box::new(change_log)]),
-            seen: Mutex::new(Seen {
+            listeners: Mutex::new(vec![Box::new(change_log)]),
+            seen: Mutex::new(FileState {
                 handled: seen,
                 last: seen,
                 refusal: None,
@@ -89,17 +89,17 @@ impl RunningSettings {
         }
     }
 
-    /// What holds now.
+    /// The current configuration.
     pub(super) fn get(&self) -> Arc<Config> {
-        self.inner.holds.keep()
+        self.inner.current.keep()
     }
 
-    /// Has a part told whenever other settings hold.
-    pub(super) fn tell(&self, part: impl Fn(&Config) + Send + 'static) {
-        self.inner.told.lock().push(Box::new(part));
+    /// Registers a callback for configuration reloads.
+    pub(super) fn on_change(&self, part: impl Fn(&Config) + Send + 'static) {
+        self.inner.listeners.lock().push(Box::new(part));
     }
 
-    /// Looks at the files from now on, and follows them. Where there is none, one that somebody writes is for the next start.
+    /// Starts watching the files. Without a configuration file, one created later applies only at the next start.
     pub(super) fn watch(&self, scope: &TaskScope, drain: DrainSignal) -> Result<(), ScopeClosed> {
         if self.inner.sources.file().is_none() {
             return Ok(());
@@ -112,8 +112,8 @@ impl RunningSettings {
     pub(super) fn read_again(&self) {
         let inner = &self.inner;
         let mut seen = inner.seen.lock();
-        seen.handled = contents(&inner.sources, &inner.holds.get());
-        // Whoever asks is told again.
+        seen.handled = contents(&inner.sources, &inner.current.get());
+        // An explicit reload logs the rejection again.
         seen.refusal = None;
         inner.read_again(&mut seen);
     }
@@ -122,11 +122,11 @@ impl RunningSettings {
 // === impl Inner ===
 
 impl Inner {
-    /// Reads the files if they have changed, and are the same as at the last look: nobody is writing them any more. Refused ones are
-    /// read each time: a file that they name may be there by now.
+    /// Reloads the files if they have changed and were stable since the last poll. Rejected files are
+    /// retried on each poll, since a file that they refer to may have appeared.
     fn look(&self) {
         let mut seen = self.seen.lock();
-        let now = contents(&self.sources, &self.holds.get());
+        let now = contents(&self.sources, &self.current.get());
         let is_new = now != seen.handled || seen.refusal.is_some();
         if is_new && now == seen.last {
             seen.handled = now;
@@ -135,13 +135,13 @@ impl Inner {
         seen.last = now;
     }
 
-    fn read_again(&self, seen: &mut Seen) {
+    fn read_again(&self, seen: &mut FileState) {
         match self.changed() {
             Ok(Comparison { config, changes }) => {
-                for tell in self.told.lock().iter() {
-                    tell(&config);
+                for listener in self.listeners.lock().iter() {
+                    listener(&config);
                 }
-                self.holds.set(config);
+                self.current.set(config);
                 self.all_good();
                 self.report(&changes);
                 seen.refusal = None;
@@ -157,23 +157,23 @@ impl Inner {
         }
     }
 
-    /// What the file says beside what holds, if all of it can be used.
-    fn changed(&self) -> Result<Comparison, Refusal> {
-        let (holds, file) = (self.holds.get(), config::load(&self.sources)?);
-        let comparison = config::compare(&holds, &file.config)?;
-        // Files that are cut short, by a full disk or a slow copy, can be good ones, and say that the rest has its default.
+    /// Loads and validates the file, and compares it with the running configuration.
+    fn changed(&self) -> Result<Comparison, ReloadError> {
+        let (current, file) = (self.current.get(), config::load(&self.sources)?);
+        let comparison = config::compare(&current, &file.config)?;
+        // A file truncated by a full disk or a slow copy can be valid, and would reset the rest to the defaults.
         if file.is_empty && !comparison.changes.is_empty() {
-            return Err(Refusal::Empty);
+            return Err(ReloadError::Empty);
         }
         let is_named = |host: &&Host| file.config.host.iter().any(|it| it.name == host.name);
-        if let Some(host) = holds.host.iter().find(|host| !is_named(host)) {
-            return Err(Refusal::HostGone(host.name.clone()));
+        if let Some(host) = current.host.iter().find(|host| !is_named(host)) {
+            return Err(ReloadError::HostGone(host.name.clone()));
         }
         let config = &comparison.config;
-        // What needs a restart stays as it was: the rest has to fit to that, too.
+        // Settings that need a restart keep their old values, so the combination must be validated too.
         config::validate(config)?;
         components::check(config)?;
-        if certificates::differ(&holds, config) {
+        if certificates::differ(&current, config) {
             certificates::load_all(config)?;
         }
         Ok(comparison)
@@ -181,7 +181,7 @@ impl Inner {
 
     fn compare(&self) -> Result<Comparison, Problems> {
         let file = config::load(&self.sources)?.config;
-        config::compare(&self.holds.get(), &file)
+        config::compare(&self.current.get(), &file)
     }
 
     fn all_good(&self) {
@@ -200,23 +200,23 @@ impl Inner {
             .set(i64::try_from(pending.len()).unwrap_or(i64::MAX));
         tracing::info!(
             changed = changed.join(", "),
-            "the configuration was read again"
+            "configuration reloaded"
         );
         if !pending.is_empty() {
             let keys = pending.join(", ");
-            tracing::warn!(keys, "these settings of the file hold only after a restart");
+            tracing::warn!(keys, "these changed settings take effect only after a restart");
         }
     }
 }
 
-/// The log is there before any other part of the node.
+/// Applies the log level. Logging starts before all other subsystems.
 fn change_log(config: &Config) {
     if let Err(error) = rookery_telemetry::change_level(&config.log) {
-        tracing::error!(%error, "the level of the log stays as it was");
+        tracing::error!(%error, "cannot change the log level");
     }
 }
 
-/// What is in the configuration file and in those with secrets of components, in short: it is another number when any of them changes.
+/// A hash of the configuration file and the components' secret files.
 fn contents(sources: &Sources, config: &Config) -> u64 {
     let secrets = config.component.iter();
     let secrets = secrets.filter_map(|component| component.secret_file.clone());
@@ -253,20 +253,20 @@ impl fmt::Debug for RunningSettings {
     }
 }
 
-// === impl Refusal ===
+// === impl ReloadError ===
 
-impl Refusal {
-    /// Says what is wrong, a line for each key.
+impl ReloadError {
+    /// Logs the rejection, one line per key.
     fn report(&self) {
-        const STAYS: &str = "the changed configuration is not used, and everything stays as it was";
+        const REJECTED: &str = "the changed configuration is rejected; keeping the current settings";
         match self {
             Self::Settings(problems) => {
                 for problem in &problems.0 {
                     let key = Some(&problem.key).filter(|key| !key.is_empty());
-                    tracing::error!(key, %problem, "{STAYS}");
+                    tracing::error!(key, %problem, "{REJECTED}");
                 }
             }
-            other => tracing::error!(error = %other, "{STAYS}"),
+            other => tracing::error!(error = %other, "{REJECTED}"),
         }
     }
 }

@@ -1,15 +1,15 @@
-//! The signals that a node listens to: SIGTERM and SIGINT to end, SIGHUP to reload.
+//! Signal handling: SIGTERM and SIGINT shut down, SIGHUP reloads.
 
 use std::io;
 
 use tokio::signal::unix::{self, SignalKind, signal};
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Signal {
-    /// To end.
+    /// Shut down.
     End,
-    /// To take changed files into use.
+    /// Reload the configuration and certificates.
     Reload,
 }
 
@@ -40,7 +40,7 @@ impl Signals {
         }
     }
 
-    /// Waits until the node is to end.
+    /// Waits for a shutdown signal.
     pub(super) async fn end(&mut self) {
         while self.next().await != Signal::End {}
     }

@@ -1,10 +1,10 @@
-//! How long each part of the start takes.
+//! Times the phases of start-up.
 
 use rookery_lifecycle::Clock;
 use rookery_web::{Health, Phase};
 use tokio::time::Instant;
 
-/// Measures the parts of the start.
+/// Measures the start-up phases.
 pub(super) struct Stopwatch {
     clock: Clock,
     health: Health,
@@ -22,7 +22,7 @@ impl Stopwatch {
         }
     }
 
-    /// The time since the last part ended is what this one took.
+    /// Records the time since the previous lap as the duration of `phase`.
     pub(super) fn lap(&mut self, phase: Phase) {
         let now = self.clock.now();
         self.health.took(phase, now.duration_since(self.started));

@@ -1,4 +1,4 @@
-//! The store that the configuration names, whichever it is, with its message log.
+//! Opens the configured store and its message log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct Stores {
     adapter: Adapter,
 }
 
-/// An adapter, for what is not part of a port.
+/// The concrete backend, for operations that the storage traits lack.
 #[derive(Clone, Debug)]
 pub enum Adapter {
     /// In files in `data_dir`.
@@ -35,10 +35,10 @@ pub enum Adapter {
 // === impl Stores ===
 
 impl Stores {
-    /// Opens the store; what waits for disks waits on the blocking threads of `runtime`.
+    /// Opens the store. Disk I/O runs on the blocking threads of `runtime`.
     ///
     /// # Errors
-    /// When it cannot be opened. A Redis that does not answer is no such reason: that is told by [`Self::health`].
+    /// When it cannot be opened. An unreachable Redis is not an error here: [`Self::health`] reports it.
     pub async fn open(
         config: &config::Store,
         directory: &DataDirectory,
@@ -95,7 +95,7 @@ impl Stores {
         opened.map_err(|error| StartError::Threads(error.into()))?
     }
 
-    /// Moves what an earlier version kept elsewhere to where it is looked for.
+    /// Migrates messages stored by an earlier version into the message log.
     pub(super) async fn bring_up_to_date(&self) -> Result<(), StartError> {
         match &self.adapter {
             Adapter::Embedded(store, log) => Ok(store.move_earlier_messages(&**log).await?),
@@ -113,7 +113,7 @@ impl Stores {
         Arc::clone(&self.log)
     }
 
-    /// What the nodes of a cluster agree through before they know each other, if they can share the store.
+    /// The claim store that nodes use to bootstrap a cluster; `None` if the store cannot be shared.
     pub fn claims(&self) -> Option<Arc<dyn ClaimStore>> {
         self.claims.clone()
     }
@@ -123,10 +123,10 @@ impl Stores {
         &self.adapter
     }
 
-    /// Whether it can be worked with: what a readiness probe asks.
+    /// Checks that the store is usable, for the readiness probe.
     ///
     /// # Errors
-    /// What is the matter with it.
+    /// Why it is unusable.
     pub fn health(&self) -> Result<(), StoreError> {
         match &self.adapter {
             Adapter::Embedded(store, log) => store.health().and_then(|()| log.health()),
@@ -134,7 +134,7 @@ impl Stores {
         }
     }
 
-    /// Takes no more work and does what waits.
+    /// Stops accepting work, and finishes the queued writes.
     pub async fn close(&self) {
         match &self.adapter {
             Adapter::Embedded(store, log) => {

@@ -1,4 +1,4 @@
-//! What systemd is told of a service with `Type=notify`: what it waits for, that it is ready, that it lives, and that it ends.
+//! Notifications for a systemd service with `Type=notify`: slow waits, readiness, watchdog, reload and shutdown.
 
 use std::time::Duration;
 
@@ -15,61 +15,61 @@ const EXTENSION: Duration = Duration::from_secs(30);
 pub(super) fn waiting(wait: &Wait) {
     // A line break would begin another assignment.
     let status = wait.to_string().replace(char::is_control, " ");
-    tell(&[NotifyState::Status(&status), extension(EXTENSION)]);
+    send(&[NotifyState::Status(&status), extension(EXTENSION)]);
 }
 
 /// Clears the status.
 pub(super) fn not_waiting() {
-    tell(&[NotifyState::Status("")]);
+    send(&[NotifyState::Status("")]);
 }
 
 fn extension(time: Duration) -> NotifyState<'static> {
     NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX))
 }
 
-/// Says that the server is ready, and from then on that it lives, if `WatchdogSec=` is set and its threads work.
+/// Reports readiness. If `WatchdogSec=` is set, also sends watchdog pings while all threads are healthy.
 pub(super) fn ready(context: &NodeContext) {
-    tell(&[NotifyState::Ready]);
-    let Some(patience) = sd_notify::watchdog_enabled() else {
+    send(&[NotifyState::Ready]);
+    let Some(timeout) = sd_notify::watchdog_enabled() else {
         return;
     };
     let (health, clock) = (context.health.clone(), context.clock.clone());
     let watched = context.scopes.own.spawn("watchdog", async move {
         loop {
             if health.failure().is_none() && health.late(clock.now()).is_empty() {
-                tell(&[NotifyState::Watchdog]);
+                send(&[NotifyState::Watchdog]);
             }
-            sleep(patience / 2).await;
+            sleep(timeout / 2).await;
         }
     });
     if let Err(error) = watched {
-        tracing::error!(%error, "systemd is not told that the server lives");
+        tracing::error!(%error, "cannot start the systemd watchdog task");
     }
 }
 
-/// Says that the server reads its configuration again, until `done`.
+/// Reports that a reload has begun; `reloaded` ends it.
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
-        // Whoever reloads with `Type=notify-reload` wants to know the time as well, to tell two reloads apart.
-        Ok(now) => tell(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::warn!(%error, "systemd is not told that the server reloads"),
+        // `Type=notify-reload` needs the timestamp to tell reloads apart.
+        Ok(now) => send(&[NotifyState::Reloading, now]),
+        Err(error) => tracing::warn!(%error, "cannot notify systemd of the reload"),
     }
 }
 
-/// Says that it has done so, and goes on.
+/// Reports that the reload has finished.
 pub(super) fn reloaded() {
-    tell(&[NotifyState::Ready]);
+    send(&[NotifyState::Ready]);
 }
 
-/// Says that the server ends, which may take this long.
+/// Reports that shutdown has begun, and may take up to `within`.
 pub(super) fn ending(within: Duration) {
-    tell(&[NotifyState::Stopping]);
-    tell(&[extension(within.saturating_add(EXTENSION))]);
+    send(&[NotifyState::Stopping]);
+    send(&[extension(within.saturating_add(EXTENSION))]);
 }
 
 /// Does nothing where there is no systemd.
-fn tell(states: &[NotifyState<'_>]) {
+fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
-        tracing::warn!(%error, "systemd cannot be told how the server is");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }

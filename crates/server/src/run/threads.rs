@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::error::StartError;
 use crate::config::Config;
 
-/// How often each thread beats.
-const BEAT: Duration = Duration::from_secs(1);
+/// The interval of each thread's heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often blocking work is timed.
-const SAMPLE: Duration = Duration::from_secs(5);
+const BLOCKING_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A beat that is so late says that nothing worked meanwhile.
-const STILL: Duration = Duration::from_secs(2);
+/// A heartbeat this late means that the process was stalled.
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
 /// The threads of connections and sessions.
 #[derive(Debug, Default)]
@@ -28,15 +28,15 @@ pub(super) struct Arbiters {
     arbiters: Vec<Arbiter>,
 }
 
-/// What an arbiter tells of itself with each beat.
-struct Pulse {
+/// The metrics that an arbiter updates with each heartbeat.
+struct ArbiterMetrics {
     lag: Histogram,
     busy: Seconds,
-    /// For how long its thread had run at the last beat, and when that was.
+    /// The thread's CPU time at the last heartbeat, and when that was.
     last: (Duration, Instant),
 }
 
-/// The runtime of everything that must not wait for an arbiter, or have an arbiter wait: the store,
+/// Builds the runtime for work that must neither block nor wait for an arbiter: the store,
 /// password hashing, HTTP, listeners.
 ///
 /// # Errors
@@ -54,7 +54,7 @@ pub fn control_runtime(config: &Config) -> Result<Runtime, StartError> {
     builder.build().map_err(StartError::Threads)
 }
 
-/// Raises the limit of open files as far as this user may: each connection is one.
+/// Raises the open-file limit to the hard limit, since each connection needs a descriptor.
 pub(super) fn allow_many_files() {
     match rlimit::increase_nofile_limit(u64::MAX) {
         Ok(limit) => tracing::debug!(limit, "open files"),
@@ -62,13 +62,13 @@ pub(super) fn allow_many_files() {
     }
 }
 
-/// The names of the threads that beat: the arbiters, then the runtime.
+/// The names of the threads with heartbeats: the arbiters, then the control runtime.
 pub(super) fn names(config: &Config) -> Vec<String> {
     let arbiters = (0..count(config)).map(|index| format!("arbiter-{index}"));
     arbiters.chain(["control".to_owned()]).collect()
 }
 
-/// Has the runtime of the scope beat, after the arbiters in the order of [`names`], and times its blocking work.
+/// Starts the control runtime's heartbeat, which is last in [`names`], and the blocking-pool lag probe.
 pub(super) fn beat_control(
     config: &Config,
     heartbeats: &Heartbeats,
@@ -78,18 +78,18 @@ pub(super) fn beat_control(
 ) -> Result<(), StartError> {
     let lag = registry.histogram(
         "runtime_blocking_lag_seconds",
-        "How long does work that blocks, such as on files, wait for a thread?",
+        "Time that blocking work, such as file I/O, waits for a thread.",
     );
     let beat = beat(count(config), heartbeats.clone(), clock.clone(), None);
     scope.spawn("heartbeat", beat)?;
     Ok(scope.spawn("blocking work", time_blocking(lag, clock.clone()))?)
 }
 
-/// Has nothing done on a thread for blocking work, again and again: it waits like all others.
+/// Periodically measures how long an empty task waits for a blocking thread.
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
 async fn time_blocking(lag: Histogram, clock: Clock) {
     loop {
-        tokio::time::sleep(SAMPLE).await;
+        tokio::time::sleep(BLOCKING_PROBE_INTERVAL).await;
         let (asked, there) = (clock.now(), clock.clone());
         if let Ok(begun) = tokio::task::spawn_blocking(move || there.now()).await {
             lag.observe(begun.duration_since(asked));
@@ -100,7 +100,7 @@ async fn time_blocking(lag: Histogram, clock: Clock) {
 // === impl Arbiters ===
 
 impl Arbiters {
-    /// Starts them, beating. Must be called within an actix system.
+    /// Starts the arbiters and their heartbeats. Must be called within an actix system.
     pub(super) fn start(
         config: &Config,
         heartbeats: &Heartbeats,
@@ -109,7 +109,7 @@ impl Arbiters {
     ) -> Self {
         let lag = registry.histogram(
             "runtime_scheduling_lag_seconds",
-            "Timer lateness: is an arbiter blocked?",
+            "Timer lateness on the arbiters. High values mean that an arbiter is blocked.",
         );
         let arbiters: Vec<Arbiter> = (0..count(config)).map(|_| Arbiter::new()).collect();
         let names = names(config);
@@ -120,19 +120,19 @@ impl Arbiters {
             .collect();
         let busy: ByName<Seconds, ()> = registry.by_name(
             "runtime_worker_busy_ratio",
-            "What part of the last second did each arbiter work?",
+            "Fraction of the last second that each arbiter was busy.",
             "worker",
             &names,
         );
         for (index, (arbiter, name)) in arbiters.iter().zip(names).enumerate() {
-            let pulse = Pulse {
+            let pulse = ArbiterMetrics {
                 lag: lag.clone(),
                 busy: busy.of(name).get(()).clone(),
                 last: (Duration::ZERO, clock.now()),
             };
             let beat = beat(index, heartbeats.clone(), clock.clone(), Some(pulse));
             if !arbiter.spawn(beat) {
-                tracing::error!(index, "an arbiter has ended at its start");
+                tracing::error!(index, "an arbiter exited during start-up");
             }
         }
         Self { arbiters }
@@ -142,7 +142,7 @@ impl Arbiters {
         self.arbiters.iter().map(Arbiter::handle).collect()
     }
 
-    /// Tells them to end, and waits until they have.
+    /// Stops the arbiters and joins their threads.
     pub(super) fn stop(self) {
         for arbiter in &self.arbiters {
             arbiter.stop();
@@ -155,48 +155,48 @@ impl Arbiters {
     }
 }
 
-/// Beats for as long as its thread does its work.
+/// Sends heartbeats for as long as its thread makes progress.
 #[expect(
     clippy::infinite_loop,
     reason = "it ends with its thread, or with the scope that owns it"
 )]
-async fn beat(thread: usize, heartbeats: Heartbeats, clock: Clock, mut pulse: Option<Pulse>) {
+async fn beat(thread: usize, heartbeats: Heartbeats, clock: Clock, mut pulse: Option<ArbiterMetrics>) {
     loop {
-        let (due, since) = (clock.now() + BEAT, boot_time());
+        let (due, since) = (clock.now() + HEARTBEAT_INTERVAL, boot_time());
         tokio::time::sleep_until(due).await;
         let now = clock.now();
         heartbeats.beat(thread, now);
         if let Some(pulse) = &mut pulse {
             pulse.lag.observe(now.duration_since(due));
-            pulse.measure(ran(), now);
+            pulse.measure(cpu_time(), now);
             continue;
         }
-        let late = boot_time().saturating_sub(since + BEAT);
-        if late >= STILL {
+        let late = boot_time().saturating_sub(since + HEARTBEAT_INTERVAL);
+        if late >= STALL_THRESHOLD {
             let seconds = late.as_secs();
             tracing::warn!(
                 seconds,
-                "this server stood still: its process was frozen, its machine slept, or it had no processor time"
+                "this server was stalled: its process was frozen, its machine slept, or it got no CPU time"
             );
         }
     }
 }
 
-/// For how long this thread has run, as the kernel says.
-fn ran() -> Duration {
+/// This thread's CPU time, according to the kernel.
+fn cpu_time() -> Duration {
     let line = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = line.split(' ').next().and_then(|first| first.parse().ok());
     Duration::from_nanos(nanoseconds.unwrap_or_default())
 }
 
-// === impl Pulse ===
+// === impl ArbiterMetrics ===
 
-impl Pulse {
-    /// The thread has run for so long until now.
-    fn measure(&mut self, ran: Duration, now: Instant) {
+impl ArbiterMetrics {
+    /// Updates the busy ratio from the thread's total CPU time.
+    fn measure(&mut self, cpu_time: Duration, now: Instant) {
         let (before, since) = self.last;
-        let (worked, passed) = (ran.saturating_sub(before), now.duration_since(since));
-        self.last = (ran, now);
+        let (worked, passed) = (cpu_time.saturating_sub(before), now.duration_since(since));
+        self.last = (cpu_time, now);
         if !passed.is_zero() {
             let ratio = worked.as_secs_f64() / passed.as_secs_f64();
             self.busy.set(Duration::from_secs_f64(ratio.min(1.0)));

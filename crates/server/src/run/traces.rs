@@ -1,4 +1,4 @@
-//! Traces on their way to the collector. Whoever ends a span never waits: what there is no room for is dropped and counted.
+//! Exports traces to the collector. Ending a span never blocks: if the queue is full, the span is dropped and counted.
 
 use std::collections::HashMap;
 use std::fs;
@@ -24,67 +24,67 @@ use super::error::StartError;
 use crate::build;
 use crate::config::Config;
 
-/// As many spans wait for the collector at most.
-const QUEUE: usize = 4096;
+/// Capacity of the span queue.
+const QUEUE_CAPACITY: usize = 4096;
 
-/// As many go in one call at most.
-const BATCH: usize = 512;
+/// Maximum spans per export request.
+const MAX_BATCH_SPANS: usize = 512;
 
-/// How long a span waits for others to go along.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long a batch waits for more spans.
+const BATCH_DELAY: Duration = Duration::from_secs(1);
 
 /// How long the collector may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the log says that the collector does not answer.
-const SILENCE: Duration = Duration::from_secs(300);
+/// Minimum time between warnings that the collector is unreachable.
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 label! {
-    /// What became of a span.
-    enum Fate("result") {
+    /// The outcome for a span.
+    enum SpanResult("result") {
         /// The collector has it.
         Exported = "exported",
         /// The collector was not reached, or refused it.
         Failed = "failed",
-        /// Too many waited for the collector.
+        /// The queue was full.
         Dropped = "dropped",
     }
 }
 
-/// Takes spans that have ended.
+/// Queues finished spans.
 #[derive(Debug)]
-struct Queue {
+struct SpanQueue {
     spans: mpsc::Sender<SpanData>,
     dropped: Counter,
 }
 
-/// Sends them.
-struct Export<C> {
+/// Sends queued spans to the collector in batches.
+struct Exporter<C> {
     collector: C,
     waiting: mpsc::Receiver<SpanData>,
-    fates: CounterFamily<Fate>,
-    said: Said,
+    results: CounterFamily<SpanResult>,
+    outages: OutageLog,
 }
 
-/// What the log has said of the collector.
+/// Rate-limits the log lines about collector outages.
 #[derive(Default)]
-struct Said {
-    /// When it last said that the collector does not answer.
+struct OutageLog {
+    /// When the last outage warning was logged.
     silent_at: Option<Instant>,
-    /// Whether it has not said since that it answers again.
+    /// Whether an outage was logged and its recovery was not.
     is_silent: bool,
 }
 
-/// Traces from now on, if the configuration says so. To be called before any part of the node asks for the tracer.
+/// Starts tracing, if enabled. Call it before any subsystem gets the tracer.
 pub(super) fn start(
     config: &Config,
     registry: &Registry,
     control: &Handle,
     scope: &TaskScope,
 ) -> Result<(), StartError> {
-    let fates: CounterFamily<Fate> = registry.counters(
+    let results: CounterFamily<SpanResult> = registry.counters(
         "trace_spans_total",
-        "Do the spans of traces reach the collector?",
+        "Trace spans, by export result.",
     );
     if !config.tracing.enabled {
         return Ok(());
@@ -97,16 +97,16 @@ pub(super) fn start(
     let mut collector = match collector {
         Ok(collector) => collector,
         Err(error) => {
-            tracing::warn!(%error, "nothing is traced");
+            tracing::warn!(%error, "tracing is disabled: cannot set up the exporter");
             return Ok(());
         }
     };
     let resource = resource(config);
     collector.set_resource(&resource);
-    let (spans, waiting) = mpsc::channel(QUEUE);
-    let queue = Queue {
+    let (spans, waiting) = mpsc::channel(QUEUE_CAPACITY);
+    let queue = SpanQueue {
         spans,
-        dropped: fates.of(Fate::Dropped).clone(),
+        dropped: results.of(SpanResult::Dropped).clone(),
     };
     let provider = SdkTracerProvider::builder()
         .with_span_processor(queue)
@@ -115,16 +115,16 @@ pub(super) fn start(
         .with_sampler(Sampler::AlwaysOn)
         .build();
     Tracer::new(&provider, config.tracing.one_in).install(registry);
-    let export = Export {
+    let export = Exporter {
         collector,
         waiting,
-        fates,
-        said: Said::default(),
+        results,
+        outages: OutageLog::default(),
     };
     Ok(scope.spawn("traces", export.run())?)
 }
 
-/// Reads what the collector wants to see, to find out whether it can be read.
+/// Checks that the collector's headers file can be read.
 ///
 /// # Errors
 /// When it cannot.
@@ -134,7 +134,7 @@ pub fn check(config: &Config) -> Result<(), StartError> {
     file.map(headers).transpose().map(drop)
 }
 
-/// The way to the collector. It connects when there is something to send.
+/// Creates the collector client, which connects lazily.
 fn collector(config: &TracingConfig) -> Result<Collector, StartError> {
     let headers = config.headers_file.as_deref().map(headers).transpose()?;
     let builder = Collector::builder().with_tonic();
@@ -145,7 +145,7 @@ fn collector(config: &TracingConfig) -> Result<Collector, StartError> {
     };
     let collector = builder
         .with_endpoint(&config.endpoint)
-        .with_timeout(PATIENCE)
+        .with_timeout(EXPORT_TIMEOUT)
         .with_metadata(headers.unwrap_or_default())
         .build();
     collector.map_err(|error| StartError::Tracing(format!("endpoint: {error}")))
@@ -171,7 +171,7 @@ fn headers(path: &Path) -> Result<MetadataMap, StartError> {
     Ok(MetadataMap::from_headers(headers?))
 }
 
-/// Who traces. The variables of OpenTelemetry can say more: `OTEL_RESOURCE_ATTRIBUTES`.
+/// The OpenTelemetry resource of this node. `OTEL_RESOURCE_ATTRIBUTES` can add attributes.
 fn resource(config: &Config) -> Resource {
     let cluster = &config.cluster;
     let listen = cluster.listen.map(|listen| listen.to_string());
@@ -184,9 +184,9 @@ fn resource(config: &Config) -> Resource {
         .build()
 }
 
-// === impl Queue ===
+// === impl SpanQueue ===
 
-impl SpanProcessor for Queue {
+impl SpanProcessor for SpanQueue {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
@@ -204,15 +204,15 @@ impl SpanProcessor for Queue {
     }
 }
 
-// === impl Export ===
+// === impl Exporter ===
 
-impl<C: SpanExporter> Export<C> {
+impl<C: SpanExporter> Exporter<C> {
     async fn run(mut self) {
-        let mut batch = Vec::with_capacity(BATCH);
-        while self.waiting.recv_many(&mut batch, BATCH).await > 0 {
-            let until = Instant::now() + PAUSE;
+        let mut batch = Vec::with_capacity(MAX_BATCH_SPANS);
+        while self.waiting.recv_many(&mut batch, MAX_BATCH_SPANS).await > 0 {
+            let until = Instant::now() + BATCH_DELAY;
             loop {
-                let room = BATCH - batch.len();
+                let room = MAX_BATCH_SPANS - batch.len();
                 let more = self.waiting.recv_many(&mut batch, room);
                 if !matches!(timeout_at(until, more).await, Ok(1..)) {
                     break;
@@ -220,44 +220,44 @@ impl<C: SpanExporter> Export<C> {
             }
             let count = batch.len() as u64;
             let sent = self.collector.export(std::mem::take(&mut batch)).await;
-            let fate = if sent.is_ok() {
-                Fate::Exported
+            let result = if sent.is_ok() {
+                SpanResult::Exported
             } else {
-                Fate::Failed
+                SpanResult::Failed
             };
-            self.fates.of(fate).add(count);
-            self.tell(sent);
+            self.results.of(result).add(count);
+            self.log_result(sent);
         }
     }
 
-    /// Has the log say how it went, if that is news.
-    fn tell(&mut self, sent: OTelSdkResult) {
-        if !self.said.is_news(sent.is_ok(), Instant::now()) {
+    /// Logs an outage or a recovery, subject to the rate limit.
+    fn log_result(&mut self, sent: OTelSdkResult) {
+        if !self.outages.should_log(sent.is_ok(), Instant::now()) {
             return;
         }
         match sent {
-            Ok(()) => tracing::info!("the collector takes traces again"),
+            Ok(()) => tracing::info!("trace export works again"),
             Err(error) => {
-                tracing::warn!(%error, "the collector takes no traces: they are dropped, and nothing else is affected");
+                tracing::warn!(%error, "trace export failed: spans are dropped, and nothing else is affected");
             }
         }
     }
 }
 
-// === impl Said ===
+// === impl OutageLog ===
 
-impl Said {
-    /// Whether the log has to say how it went: that the collector does not answer once in a while, and then that it does again.
-    fn is_news(&mut self, is_sent: bool, now: Instant) -> bool {
+impl OutageLog {
+    /// Whether to log this result: an outage at most once per interval, and then its recovery.
+    fn should_log(&mut self, is_sent: bool, now: Instant) -> bool {
         if is_sent {
             return std::mem::take(&mut self.is_silent);
         }
-        let is_news = self.silent_at.is_none_or(|at| now - at >= SILENCE);
-        if is_news {
+        let should_log = self.silent_at.is_none_or(|at| now - at >= WARNING_INTERVAL);
+        if should_log {
             self.silent_at = Some(now);
             self.is_silent = true;
         }
-        is_news
+        should_log
     }
 }
 
@@ -267,19 +267,19 @@ mod tests {
 
     #[test]
     fn a_collector_that_fails_on_and_off_does_not_fill_the_log() {
-        let (mut said, start) = (Said::default(), Instant::now());
-        let mut is_news = |seconds, is_sent| {
+        let (mut outages, start) = (OutageLog::default(), Instant::now());
+        let mut should_log = |seconds, is_sent| {
             let now = start + Duration::from_secs(seconds);
-            said.is_news(is_sent, now)
+            outages.should_log(is_sent, now)
         };
-        assert!(!is_news(0, true));
-        assert!(is_news(1, false));
-        assert!(is_news(2, true));
+        assert!(!should_log(0, true));
+        assert!(should_log(1, false));
+        assert!(should_log(2, true));
         for second in 3..301 {
-            assert!(!is_news(second, second % 2 == 0));
+            assert!(!should_log(second, second % 2 == 0));
         }
-        assert!(is_news(301, false));
-        assert!(!is_news(302, false));
-        assert!(is_news(303, true));
+        assert!(should_log(301, false));
+        assert!(!should_log(302, false));
+        assert!(should_log(303, true));
     }
 }

@@ -1,4 +1,4 @@
-//! HTTP for clients: their streams go where those over TCP go.
+//! Sets up the HTTP listener for clients. Its streams are handled like those over TCP.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,14 +23,14 @@ use super::error::StartError;
 use super::{accounts, acme, clients as edge};
 use crate::config::Config;
 
-/// Where streams that come by HTTP go.
-struct StreamsOf(WebClients);
+/// Admits WebSocket and BOSH streams as client connections.
+struct HttpStreams(WebClients);
 
-/// A place for one of them.
-struct PlaceOf(WebPlace);
+/// The connection slot of one such stream.
+struct HttpSlot(WebPlace);
 
 #[async_trait]
-impl Streams for StreamsOf {
+impl Streams for HttpStreams {
     async fn admit(
         &self,
         binding: Binding,
@@ -42,9 +42,9 @@ impl Streams for StreamsOf {
             Binding::Bosh => Listener::Bosh,
         };
         match self.0.admit(listener, client, is_https).await {
-            Ok(place) => Ok(Box::new(PlaceOf(place))),
+            Ok(place) => Ok(Box::new(HttpSlot(place))),
             Err(reason) => {
-                tracing::debug!(%client, ?reason, "a client that speaks HTTP has no place");
+                tracing::debug!(%client, ?reason, "HTTP client refused: no connection slot");
                 Err(NoPlace)
             }
         }
@@ -55,7 +55,7 @@ impl Streams for StreamsOf {
     }
 }
 
-impl Place for PlaceOf {
+impl Place for HttpSlot {
     fn pipe(self: Box<Self>) -> Result<DuplexStream, NoPlace> {
         self.0.pipe().ok_or(NoPlace)
     }
@@ -67,16 +67,16 @@ impl Place for PlaceOf {
             subprotocol,
         } = connection;
         if !self.0.upgrade(socket, tls, subprotocol) {
-            tracing::debug!("a client has come by HTTP when the node was ending");
+            tracing::debug!("HTTP client dropped: the node is shutting down");
         }
     }
 }
 
-/// The other nodes, which have sessions over HTTP of their own.
-struct OthersOf(PeerSessions);
+/// Forwards BOSH requests to the node that has the session.
+struct BoshForwarder(PeerSessions);
 
 #[async_trait]
-impl OtherNodes for OthersOf {
+impl OtherNodes for BoshForwarder {
     fn own(&self) -> u64 {
         self.0.own().0
     }
@@ -101,9 +101,9 @@ fn upload_urls(config: &Config) -> Vec<String> {
     hosts.filter_map(|(jid, _)| url(jid.domain())).collect()
 }
 
-/// Listens as `[listener.http]` says.
+/// Starts `[listener.http]`.
 ///
-/// Nobody may have set it: then the server runs without, where another one on this machine has the address already.
+/// If its address is the default and is already in use, the server runs without HTTP.
 pub(super) fn listen(
     context: &NodeContext,
     clients: WebClients,
@@ -120,7 +120,7 @@ pub(super) fn listen(
     }
     let challenges = Challenges::default();
     let sources = WebSources {
-        streams: Arc::new(StreamsOf(clients.clone())),
+        streams: Arc::new(HttpStreams(clients.clone())),
         certificates: Arc::clone(certificates),
         limits: limits(&context.config),
         metrics,
@@ -132,7 +132,7 @@ pub(super) fn listen(
             .unwrap_or_default(),
         others: others
             .clone()
-            .map(|others| -> Arc<dyn OtherNodes> { Arc::new(OthersOf(others)) }),
+            .map(|others| -> Arc<dyn OtherNodes> { Arc::new(BoshForwarder(others)) }),
         challenges: challenges.clone(),
         connections: edge::http_connections(&context.config),
     };
@@ -145,7 +145,7 @@ pub(super) fn listen(
             clients.bound(Listener::Websocket, config.websocket);
             clients.bound(Listener::Bosh, config.bosh);
             let changed = listener.clone();
-            context.settings.tell(move |config| {
+            context.settings.on_change(move |config| {
                 changed.configure(config.listener.http.clone(), limits(config));
             });
             Ok(Some(listener))
@@ -154,7 +154,7 @@ pub(super) fn listen(
             if source.kind() == io::ErrorKind::AddrInUse
                 && config.address == HttpListener::default().address =>
         {
-            tracing::warn!(%address, "another program has this address: no client can log in by HTTP here; set listener.http.address");
+            tracing::warn!(%address, "address already in use: the HTTP listener for clients is disabled; set listener.http.address");
             Ok(None)
         }
         Err(error) => Err(context.not_listening(error)),

@@ -1,9 +1,9 @@
 //! `rookery backup`: everything that is stored for accounts, in one file.
 //!
-//! `restoring.rs` puts it back, `progress.rs` says how far it is.
+//! `restore.rs` restores a backup; `progress.rs` shows progress.
 
 mod progress;
-mod restoring;
+mod restore;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IsTerminal, Write};
@@ -20,7 +20,7 @@ use rookery_storage_redis::RedisStore;
 use rookery_telemetry::Registry;
 
 use self::progress::Progress;
-use self::restoring::Restoring;
+use self::restore::Restore;
 use super::exit::Failure;
 use super::output;
 use crate::build;
@@ -29,20 +29,20 @@ use crate::run::{self, DataDirectory, StartError};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
-    /// Write all accounts with everything that is stored for them into a file; the server may run
+    /// Write all accounts and their data to a file; the server may be running
     Create {
-        /// The file, which is replaced when the backup is whole; or - for standard output
+        /// The file, which is replaced once the backup is complete; or - for standard output
         file: PathBuf,
         /// Include the files that users have uploaded
         #[arg(long)]
         uploads: bool,
     },
-    /// Read all of a backup and say what is in it: exit code 0, or 3 when it is damaged
+    /// Verify a backup and list its contents: exit code 0, or 3 if it is damaged
     Verify {
         /// The backup
         file: PathBuf,
     },
-    /// Put accounts back as they were. No server may run; all accounts need a store that has none
+    /// Restore accounts. The server must be stopped; a full restore needs an empty store
     Restore {
         /// The backup
         file: PathBuf,
@@ -59,7 +59,7 @@ pub(super) enum BackupCommand {
 #[derive(Debug)]
 enum Output {
     New(NewFile),
-    /// What is no file, such as a pipe, stays what it is.
+    /// A special file, such as a pipe, which is written in place.
     Other(File),
     Standard(io::Stdout),
 }
@@ -72,7 +72,7 @@ pub(super) fn execute(command: BackupCommand, config: &Config) -> Result<(), Fai
             file,
             account,
             host,
-        } => Restoring::new(&file, config, account, host)?.execute(),
+        } => Restore::new(&file, config, account, host)?.execute(),
     }
 }
 
@@ -106,7 +106,7 @@ fn read_store(
 ) -> Result<(Output, Summary), Failure> {
     if !config.data_dir.is_dir() {
         let path = config.data_dir.display();
-        let what = format!("data_dir: {path} is not there; nothing was ever stored");
+        let what = format!("data_dir: {path} does not exist; nothing was ever stored");
         return Err(Failure::Failed(what));
     }
     let directory = DataDirectory::prepare(&config.data_dir)?;
@@ -121,7 +121,7 @@ fn read_store(
         .transpose()?;
     let uploads = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
     let mut progress = Progress::new();
-    let tell = |summary: &Summary| progress.tell(summary);
+    let update = |summary: &Summary| progress.update(summary);
     let created = match config.store.kind {
         StoreKind::Embedded => {
             let files = EmbeddedFiles::open(&directory.store(), &directory.messages()?);
@@ -131,7 +131,7 @@ fn read_store(
                 logs: &files,
                 files: uploads,
             };
-            runtime.block_on(create(source, heading, into, tell))
+            runtime.block_on(create(source, heading, into, update))
         }
         StoreKind::Redis => runtime.block_on(async {
             let (redis, registry) = (&config.store.redis, Registry::new());
@@ -142,7 +142,7 @@ fn read_store(
                 logs: &*redis,
                 files: uploads,
             };
-            let created = create(source, heading, into, tell).await;
+            let created = create(source, heading, into, update).await;
             redis.close().await;
             Ok::<_, StartError>(created)
         })?,
@@ -168,16 +168,16 @@ fn counts(accounts: u64, messages: u64, files: u64) -> String {
     }
 }
 
-/// Reads all of a backup.
+/// Reads and verifies a whole backup.
 fn verify(file: &Path) -> Result<Summary, Failure> {
     let name = file.display().to_string();
     let opened = File::open(file).map_err(|error| Failure::Unreadable(name, error))?;
     let mut progress = Progress::new();
-    let verified = Backup::open(opened).and_then(|backup| backup.verify(|it| progress.tell(it)));
+    let verified = Backup::open(opened).and_then(|backup| backup.verify(|it| progress.update(it)));
     verified.map_err(failed)
 }
 
-/// Whether asking again may help.
+/// Maps an error to `Failed` if a retry may help, else to `Refused`.
 fn failed(error: BackupError) -> Failure {
     let text = error.to_string();
     match error {
@@ -200,7 +200,7 @@ fn unwritable(name: &str, error: &io::Error) -> Failure {
     ))
 }
 
-/// What is in a backup, in words.
+/// Formats the summary of a backup.
 fn described(summary: &Summary) -> String {
     let made = date::format(i64::try_from(summary.made / 1000 * 1000).unwrap_or(i64::MAX));
     let mut text = format!("made at {made} by rookery {}\n", summary.version);

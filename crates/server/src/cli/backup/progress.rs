@@ -1,4 +1,4 @@
-//! How far a backup is, for whoever sits at a terminal.
+//! Backup progress display for terminals.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -6,14 +6,14 @@ use std::time::Duration;
 use rookery_backup::Summary;
 use tokio::time::Instant;
 
-/// How often it is said.
-const OFTEN: Duration = Duration::from_millis(200);
+/// Minimum time between updates.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// A line on standard error that changes, if that is a terminal.
+/// A progress line on standard error, if that is a terminal.
 #[derive(Debug)]
 pub(super) struct Progress {
-    is_seen: bool,
-    told: Option<Instant>,
+    is_terminal: bool,
+    last_update: Option<Instant>,
 }
 
 // === impl Progress ===
@@ -21,34 +21,34 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new() -> Self {
         Self {
-            is_seen: io::stderr().is_terminal(),
-            told: None,
+            is_terminal: io::stderr().is_terminal(),
+            last_update: None,
         }
     }
 
-    /// Says what there is so far, unless that was just said.
-    pub(super) fn tell(&mut self, summary: &Summary) {
-        let is_new = self.told.is_none_or(|told| told.elapsed() >= OFTEN);
-        if self.is_seen && is_new {
+    /// Shows the current counts, at most once per interval.
+    pub(super) fn update(&mut self, summary: &Summary) {
+        let is_new = self.last_update.is_none_or(|last_update| last_update.elapsed() >= UPDATE_INTERVAL);
+        if self.is_terminal && is_new {
             let total = summary.total();
             let counts = super::counts(total.accounts, total.messages, total.files);
-            say(&format!("\r{counts}"));
-            self.told = Some(Instant::now());
+            write_stderr(&format!("\r{counts}"));
+            self.last_update = Some(Instant::now());
         }
     }
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        if self.told.is_some() {
-            say("\r\x1b[K");
+        if self.last_update.is_some() {
+            write_stderr("\r\x1b[K");
         }
     }
 }
 
-fn say(text: &str) {
+fn write_stderr(text: &str) {
     let mut err = io::stderr().lock();
-    // Where standard error cannot be written, there is nobody to tell.
+    // A failure to write to standard error cannot be reported anywhere.
     write!(err, "{text}")
         .and_then(|()| err.flush())
         .unwrap_or_default();

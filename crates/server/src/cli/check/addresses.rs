@@ -15,8 +15,8 @@ const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs `check` on the nodes that `names` stand for.
 ///
-/// In a pod, as under `helm test`, a failed check runs again if the names soon resolve differently: right after an install or a
-/// rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
+/// In a pod, as under `helm test`, a failed check runs again if the names soon resolve differently: right after an
+/// install or a rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
 pub(super) async fn with_nodes(
     names: &[String],
     check: impl AsyncFn(&[SocketAddr]) -> Result<String, Failure>,
@@ -57,7 +57,7 @@ pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, Failure> {
     Ok(found.collect())
 }
 
-/// The nodes that these names stand for. One that has addresses of IPv4 and of IPv6 is one.
+/// Resolves the names to node addresses. IPv4 is preferred, so a dual-stack node counts once.
 async fn nodes_at(names: &[String]) -> Result<Vec<SocketAddr>, Failure> {
     let mut nodes = Vec::new();
     for name in names {

@@ -1,48 +1,48 @@
-//! What the metrics of nodes say about them.
+//! `rookery check metrics`: checks the metrics of nodes.
 
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::super::documents::Row;
+use super::super::documents::MetricInfo;
 use super::super::exit::Failure;
 
 /// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// As many missing metrics are named at most.
-const NAMED: usize = 5;
+/// How many missing metrics an error lists at most.
+const MAX_LISTED_METRICS: usize = 5;
 
-/// What `/metrics` of a node says.
-struct Page {
+/// A node's `/metrics` response.
+struct MetricsPage {
     node: SocketAddr,
     text: String,
 }
 
-/// Reads the metrics of these nodes and looks for what is wrong.
-pub(super) async fn check(wanted: &[Row], nodes: &[SocketAddr]) -> Result<String, Failure> {
-    let client = client().map_err(|error| unread(&error))?;
+/// Fetches the metrics of these nodes and checks them.
+pub(super) async fn check(wanted: &[MetricInfo], nodes: &[SocketAddr]) -> Result<String, Failure> {
+    let client = client().map_err(|error| request_failure(&error))?;
     let mut pages = Vec::new();
     for &node in nodes {
         let answer = async {
             let answer = client.get(format!("http://{node}/metrics")).send().await?;
             answer.error_for_status()?.text().await
         };
-        let text = answer.await.map_err(|error| unread(&error))?;
-        pages.push(Page { node, text });
+        let text = answer.await.map_err(|error| request_failure(&error))?;
+        pages.push(MetricsPage { node, text });
     }
     judge(wanted, &pages).map_err(Failure::Failed)
 }
 
-/// Asks nodes, and nobody between.
+/// An HTTP client that bypasses proxies.
 pub(super) fn client() -> reqwest::Result<reqwest::Client> {
-    let client = reqwest::Client::builder().no_proxy().timeout(PATIENCE);
+    let client = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT);
     client.build()
 }
 
-/// The first cause says what is wrong.
-pub(super) fn unread(error: &reqwest::Error) -> Failure {
+/// Reports a failed request by its root cause.
+pub(super) fn request_failure(error: &reqwest::Error) -> Failure {
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {
         cause = source;
@@ -51,14 +51,14 @@ pub(super) fn unread(error: &reqwest::Error) -> Failure {
     Failure::Failed(format!("{url}: {cause}"))
 }
 
-/// What is said of these nodes, or all that is wrong.
-fn judge(wanted: &[Row], pages: &[Page]) -> Result<String, String> {
+/// Returns a summary, or all problems found.
+fn judge(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String> {
     let mut faults: Vec<String> = pages
         .iter()
         .filter_map(|page| page.missing(wanted))
         .collect();
     let of_cluster = pages.iter().filter(|page| page.is_of_cluster());
-    let leaders: Vec<&Page> = of_cluster
+    let leaders: Vec<&MetricsPage> = of_cluster
         .clone()
         .filter(|page| page.sum("rookery_raft_state", &["state=\"leader\""]) > 0.0)
         .collect();
@@ -77,7 +77,7 @@ fn judge(wanted: &[Row], pages: &[Page]) -> Result<String, String> {
     };
     for page in pages {
         let lost = "rookery_messages_lost_total";
-        // Nobody has fetched those in time.
+        // Expired offline messages do not count as lost.
         let lost = page.sum(lost, &[]) - page.sum(lost, &["reason=\"expired\""]);
         if lost > 0.0 {
             faults.push(format!("{} has lost {lost} messages", page.node));
@@ -93,11 +93,11 @@ fn judge(wanted: &[Row], pages: &[Page]) -> Result<String, String> {
     }
 }
 
-// === impl Page ===
+// === impl MetricsPage ===
 
-impl Page {
-    /// The metrics that the node should have, and has not.
-    fn missing(&self, wanted: &[Row]) -> Option<String> {
+impl MetricsPage {
+    /// Describes the expected metrics that the node lacks.
+    fn missing(&self, wanted: &[MetricInfo]) -> Option<String> {
         let lines = self.text.lines();
         let names = lines.filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
         let names: BTreeSet<&str> = names.collect();
@@ -106,12 +106,12 @@ impl Page {
             .filter(|row| self.should_have(row) && !names.contains(&*row.name));
         let missing: Vec<&str> = missing.map(|row| &*row.name).collect();
         let (node, count) = (self.node, missing.len());
-        let some = missing.into_iter().take(NAMED).collect::<Vec<_>>();
+        let some = missing.into_iter().take(MAX_LISTED_METRICS).collect::<Vec<_>>();
         (count > 0).then(|| format!("{node} lacks {count} metrics, such as {}", some.join(", ")))
     }
 
-    /// Whether this node measures that. Some is of clusters, of other nodes, or of one kind of store.
-    fn should_have(&self, row: &Row) -> bool {
+    /// Whether this node should export the metric. Some need a cluster, a peer, or one kind of store.
+    fn should_have(&self, row: &MetricInfo) -> bool {
         let has_label = |name| row.labels.iter().any(|(label, _)| *label == name);
         let is_of_redis = row.labels.iter().any(|(_, values)| values == &["redis"]);
         let is_of_disk = row.name.starts_with("rookery_message_log_");
@@ -152,9 +152,9 @@ impl Page {
 mod tests {
     use super::*;
 
-    fn row(name: &str, labels: &[(&'static str, &[&'static str])]) -> Row {
+    fn row(name: &str, labels: &[(&'static str, &[&'static str])]) -> MetricInfo {
         let labels = labels.iter();
-        Row {
+        MetricInfo {
             name: name.to_owned(),
             kind: "gauge",
             labels: labels
@@ -164,18 +164,18 @@ mod tests {
         }
     }
 
-    fn page(node: u16, series: &str) -> Page {
+    fn page(node: u16, series: &str) -> MetricsPage {
         let names = series.lines().map(|line| {
             let name = line.split(['{', ' ']).next().unwrap_or_default();
             format!("# TYPE {name} gauge\n{line}\n")
         });
-        Page {
+        MetricsPage {
             node: ([127, 0, 0, 1], node).into(),
             text: names.collect(),
         }
     }
 
-    fn member(node: u16, leads: u8) -> Page {
+    fn member(node: u16, leads: u8) -> MetricsPage {
         page(
             node,
             &format!(

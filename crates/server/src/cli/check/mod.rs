@@ -22,36 +22,36 @@ use addresses::{look_up, with_nodes};
 pub(super) enum CheckCommand {
     /// Log in to a server, with the first account in the list
     ///
-    /// This needs TLS with a certificate that is trusted and made out to the domain of the account, SCRAM, which is bound to the
-    /// TLS channel if the server can do that, a resource, and stream management (XEP-0198).
+    /// Requires TLS with a trusted certificate for the account's domain, SCRAM (with channel binding if the server
+    /// offers it), resource binding, and stream management (XEP-0198).
     Login {
-        /// Where clients connect; else the domain of the account, at port 5222, or 5223 with --direct-tls
+        /// The client address; by default the account's domain on port 5222, or 5223 with --direct-tls
         #[arg(value_name = "HOST:PORT")]
         server: Option<String>,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Send 100 messages each way between each two nodes of a cluster, with the first two accounts in the list
+    /// Send 100 messages each way between every pair of nodes, with the first two accounts in the list
     ///
-    /// All have to arrive, once and in order, and 99 of 100 in time.
+    /// All must arrive once and in order, and the p99 latency must be within the limit.
     Nodes {
-        /// Where clients connect to each node. A name may stand for several, such as that of a headless service of Kubernetes
+        /// The client address of each node. A name may resolve to several, like a Kubernetes headless service
         #[arg(value_name = "HOST:PORT", required = true)]
         nodes: Vec<String>,
-        /// How long 99 of 100 messages may take at most
+        /// The limit for the p99 latency
         #[arg(long, value_name = "MILLISECONDS", default_value_t = 1000)]
         within: u32,
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// Ask the server that runs with this configuration whether it is ready for clients, as health checks of containers do
+    /// Check that the server with this configuration is ready for clients; for container health checks
     Ready,
-    /// Read the metrics of nodes
+    /// Check the metrics of nodes
     ///
-    /// Each node has to have all metrics that `rookery metrics list` names. Exactly one node of a cluster has to lead, and no message
-    /// may be lost.
+    /// Each node must export all metrics of `rookery metrics list`. A cluster must have exactly one leader, and no
+    /// message may have been lost.
     Metrics {
-        /// Where each node listens for operators (`[listener.ops]`). A name may stand for several
+        /// The `[listener.ops]` address of each node. A name may resolve to several
         #[arg(value_name = "HOST:PORT", required = true)]
         nodes: Vec<String>,
     },
@@ -59,14 +59,14 @@ pub(super) enum CheckCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct ClientArgs {
-    /// The list of accounts, each a line with a JID and its password, or - for standard input. `rookery user import FILE` makes
-    /// them. They should be used for nothing else
+    /// A file with one JID and password per line, or - for standard input. `rookery user import FILE` creates the
+    /// accounts. Do not use them for anything else
     #[arg(long, value_name = "FILE")]
     accounts: PathBuf,
-    /// Connect with TLS from the first byte, and not with STARTTLS
+    /// Use direct TLS instead of STARTTLS
     #[arg(long)]
     direct_tls: bool,
-    /// The authorities that are trusted, in PEM; else those that the system trusts
+    /// The trusted CA certificates, in PEM; by default the system's
     #[arg(long, value_name = "FILE")]
     ca: Option<String>,
 }
@@ -148,12 +148,13 @@ async fn check_nodes(
     let worst = |of: fn(&Flow) -> f64| flows.iter().map(of).fold(0.0, f64::max);
     let (median, slowest) = (worst(|it| it.delay_ms.p50), worst(|it| it.delay_ms.p99));
     Ok(format!(
-        "{} nodes work: {messages} messages arrived once and in order; between the slowest two p50 is {median:.1} ms, p99 {slowest:.1} ms",
+        "{} nodes work: {messages} messages arrived once and in order; between the slowest two p50 is \
+         {median:.1} ms, p99 {slowest:.1} ms",
         nodes.len()
     ))
 }
 
-/// What is wrong between two nodes, if anything is.
+/// Describes the delivery problem between two nodes, if any.
 fn fault(flow: &Flow, within: u32) -> Option<String> {
     let Flow {
         from,
@@ -176,7 +177,7 @@ fn failed(place: &str, error: BenchError) -> Failure {
     let why = match error {
         BenchError::Login(user, answer) => {
             format!(
-                "{user} cannot log in: {answer}; `rookery user import` makes the accounts in the list"
+                "{user} cannot log in: {answer}; `rookery user import` creates the accounts in the list"
             )
         }
         error => error.to_string(),

@@ -1,15 +1,15 @@
-//! Whether the running server is ready for clients, by its own word.
+//! `rookery check ready`: queries the running server's `/readyz`.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::super::exit::Failure;
-use super::metrics::{client, unread};
+use super::metrics::{client, request_failure};
 use crate::config::Config;
 
-/// Asks the server of this configuration where it listens for operators.
+/// Queries `/readyz` at the configured `[listener.ops]` address.
 pub(super) async fn check(config: &Config) -> Result<String, Failure> {
     let Some(address) = config.listener.ops.address.first() else {
-        let text = "listener.ops.address: the server listens nowhere for operators";
+        let text = "listener.ops.address: no address is configured, so readiness cannot be checked";
         return Err(Failure::Usage(text.to_owned()));
     };
     let url = format!("http://{}/readyz", reachable(*address));
@@ -17,7 +17,7 @@ pub(super) async fn check(config: &Config) -> Result<String, Failure> {
         let answer = client()?.get(url).send().await?;
         Ok::<_, reqwest::Error>((answer.status().is_success(), answer.text().await?))
     };
-    let (is_ready, text) = answer.await.map_err(|error| unread(&error))?;
+    let (is_ready, text) = answer.await.map_err(|error| request_failure(&error))?;
     let text = text.lines().collect::<Vec<_>>().join(", ");
     if is_ready {
         Ok(text)
@@ -26,7 +26,7 @@ pub(super) async fn check(config: &Config) -> Result<String, Failure> {
     }
 }
 
-/// Where a server can be reached from its own machine that listens at this address, which may stand for all that there are.
+/// Replaces a wildcard listen address with loopback.
 fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {

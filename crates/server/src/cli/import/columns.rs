@@ -2,26 +2,26 @@
 
 use csv::StringRecord;
 
-/// What a column holds.
+/// The content of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
     /// A whole address.
     Jid,
-    /// What stands before the `@`.
+    /// The localpart.
     User,
-    /// What stands behind it.
+    /// The domain.
     Host,
-    /// The password, or what RFC 5803 writes in its place.
+    /// The password, or SCRAM keys in the format of RFC 5803.
     Password,
     /// `StoredKey`, where it is not in the column of the password.
     StoredKey,
     /// `ServerKey`.
     ServerKey,
-    /// The salt of both.
+    /// The SCRAM salt.
     Salt,
-    /// The iterations of both.
+    /// The SCRAM iteration count.
     Iterations,
-    /// Something that is not asked for.
+    /// An ignored column.
     Other,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Columns(Vec<Column>);
 // === impl Columns ===
 
 impl Columns {
-    /// Reads a header; `None` when the line is none, or does not name all that an account needs.
+    /// Parses a header; `None` if the line does not name an address column and a password or key column.
     pub(super) fn read(line: &str, separator: char) -> Option<Self> {
         let columns = Self(line.split(separator).map(column).collect());
         let has = |column| columns.0.contains(&column);

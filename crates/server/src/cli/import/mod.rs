@@ -1,8 +1,8 @@
-//! `rookery user import`: thousands of accounts in one go.
+//! `rookery user import`: creates accounts in bulk.
 //!
-//! * `list.rs` reads what a file says, `table.rs` and `columns.rs` those that have a header;
-//! * this file has the accounts made, by the hundred, and says what became of them;
-//! * `progress.rs` says how far that is.
+//! * `list.rs` parses the file; `table.rs` and `columns.rs` handle files with a header;
+//! * this file creates the accounts in batches and reports the results;
+//! * `progress.rs` shows progress.
 
 mod columns;
 mod list;
@@ -16,63 +16,63 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
-use rookery_admin::{MOST_USERS, NewUser, Request, Response, Secret};
+use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 use rookery_auth::{AccountError, HashingError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
-use super::door::Door;
+use super::target::AdminTarget;
 use super::exit::Failure;
 use super::output;
 use super::user::unexpected;
 use crate::config::Config;
 use crate::run;
 use crate::text::{self, TextError};
-use list::Manner;
+use list::ParseOptions;
 use progress::Progress;
 
 #[derive(Debug, Args)]
 pub(super) struct ImportCommand {
     /// The file, or - for standard input
     file: PathBuf,
-    /// How the file is written, where that cannot be told from it
+    /// The file format, if it cannot be detected
     #[arg(long, value_enum)]
     format: Option<Format>,
     /// The encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// What to do with blanks around the passwords of a table
+    /// How to treat whitespace around the passwords in a table
     #[arg(long, value_enum)]
     blanks: Option<Blanks>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Format {
-    /// A JID, blanks and a password a line; quotes are part of the password
+    /// One JID, whitespace and a password per line; quotes are part of the password
     Lines,
-    /// Fields between separators, some in quotes, as spreadsheets write them
+    /// Separated and optionally quoted fields, as in CSV
     Table,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Blanks {
-    /// They are part of the password
+    /// Keep it as part of the password
     Keep,
-    /// They are not
+    /// Remove it
     Drop,
 }
 
-/// What has become of the lines so far.
+/// The state of an import.
 struct Import {
-    door: Door,
+    target: AdminTarget,
     progress: Progress,
     made: usize,
-    /// Accounts that there were already.
+    /// Accounts that already existed.
     found: usize,
     refused: usize,
 }
 
-/// An account that is to be made.
+/// An account to create.
 struct Entry {
     line: usize,
     account: BareJid,
@@ -83,7 +83,7 @@ pub(super) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
     let text = read(&command.file, command.encoding)?;
     let hosts = run::hosts(config);
     let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
-    let manner = Manner {
+    let options = ParseOptions {
         format: command.format,
         blanks: command.blanks,
         only_host: match hosts[..] {
@@ -91,9 +91,9 @@ pub(super) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
             _ => None,
         },
     };
-    let lines = list::read(&text, &manner);
+    let lines = list::read(&text, &options);
     let mut import = Import {
-        door: Door::open(config)?,
+        target: AdminTarget::open(config)?,
         progress: Progress::new(lines.len()),
         made: 0,
         found: 0,
@@ -125,7 +125,7 @@ pub(super) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Fa
     import.finish(made)
 }
 
-/// The address of an account that there can be here. Nothing of another text is repeated: it may be a password.
+/// Parses the JID of an account on a served host. Errors do not quote the input, which may be a password.
 fn address(jid: &str, hosts: &[&str]) -> Result<BareJid, String> {
     if !jid.contains('@') {
         return Err("the address has no part before an @, or no host".to_owned());
@@ -146,14 +146,14 @@ fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
 
 /// The accounts in a file that can be imported, with their passwords.
 pub(super) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
-    let lines = list::read(&read(file, None)?, &Manner::default()).into_iter();
+    let lines = list::read(&read(file, None)?, &ParseOptions::default()).into_iter();
     let accounts = lines.map(|(line, said)| {
         let wrong = |reason: &str| {
             let name = file.display();
             Failure::Usage(format!("{name}: line {line}: {reason}"))
         };
         let said = said.map_err(|fault| wrong(&fault.to_string()))?;
-        // Nothing of another text is repeated: it may be a password.
+        // The error must not quote the input, which may be a password.
         let account = BareJid::parse(&said.jid)
             .ok()
             .filter(|it| it.local().is_some());
@@ -195,25 +195,25 @@ impl Import {
     fn make(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
         let mut entries = entries.into_iter();
         loop {
-            let mut batch: Vec<Entry> = entries.by_ref().take(MOST_USERS).collect();
+            let mut batch: Vec<Entry> = entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
             if batch.is_empty() {
                 return Ok(());
             }
             if self.found > 0 {
-                // Somebody goes on with an import that was stopped. To ask takes less than to hash a password.
+                // This looks like a resumed import. An existence check is cheaper than hashing a password.
                 batch = self.missing(batch)?;
             }
             self.make_batch(batch)?;
-            self.progress.tell(self.made + self.found + self.refused);
+            self.progress.update(self.made + self.found + self.refused);
         }
     }
 
-    /// Those of a batch that there are not yet.
+    /// Returns the entries whose accounts do not exist yet.
     fn missing(&mut self, batch: Vec<Entry>) -> Result<Vec<Entry>, Failure> {
         let mut missing = Vec::new();
         for entry in batch {
             let jid = entry.account.to_string();
-            match self.door.ask(Request::UserExists { jid })? {
+            match self.target.ask(Request::UserExists { jid })? {
                 Response::Exists { exists: true } => self.found += 1,
                 Response::Exists { exists: false } => missing.push(entry),
                 other => return Err(unexpected(other)),
@@ -227,7 +227,7 @@ impl Import {
             .into_iter()
             .map(|entry| ((entry.line, entry.account), entry.user))
             .unzip();
-        let refused = match self.door.ask(Request::ImportUsers { users })? {
+        let refused = match self.target.ask(Request::ImportUsers { users })? {
             Response::Imported { refused } => refused,
             other => return Err(unexpected(other)),
         };
@@ -237,7 +237,7 @@ impl Import {
             match reason {
                 None => self.made += 1,
                 Some(reason) if reason == exists => self.found += 1,
-                Some(reason) if !is_trouble(&reason) => {
+                Some(reason) if !is_server_failure(&reason) => {
                     self.refuse(line, &format!("{account}: {reason}"));
                 }
                 Some(reason) if trouble.is_ok() => {
@@ -249,7 +249,7 @@ impl Import {
         trouble
     }
 
-    /// Says what has become of all lines, or of those before something went wrong.
+    /// Prints the totals, also after a failure.
     fn finish(self, made_all: Result<(), Failure>) -> Result<(), Failure> {
         let Self {
             made,
@@ -261,14 +261,14 @@ impl Import {
         let mut there = String::new();
         if found > 0 {
             there = format!("; there already: {found}");
-            output::complain("accounts that were there already keep the password that they have");
+            output::complain("existing accounts keep their passwords");
         }
         output::print(&format!(
             "accounts made: {made}; lines refused: {refused}{there}\n"
         ))?;
         if made_all.is_err() {
             output::complain(
-                "the import has stopped; the same command goes on with what is missing",
+                "the import has stopped; run the same command again to import the rest",
             );
         }
         made_all?;
@@ -278,7 +278,7 @@ impl Import {
                 Ok(())
             }
             (0, 0) => Err(Failure::Refused(
-                "all accounts are there already".to_owned(),
+                "all accounts already exist".to_owned(),
             )),
             (0, _) => Err(Failure::Refused("no account was made".to_owned())),
             (_, 0) => Ok(()),
@@ -289,8 +289,8 @@ impl Import {
     }
 }
 
-/// Whether the server was not able to, which has nothing to do with the line.
-fn is_trouble(reason: &str) -> bool {
+/// Whether the reason is a server failure rather than a problem with the line.
+fn is_server_failure(reason: &str) -> bool {
     let store = StoreError::Unavailable(String::new()).to_string();
     let hashing = [HashingError::Busy, HashingError::Ended];
     reason.starts_with(&store) || hashing.iter().any(|error| error.to_string() == reason)

@@ -1,4 +1,4 @@
-//! How far a long command is: on a terminal one line that changes, elsewhere a line now and then.
+//! Import progress: one updating line on a terminal, otherwise a periodic line.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -7,14 +7,14 @@ use tokio::time::Instant;
 
 use crate::cli::output;
 
-const ON_TERMINALS: Duration = Duration::from_millis(500);
-const ELSEWHERE: Duration = Duration::from_secs(10);
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Progress {
     all: usize,
     begun: Instant,
-    told: Instant,
+    last_update: Instant,
     is_terminal: bool,
 }
 
@@ -26,22 +26,22 @@ impl Progress {
         Self {
             all,
             begun: now,
-            told: now,
+            last_update: now,
             is_terminal: io::stderr().is_terminal(),
         }
     }
 
-    /// Says how many are done, if that was not said just now and there are more.
-    pub(super) fn tell(&mut self, done: usize) {
+    /// Shows progress, at most once per interval and only while work remains.
+    pub(super) fn update(&mut self, done: usize) {
         let pause = if self.is_terminal {
-            ON_TERMINALS
+            TERMINAL_INTERVAL
         } else {
-            ELSEWHERE
+            LOG_INTERVAL
         };
-        if self.told.elapsed() < pause || done >= self.all {
+        if self.last_update.elapsed() < pause || done >= self.all {
             return;
         }
-        self.told = Instant::now();
+        self.last_update = Instant::now();
         let text = text(done, self.all, self.begun.elapsed());
         if self.is_terminal {
             output::replace_line(&text);
@@ -50,7 +50,7 @@ impl Progress {
         }
     }
 
-    /// Makes room for something else.
+    /// Clears the progress line.
     pub(super) fn clear(&self) {
         if self.is_terminal {
             output::replace_line("");

@@ -1,14 +1,13 @@
-//! Accounts in a table, as spreadsheets, databases and programs write it: fields between separators, some in quotes
-//! (RFC 4180).
+//! Parses account tables exported by spreadsheets and databases: separated, optionally quoted fields (RFC 4180).
 
 use csv::{ReaderBuilder, StringRecord};
 
 use super::Blanks;
 use super::columns::{Column, Columns};
-use super::list::{self, Account, Fault, Line, Manner, SEPARATORS};
+use super::list::{self, Account, LineError, Line, ParseOptions, SEPARATORS};
 
-/// How many lines may stand above the header: titles, and what an export says about itself.
-const ABOVE: usize = 20;
+/// How many lines are searched for the header. Titles and export metadata may precede it.
+const HEADER_SEARCH_LINES: usize = 20;
 
 /// A table with a header.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,7 +23,7 @@ pub(super) struct Table {
 impl Table {
     /// Looks for a header.
     pub(super) fn find(text: &str) -> Option<Self> {
-        let lines = text.lines().enumerate().take(ABOVE);
+        let lines = text.lines().enumerate().take(HEADER_SEARCH_LINES);
         let mut lines = lines.filter(|(_, line)| !list::is_empty(line));
         lines.find_map(|(index, line)| {
             SEPARATORS.into_iter().find_map(|separator| {
@@ -38,12 +37,12 @@ impl Table {
         })
     }
 
-    /// Reads the rows, and the lines above the header that could be meant as rows.
-    pub(super) fn read(&self, text: &str, manner: &Manner) -> Vec<Line> {
+    /// Parses the rows, and rejects lines above the header that look like rows.
+    pub(super) fn read(&self, text: &str, options: &ParseOptions) -> Vec<Line> {
         let mut lines = Vec::new();
         for (index, line) in text.lines().enumerate().take(self.header) {
             if line.contains('@') && !list::is_empty(line) {
-                lines.push((index + 1, Err(Fault::AboveHeader)));
+                lines.push((index + 1, Err(LineError::AboveHeader)));
             }
         }
         let begin: usize = text
@@ -63,7 +62,7 @@ impl Table {
         while reader.read_record(&mut row).unwrap_or_default() {
             let to = usize::try_from(reader.position().byte()).unwrap_or(usize::MAX);
             let mut written = rows.get(from..to).unwrap_or_default();
-            // Empty lines and comments are read along with the row behind them.
+            // The reader consumes empty lines and comments together with the next row.
             while let Some((first, more)) = written.split_once('\n')
                 && (first.is_empty() || comment.is_some() && first.starts_with('#'))
             {
@@ -71,7 +70,7 @@ impl Table {
                 line += 1;
             }
             if !row.iter().all(|field| field.trim().is_empty()) {
-                let account = self.account(&row, written.trim_end_matches('\n'), manner);
+                let account = self.account(&row, written.trim_end_matches('\n'), options);
                 lines.extend(account.transpose().map(|account| (line, account)));
             }
             line += written.matches('\n').count();
@@ -85,43 +84,43 @@ impl Table {
         &self,
         row: &StringRecord,
         written: &str,
-        manner: &Manner,
-    ) -> Result<Option<Account>, Fault> {
+        options: &ParseOptions,
+    ) -> Result<Option<Account>, LineError> {
         if written.starts_with('#') {
             let is_row = row.len() >= self.columns.count();
             return if is_row {
-                Err(Fault::CommentOrRow)
+                Err(LineError::CommentOrRow)
             } else {
                 Ok(None)
             };
         }
         if !is_well_quoted(written, self.separator) {
             return Err(match written.matches('\n').count() {
-                0 => Fault::Quotes,
-                more => Fault::OpenQuotes(more),
+                0 => LineError::Quotes,
+                more => LineError::OpenQuotes(more),
             });
         }
         if row.len() > self.columns.count() {
-            return Err(Fault::Fields(row.len(), self.columns.count()));
+            return Err(LineError::Fields(row.len(), self.columns.count()));
         }
         let field = |column| self.columns.field(row, column);
         let [jid, user, host] =
             [Column::Jid, Column::User, Column::Host].map(|it| field(it).trim());
-        let jid = match (jid, host, &manner.only_host) {
+        let jid = match (jid, host, &options.only_host) {
             ("", "", Some(host)) if !user.contains('@') => format!("{user}@{host}"),
             ("", "", _) => user.to_owned(),
             ("", host, _) => format!("{user}@{host}"),
             (jid, _, _) => jid.to_owned(),
         };
         let password = if field(Column::ServerKey).is_empty() {
-            password(field(Column::Password), manner.blanks)?
+            password(field(Column::Password), options.blanks)?
         } else {
             self.keys(row)
         };
         Ok(Some(Account { jid, password }))
     }
 
-    /// The keys of a row as RFC 5803 §2 writes them, which the server checks.
+    /// Formats a row's SCRAM keys as in RFC 5803 §2. The server validates them.
     fn keys(&self, row: &StringRecord) -> String {
         let field = |column| self.columns.field(row, column).trim();
         let stored = match field(Column::StoredKey) {
@@ -130,7 +129,7 @@ impl Table {
         };
         // ejabberd writes the hash before it: `sha256:`.
         let stored = stored.rsplit(':').next().unwrap_or_default();
-        // What the hash is can be told from the length of what it makes: 20, 32 and 64 bytes in base 64.
+        // The key length identifies the hash: 20, 32 or 64 bytes in base64.
         let hash = match stored.len() {
             28 => "SHA-1",
             44 => "SHA-256",
@@ -142,21 +141,20 @@ impl Table {
     }
 }
 
-/// A password that somebody has typed, if the table says what it is.
-pub(super) fn password(field: &str, blanks: Option<Blanks>) -> Result<String, Fault> {
+/// Extracts the password from a field, unless it is ambiguous.
+pub(super) fn password(field: &str, blanks: Option<Blanks>) -> Result<String, LineError> {
     let trimmed = field.trim();
     match blanks {
-        _ if field.contains('\n') => Err(Fault::LineEnd),
-        _ if trimmed.is_empty() => Err(Fault::NoPassword),
-        _ if is_left_by_program(trimmed) => Err(Fault::NotTyped),
+        _ if field.contains('\n') => Err(LineError::LineEnd),
+        _ if trimmed.is_empty() => Err(LineError::NoPassword),
+        _ if is_left_by_program(trimmed) => Err(LineError::NotTyped),
         Some(Blanks::Drop) => Ok(trimmed.to_owned()),
-        None if trimmed != field => Err(Fault::Blanks),
+        None if trimmed != field => Err(LineError::Blanks),
         None | Some(Blanks::Keep) => Ok(field.to_owned()),
     }
 }
 
-/// What spreadsheets write where they took a text for a formula or a long number, or had no room for it, and databases
-/// where there is nothing.
+/// Whether the text is a spreadsheet artefact (formula error, rounded number, `###`) or a database null.
 fn is_left_by_program(text: &str) -> bool {
     let is_number = text.split_once("E+").is_some_and(|(digits, power)| {
         let is_digits = |text: &str| {
@@ -171,7 +169,7 @@ fn is_left_by_program(text: &str) -> bool {
     is_number || words.contains(&text) || text.trim_matches('#').is_empty()
 }
 
-/// Whether quotes stand where RFC 4180 §2 has them: around a whole field, and doubled within it.
+/// Whether quoting follows RFC 4180 §2: quotes enclose a whole field, and are doubled within it.
 pub(super) fn is_well_quoted(row: &str, separator: char) -> bool {
     let mut rest = row;
     loop {
@@ -192,19 +190,19 @@ pub(super) fn is_well_quoted(row: &str, separator: char) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::list::tests::Said;
+    use super::super::list::tests::ParsedLine;
     use super::*;
 
     /// The accounts and faults of a text with the only host `example.org`, each with its line.
-    fn said(text: &str) -> Vec<Said> {
-        let manner = Manner {
+    fn said(text: &str) -> Vec<ParsedLine> {
+        let options = ParseOptions {
             only_host: Some("example.org".to_owned()),
-            ..Manner::default()
+            ..ParseOptions::default()
         };
-        list::tests::said(text, &manner)
+        list::tests::said(text, &options)
     }
 
-    fn account(line: usize, jid: &str, password: &str) -> Said {
+    fn account(line: usize, jid: &str, password: &str) -> ParsedLine {
         (line, Ok((jid.to_owned(), password.to_owned())))
     }
 
@@ -243,27 +241,27 @@ mod tests {
     #[test]
     fn what_may_be_meant_in_two_ways_is_a_fault() {
         for (text, line, fault) in [
-            ("x@example.org,1\njid,password\n", 1, Fault::AboveHeader),
-            ("password,jid\n#1,a@example.org\n", 2, Fault::CommentOrRow),
+            ("x@example.org,1\njid,password\n", 1, LineError::AboveHeader),
+            ("password,jid\n#1,a@example.org\n", 2, LineError::CommentOrRow),
             (
                 "jid,password\na@example.org,one,two\n",
                 2,
-                Fault::Fields(3, 2),
+                LineError::Fields(3, 2),
             ),
-            ("jid,password\na@example.org, one\n", 2, Fault::Blanks),
+            ("jid,password\na@example.org, one\n", 2, LineError::Blanks),
             (
                 "jid,password\na@example.org,\"one\nb@example.org,two\n",
                 2,
-                Fault::OpenQuotes(1),
+                LineError::OpenQuotes(1),
             ),
             (
                 "jid,password\na@example.org,\"one\ntwo\"\n",
                 2,
-                Fault::LineEnd,
+                LineError::LineEnd,
             ),
-            ("jid,password\na@example.org\n", 2, Fault::NoPassword),
-            ("jid,password\na@example.org,NULL\n", 2, Fault::NotTyped),
-            ("jid,password\na@example.org,########\n", 2, Fault::NotTyped),
+            ("jid,password\na@example.org\n", 2, LineError::NoPassword),
+            ("jid,password\na@example.org,NULL\n", 2, LineError::NotTyped),
+            ("jid,password\na@example.org,########\n", 2, LineError::NotTyped),
         ] {
             assert_eq!(said(text), [(line, Err(fault))], "{text}");
         }

@@ -1,4 +1,4 @@
-//! Certificates by ACME: when one is needed, and where it lies. It is taken into use as every changed certificate is.
+//! Orders, renews and stores ACME certificates. A new one is loaded like any changed certificate file.
 
 mod schedule;
 
@@ -53,13 +53,13 @@ pub(super) fn path(directory: &Path) -> PathBuf {
     directory.join("acme.pem")
 }
 
-/// Until there is a certificate, one for development is in its place.
-pub(super) fn stand_in(directory: &Path, made: &Development) -> Result<(), CertificateError> {
+/// Installs the development certificate as a placeholder until one is issued.
+pub(super) fn install_placeholder(directory: &Path, made: &Development) -> Result<(), CertificateError> {
     let path = path(directory);
     if path.exists() {
         return Ok(());
     }
-    // When the last one has to be renewed does not count for this one.
+    // The previous certificate's renewal time does not apply to the placeholder.
     match std::fs::remove_file(noted(directory)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             let path = noted(directory);
@@ -94,11 +94,12 @@ pub(super) fn names(config: &Config) -> Vec<String> {
 /// The warning for a configuration in which ACME is enabled and has no effect.
 pub fn warning(config: &Config) -> Option<&'static str> {
     (config.acme.enabled && names(config).is_empty()).then_some(
-        "acme.enabled has no effect: every host has a configured certificate, so none is ordered, not even for acme.names",
+        "acme.enabled has no effect: every host has a configured certificate, so none is ordered, not even for \
+         acme.names",
     )
 }
 
-/// Keeps a certificate there, as long as the node lives.
+/// Starts the renewal task, which runs for the life of the node.
 pub(super) fn keep(
     context: &NodeContext,
     certificates: &Arc<CertificateStore>,
@@ -162,13 +163,13 @@ impl Renewal {
                 }
                 self.orders.of(Outcome::Issued).increment();
                 let days = lifetime.as_secs() / 86_400;
-                tracing::info!(names, directory, days, "there is a new certificate");
+                tracing::info!(names, directory, days, "new certificate issued");
             }
             Err(error) => {
                 let retry_after = retry_after.map(|delay| delay.as_secs());
                 let retry_in_seconds = self.schedule.failed(self.now(), retry_after);
                 self.orders.of(Outcome::Failed).increment();
-                tracing::error!(%error, names, directory, retry_in_seconds, "there is no new certificate");
+                tracing::error!(%error, names, directory, retry_in_seconds, "certificate order failed");
             }
         }
     }

@@ -79,8 +79,8 @@ impl Schedule {
         delay
     }
 
-    /// Renewal information was requested. A window moves the renewal to a random time within it (RFC 9773 §4.2), but only
-    /// to an earlier one: the default time is safe whatever the authority suggests.
+    /// Renewal information was requested. A window moves the renewal to a random time within it (RFC 9773 §4.2), but
+    /// only to an earlier one: the default time is safe whatever the authority suggests.
     pub(super) fn informed(&mut self, now: u64, window: Option<Range<u64>>, random: u64) {
         self.next_info = now + INFO_INTERVAL;
         if let Some(window) = window.filter(|window| self.renew_at > window.end) {

@@ -1,4 +1,4 @@
-//! Puts the parts of a node together, in order. `shutdown.rs` takes them apart again.
+//! Starts the subsystems of a node in order. `shutdown.rs` stops them.
 
 mod shutdown;
 
@@ -18,15 +18,15 @@ use rookery_tls::CertificateStore;
 use rookery_web::{Administration, Ops, Phase, WebListener};
 use tokio::runtime::Handle;
 
-use super::administration::Oversight;
-use super::clients::Ways;
+use super::administration::ClusterAdmin;
+use super::clients::SessionDependencies;
 use super::cluster::{Cluster, Events};
 use super::context::NodeContext;
 use super::directory::DataDirectory;
 use super::error::StartError;
-use super::federation::StreamsOf;
+use super::federation::StreamAdmin;
 use super::handover::Handover;
-use super::rooms::RoomsOf;
+use super::rooms::RoomAdmin;
 use super::stopwatch::Stopwatch;
 use super::stores::Stores;
 use super::threads::Arbiters;
@@ -67,20 +67,20 @@ struct Base {
 
 /// Ends sessions for the administration.
 #[derive(Debug)]
-struct SessionsOf(Router);
+struct SessionAdmin(Router);
 
 // === impl Node ===
 
 impl Node {
-    /// Starts a node: configuration, certificates, store, homes, listeners, in this order, so that nobody
-    /// is let in before everything is there. Must be called within an actix system.
+    /// Starts a node: configuration, certificates, store, homes, then listeners, so that no client is accepted
+    /// early. Must be called within an actix system.
     pub(super) async fn start(
         loaded: Loaded,
         control: Handle,
         registry: Registry,
     ) -> Result<Self, StartError> {
         let (drain, signal) = Drain::new();
-        let context = NodeContext::lay(loaded, control, registry, signal)?;
+        let context = NodeContext::new(loaded, control, registry, signal)?;
         super::log_limit::start(&context.registry, &context.scopes.own)?;
         let mut watch = Stopwatch::new(context.clock.clone(), context.health.clone());
         let certificates = context.certificates()?;
@@ -88,7 +88,7 @@ impl Node {
         let stores = context.stores().await?;
         watch.lap(Phase::Store);
         let arbiters = context.threads()?;
-        // Before the other nodes are looked for: whoever started this one can see that it is alive.
+        // Before joining the cluster, so that liveness probes are answered meanwhile.
         let administration = context.administration()?;
         let ops = context.operators(administration.clone())?;
         let joined = Cluster::join(&context, &stores, &certificates).await?;
@@ -141,12 +141,12 @@ impl Node {
         let others = cluster.as_ref().map(Cluster::peer_sessions);
         let saved_sessions = SavedSessions::new(others.clone().map(peers));
         watch.lap(Phase::Runtime);
-        let sessions = SessionsOf(router.clone());
+        let sessions = SessionAdmin(router.clone());
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
         let operations = administered(operations, cluster.as_ref(), context);
         let lease = Cluster::lease(cluster.as_ref());
-        let ways: Ways = (homes, Some(Arc::new(saved_sessions.clone())), lease);
-        let clients = context.clients(arbiters, authenticator, certificates, features, ways)?;
+        let dependencies: SessionDependencies = (homes, Some(Arc::new(saved_sessions.clone())), lease);
+        let clients = context.clients(arbiters, authenticator, certificates, features, dependencies)?;
         router.admit(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
         let parts = (&*stores, &*arbiters);
@@ -190,7 +190,7 @@ impl Node {
         self
     }
 
-    /// The settings that hold now.
+    /// The current settings.
     pub(super) fn config(&self) -> Arc<Config> {
         self.context.settings.get()
     }
@@ -208,7 +208,7 @@ impl Node {
         &self.operations
     }
 
-    /// Returns when the other nodes have given this run up.
+    /// Returns when the other nodes have declared this run dead.
     pub(super) async fn given_up(&self) {
         match &self.cluster {
             Some(cluster) => cluster.node.given_up().await,
@@ -216,7 +216,7 @@ impl Node {
         }
     }
 
-    /// Returns when another cluster has the place of this node's.
+    /// Returns when a new cluster has replaced this node's cluster.
     pub(super) async fn cluster_over(&self) {
         match &self.cluster {
             Some(cluster) => cluster.node.over().await,
@@ -224,22 +224,22 @@ impl Node {
         }
     }
 
-    /// Where clients connect.
+    /// The client listeners.
     pub(super) fn listening(&self) -> &Listening {
         &self.listening
     }
 
-    /// Where clients connect that speak HTTP.
+    /// The HTTP listener for clients.
     pub(super) fn web(&self) -> Option<&WebListener> {
         self.web.as_ref()
     }
 
-    /// Where operators look.
+    /// The addresses of the operations listener.
     pub(super) fn operators(&self) -> &[SocketAddr] {
         self.ops.as_ref().map(Ops::addresses).unwrap_or_default()
     }
 
-    /// Takes changed settings and certificates into use at once, instead of within seconds.
+    /// Reloads settings and certificates now, without waiting for the file watcher.
     pub(super) async fn reload(&self) {
         let (settings, certificates) = (self.context.settings.clone(), self.certificates.clone());
         let reload = self.context.control.spawn_blocking(move || {
@@ -252,7 +252,7 @@ impl Node {
                 refused = report.refused.len(),
                 "certificates reloaded"
             ),
-            Err(error) => tracing::error!(%error, "nothing could be reloaded"),
+            Err(error) => tracing::error!(%error, "reload failed"),
         }
     }
 }
@@ -261,7 +261,7 @@ fn peers(others: PeerSessions) -> Arc<dyn Peers> {
     Arc::new(others)
 }
 
-/// Where the sessions of accounts are: here, or on any node.
+/// The `Homes` for sessions: cluster-wide, or local on a standalone server.
 fn homes(
     router: &Router,
     joined: Option<(&Cluster, Events)>,
@@ -273,34 +273,34 @@ fn homes(
     }
 }
 
-/// The operations of administration, with those of the rooms, and of the cluster if there is one.
+/// Adds the room, settings, federation and cluster operations, where they apply.
 fn administered(
     operations: Operations,
     cluster: Option<&Cluster>,
     context: &NodeContext,
 ) -> Operations {
     let operations = operations
-        .with_rooms(Arc::new(RoomsOf(context.rooms.clone())))
+        .with_rooms(Arc::new(RoomAdmin(context.rooms.clone())))
         .with_settings(Arc::new(context.settings.clone()));
     let operations = if context.config.federation.is_on() {
-        operations.with_streams(Arc::new(StreamsOf(context.servers.clone())))
+        operations.with_streams(Arc::new(StreamAdmin(context.servers.clone())))
     } else {
         operations
     };
     let Some(cluster) = cluster else {
         return operations;
     };
-    operations.in_cluster(Arc::new(Oversight {
+    operations.in_cluster(Arc::new(ClusterAdmin {
         node: Arc::clone(&cluster.node),
         health: context.health.clone(),
         peer_sessions: cluster.peer_sessions(),
     }))
 }
 
-// === impl SessionsOf ===
+// === impl SessionAdmin ===
 
 #[async_trait]
-impl Sessions for SessionsOf {
+impl Sessions for SessionAdmin {
     async fn end(&self, account: &BareJid) {
         self.0.close_account(account).await;
     }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::Node;
 use crate::run::context::NodeContext;
-use crate::run::drained::Drained;
+use crate::run::drain_metrics::DrainMetrics;
 use crate::run::quiet::until_quiet;
 use crate::run::saved_sessions;
 
@@ -23,8 +23,8 @@ const TASK_GRACE: Duration = Duration::from_secs(1);
 // === impl Node ===
 
 impl Node {
-    /// The node is about to end, and not ready from now on. For how long clients are still to be let in, whom somebody sends
-    /// here who has not noticed.
+    /// Marks the node as not ready. Returns the grace period during which it still accepts clients from load
+    /// balancers that have not noticed yet.
     pub(in crate::run) fn retire(&self) -> Duration {
         let NodeContext { health, clock, .. } = &self.context;
         health.enter(State::Draining);
@@ -39,8 +39,8 @@ impl Node {
         }
     }
 
-    /// Ends the node: nobody is let in any more, other nodes get what they can go on with, the rest of the clients are told,
-    /// what is under way is finished, the store is closed.
+    /// Stops the node: stops accepting, moves sessions to other nodes, disconnects the remaining clients,
+    /// finishes work in flight, and closes the store.
     pub(in crate::run) async fn stop(&mut self) {
         let arbiters = std::mem::take(&mut self.arbiters);
         let NodeContext {
@@ -50,7 +50,7 @@ impl Node {
             ..
         } = &self.context;
         let wait = health.wait();
-        // Where nobody has retired it.
+        // In case `retire` was not called.
         health.enter(State::Draining);
         self.drain.start();
         let are_elsewhere = match &self.handover {
@@ -58,14 +58,14 @@ impl Node {
             None => false,
         };
         let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
-        let asleep = self.close_streams(are_elsewhere, share).await;
-        self.settle(asleep, share).await;
+        let to_save = self.close_streams(are_elsewhere, share).await;
+        self.settle(to_save, share).await;
         if let Some(cluster) = &self.cluster {
             wait.begin("the cluster to record the end of this run");
             cluster.leave().await;
         }
         wait.begin("the worker threads to stop");
-        // Waiting for threads must stop neither the clock of the end nor its signals.
+        // Joining the threads must not block the shutdown timeout or signal handling.
         if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
             tracing::error!(%error, "waiting for the arbiters failed");
         }
@@ -81,30 +81,31 @@ impl Node {
         tracing::info!("ended");
     }
 
-    /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes have them.
+    /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes
+    /// have them.
     async fn close_streams(&self, are_elsewhere: bool, within: Duration) -> Option<SessionsToSave> {
         self.wait().begin("the client streams to close");
         let local_sessions = self.listening.local_sessions();
-        let mut asleep = (!are_elsewhere).then(|| self.saved_sessions.begin(local_sessions));
+        let mut to_save = (!are_elsewhere).then(|| self.saved_sessions.begin(local_sessions));
         self.router.close_all(Close::SystemShutdown).await;
-        if let Some(asleep) = &mut asleep {
-            asleep.gather(&self.router, within).await;
+        if let Some(to_save) = &mut to_save {
+            to_save.gather(&self.router, within).await;
         }
-        self.clients_gone(asleep.is_some()).await;
+        self.clients_gone(to_save.is_some()).await;
         self.wait().begin("the component and s2s streams to close");
-        // After the clients, so that components hear that these are gone.
+        // After the clients, so that components receive their unavailable presence.
         self.component.stop(self.close_timeout()).await;
-        // The homes are still there for what does not arrive.
+        // The homes still run, to handle stanzas that cannot be delivered.
         self.context.servers.stop(self.close_timeout()).await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
         scopes.servers.close(TASK_GRACE).await;
         scopes.admin.close(TASK_GRACE).await;
-        asleep
+        to_save
     }
 
     /// Waits until the stanzas in flight are stored or forwarded, and saves the sessions.
-    async fn settle(&self, asleep: Option<SessionsToSave>, within: Duration) {
+    async fn settle(&self, to_save: Option<SessionsToSave>, within: Duration) {
         self.wait().begin("the rooms and pubsub services to close");
         if timeout(within, self.context.services.close())
             .await
@@ -119,30 +120,30 @@ impl Node {
         }
         self.wait().begin("the store to take the stanzas in flight");
         // Otherwise the timeout of the whole shutdown applies.
-        let limit = if asleep.is_some() {
+        let limit = if to_save.is_some() {
             within
         } else {
             Duration::MAX
         };
         if timeout(limit, self.homes_quiet()).await.is_err() {
-            tracing::info!("not all is settled that clients have sent");
+            tracing::info!("timed out waiting for stanzas in flight to be stored");
         }
         if let Some(handover) = &self.handover {
             handover.end();
         }
-        if let Some(asleep) = asleep {
+        if let Some(to_save) = to_save {
             self.wait().begin("the sessions to be saved");
-            self.hibernate(asleep, within).await;
+            self.hibernate(to_save, within).await;
         }
         self.context.scopes.accounts.close(TASK_GRACE).await;
     }
 
-    /// Waits until all sessions have ended that do not fall asleep, and their streams are closed. A client that has not
-    /// logged in, or does not close its side, is waited for no longer than the close of a stream may take.
-    async fn clients_gone(&self, are_asleep: bool) {
-        while !are_asleep && self.router.sessions().await > 0 {
+    /// Waits until all sessions that are not being saved have ended and their streams are closed. A client that
+    /// has not logged in, or does not close its side, gets at most the stream close timeout.
+    async fn clients_gone(&self, are_saving: bool) {
+        while !are_saving && self.router.sessions().await > 0 {
             tokio::time::sleep(POLL_INTERVAL).await;
-            // One may have been binding.
+            // A session may have been binding meanwhile.
             self.router.close_all(Close::SystemShutdown).await;
         }
         let close_timeout = self.close_timeout();
@@ -154,7 +155,7 @@ impl Node {
         if timeout(close_timeout, closed).await.is_err() {
             tracing::info!(
                 connections = self.listening.connections(),
-                "not waiting for the rest"
+                "timed out waiting for client connections to close"
             );
         }
         if let Some(web) = &self.web {
@@ -165,9 +166,9 @@ impl Node {
         }
     }
 
-    /// Keeps the sessions whose clients may come back when the node does.
-    async fn hibernate(&self, asleep: SessionsToSave, within: Duration) {
-        let (contents, count) = asleep.finish(within).await;
+    /// Saves the resumable sessions for the next start.
+    async fn hibernate(&self, to_save: SessionsToSave, within: Duration) {
+        let (contents, count) = to_save.finish(within).await;
         if count == 0 {
             return;
         }
@@ -175,13 +176,13 @@ impl Node {
         let keep = move || saved_sessions::keep(&directory, &contents);
         match self.context.control.spawn_blocking(keep).await {
             Ok(Ok(())) => {
-                Drained::of(&self.context.registry).kept(count);
-                tracing::info!(count, "sessions are kept until the node is back");
+                DrainMetrics::of(&self.context.registry).kept(count);
+                tracing::info!(count, "sessions saved for the next start");
             }
             Ok(Err(error)) => {
-                tracing::error!(%error, "sessions are lost: their clients log in anew");
+                tracing::error!(%error, "cannot save the sessions; their clients must log in again");
             }
-            Err(error) => tracing::error!(%error, "sessions are lost: their clients log in anew"),
+            Err(error) => tracing::error!(%error, "cannot save the sessions; their clients must log in again"),
         }
     }
 
@@ -190,8 +191,8 @@ impl Node {
         Duration::from_secs(self.config().stream.close_timeout_seconds)
     }
 
-    /// Waits until the homes have kept what their sessions gave back: no task of theirs runs, and asking
-    /// every home, which answers after all that was sent to it before, brings no new one forth.
+    /// Waits until the homes have stored the stanzas that their sessions returned: no task of theirs runs, and a
+    /// round trip through every home's queue starts no new one.
     async fn homes_quiet(&self) {
         until_quiet(async || {
             self.router.sessions().await;

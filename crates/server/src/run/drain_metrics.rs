@@ -1,4 +1,4 @@
-//! What is measured of a drain.
+//! Drain metrics.
 
 use std::time::Duration;
 
@@ -6,9 +6,9 @@ use rookery_lifecycle::Clock;
 use rookery_telemetry::{CounterFamily, GaugeFamily, Registry, Seconds, label};
 
 label! {
-    /// When the sessions of a node that drains were counted.
+    /// When the sessions of a draining node were counted.
     pub(super) enum Phase("phase") {
-        /// As it began, with those that were just being bound then.
+        /// At the start of the drain, including sessions that were still binding.
         Initial = "initial",
         /// Now.
         Remaining = "remaining",
@@ -16,46 +16,46 @@ label! {
 }
 
 label! {
-    /// What became of a session of a node that drains.
-    pub(super) enum Fate("outcome") {
-        /// It lives on another node, where its client finds it.
+    /// The outcome for a session of a draining node.
+    pub(super) enum SessionOutcome("outcome") {
+        /// Moved to another node, where its client can resume it.
         Moved = "moved",
         /// It has ended, and its client was told to log in again.
         Closed = "closed",
-        /// It waits for its client until the node is back, since no other serves.
+        /// Saved until this node restarts, since no other node serves.
         Kept = "kept",
     }
 }
 
-/// The handles.
+/// The drain metrics.
 #[derive(Clone, Debug)]
-pub(super) struct Drained {
+pub(super) struct DrainMetrics {
     sessions: GaugeFamily<Phase>,
-    fates: CounterFamily<Fate>,
+    outcomes: CounterFamily<SessionOutcome>,
     deadline: Seconds,
 }
 
-// === impl Drained ===
+// === impl DrainMetrics ===
 
-impl Drained {
+impl DrainMetrics {
     pub(super) fn of(registry: &Registry) -> Self {
         registry.shared(|registry| Self {
-            sessions: registry.gauges("drain_sessions", "How far is the drain of this node?"),
-            fates: registry.counters(
+            sessions: registry.gauges("drain_sessions", "Sessions on this node at the start of its drain, and still remaining."),
+            outcomes: registry.counters(
                 "drain_sessions_total",
-                "What became of the sessions of this node when it drained?",
+                "Sessions of this node that a drain moved, closed or saved.",
             ),
             deadline: registry
                 .family::<Seconds, ()>(
                     "drain_deadline_timestamp_seconds",
-                    "By when does a drain close what has not moved? 0: there is none.",
+                    "Time at which the drain closes the sessions that have not moved; 0 without a drain.",
                 )
                 .get(())
                 .clone(),
         })
     }
 
-    /// So many sessions have this time to move.
+    /// Records the start of a drain, with its session count and deadline.
     pub(super) fn begin(&self, sessions: usize, within: Duration, clock: &Clock) {
         let sessions = i64::try_from(sessions).unwrap_or(i64::MAX);
         self.sessions.of(Phase::Initial).add(sessions);
@@ -64,28 +64,28 @@ impl Drained {
         self.deadline.set(now + within);
     }
 
-    /// A session lives on another node.
+    /// Records a session that moved to another node.
     pub(super) fn moved(&self) {
-        self.fates.of(Fate::Moved).increment();
+        self.outcomes.of(SessionOutcome::Moved).increment();
         self.sessions.of(Phase::Remaining).add(-1);
     }
 
-    /// So many wait until the node is back.
+    /// Records the sessions saved for the restart.
     pub(super) fn kept(&self, sessions: usize) {
         let sessions = u64::try_from(sessions).unwrap_or(u64::MAX);
-        self.fates.of(Fate::Kept).add(sessions);
+        self.outcomes.of(SessionOutcome::Kept).add(sessions);
         self.sessions.of(Phase::Remaining).set(0);
     }
 
-    /// The node serves again.
+    /// Records that the node serves again.
     pub(super) fn is_over(&self) {
         self.sessions.of(Phase::Initial).set(0);
     }
 
-    /// So many are told to log in again, and none is left.
+    /// Records the end of the drain, with the number of sessions closed.
     pub(super) fn end(&self, closed: usize) {
         let closed = u64::try_from(closed).unwrap_or(u64::MAX);
-        self.fates.of(Fate::Closed).add(closed);
+        self.outcomes.of(SessionOutcome::Closed).add(closed);
         self.sessions.of(Phase::Remaining).set(0);
         self.deadline.set(Duration::ZERO);
     }

@@ -1,4 +1,4 @@
-//! The way to the accounts: the running server, or the store when none runs.
+//! Sends administration requests to the running server, or executes them on the store if no server runs.
 
 use rookery_admin::{Actor, Client, Operations, Request, Response};
 use rookery_storage_embedded::OpenError;
@@ -10,18 +10,18 @@ use super::output;
 use crate::config::Config;
 use crate::run::{self, StartError, Stores};
 
-/// Whom to ask.
+/// The target of administration requests.
 #[derive(Debug)]
-pub(super) enum Door {
+pub(super) enum AdminTarget {
     /// The running server.
     Server(Client),
-    /// The store, which nobody else has open.
-    Store(Box<Opened>),
+    /// The store, opened directly because no server runs.
+    Store(Box<LocalStore>),
 }
 
 /// The store, opened by this command.
 #[derive(Debug)]
-pub(super) struct Opened {
+pub(super) struct LocalStore {
     runtime: Runtime,
     operations: Operations,
     stores: Stores,
@@ -29,16 +29,16 @@ pub(super) struct Opened {
     is_of_cluster: bool,
 }
 
-// === impl Door ===
+// === impl AdminTarget ===
 
-impl Door {
+impl AdminTarget {
     /// Finds the server of this configuration, or opens its store.
     pub(super) fn open(config: &Config) -> Result<Self, Failure> {
         let socket = config.admin_socket();
         if let Some(client) = Client::connect(&socket)? {
             return Ok(Self::Server(client));
         }
-        match Opened::open(config) {
+        match LocalStore::open(config) {
             Ok(opened) => Ok(Self::Store(Box::new(opened))),
             Err(StartError::Store(error @ OpenError::InUse { .. })) => {
                 let socket = socket.display();
@@ -58,21 +58,21 @@ impl Door {
     }
 }
 
-// === impl Opened ===
+// === impl LocalStore ===
 
-impl Opened {
+impl LocalStore {
     fn open(config: &Config) -> Result<Self, StartError> {
         let is_new = !config.data_dir.exists();
-        run::DataDirectory::go_on_as_owner(&config.data_dir)?;
+        run::DataDirectory::switch_to_owner(&config.data_dir)?;
         let runtime = run::control_runtime(config)?;
         let mut config = config.clone();
-        // No login waits for a processor here. With one for each, some would wait for the slowest.
+        // No logins compete for CPU here. Two hashers per CPU keep all CPUs busy until the batch ends.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let directory = run::DataDirectory::prepare(&config.data_dir)?;
         if is_new && directory.is_of_root() {
             let path = config.data_dir.display();
             output::complain(&format!(
-                "{path} is new and belongs to root; if the server runs as another user, give it to that one first: \
+                "{path} is new and belongs to root; if the server runs as another user, change its owner first: \
                  chown -R USER {path}"
             ));
         }
@@ -97,14 +97,15 @@ impl Opened {
         })
     }
 
-    /// Only a node can have the others end sessions.
+    /// Executes a request. In a cluster, those that end sessions are refused: only a running node can notify the
+    /// others.
     fn perform(&self, request: Request) -> Result<Response, Failure> {
         let ends_sessions = matches!(
             request,
             Request::SetPassword(_) | Request::DeleteUser { .. }
         );
         if self.is_of_cluster && ends_sessions {
-            let why = "no server answers here, and the account may be logged in elsewhere: ask a node that runs";
+            let why = "no server answers here, and the account may be logged in elsewhere: run this on a running node";
             return Err(Failure::Absent(why.to_owned()));
         }
         let actor = Actor::local();
@@ -113,7 +114,7 @@ impl Opened {
     }
 }
 
-impl Drop for Opened {
+impl Drop for LocalStore {
     fn drop(&mut self) {
         self.runtime.block_on(self.stores.close());
     }

@@ -1,7 +1,7 @@
-//! `rookery backup restore`: a backup is put into a store.
+//! `rookery backup restore`: restores a backup into the store.
 //!
-//! It is read twice: nothing is put back of one that is damaged. All accounts together go into new files beside those of the
-//! embedded store, and take their place when everything is there; so no server ever starts with a part of them.
+//! The backup is verified first, so nothing is restored from a damaged one. A full restore into the embedded store
+//! writes to a staging directory and moves the files when complete, so no server starts with a partial restore.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -26,16 +26,16 @@ use crate::cli::output;
 use crate::config::{self, Config, StoreKind};
 use crate::run::{self, Adapter, DataDirectory, StartError, Stores};
 
-/// Where the new files are until all of them are whole.
-const BESIDE: &str = "restoring";
+/// The staging directory, inside `data_dir`.
+const STAGING_DIRECTORY: &str = "restoring";
 
-/// Why a whole backup is refused, and what can be done without beginning anew.
-const OCCUPIED: &str = "the store has accounts, and a whole backup needs one that has none";
-const SOME: &str = "to put back what is missing, name an account (--account) or a host (--host)";
+/// Why a full restore is refused, and the alternative that keeps the store.
+const STORE_NOT_EMPTY: &str = "the store has accounts, and a full restore needs an empty one";
+const PARTIAL_RESTORE_HINT: &str = "to restore missing accounts, name an account (--account) or a host (--host)";
 
-/// A backup that is to be put back.
+/// A restore operation.
 #[derive(Debug)]
-pub(super) struct Restoring<'a> {
+pub(super) struct Restore<'a> {
     file: &'a Path,
     config: &'a Config,
     only: Only,
@@ -43,9 +43,9 @@ pub(super) struct Restoring<'a> {
     has_uploads: bool,
 }
 
-// === impl Restoring ===
+// === impl Restore ===
 
-impl<'a> Restoring<'a> {
+impl<'a> Restore<'a> {
     pub(super) fn new(
         file: &'a Path,
         config: &'a Config,
@@ -70,7 +70,7 @@ impl<'a> Restoring<'a> {
     }
 
     pub(super) fn execute(mut self) -> Result<(), Failure> {
-        // Nobody works with accounts that do not exist, and Redis is open to others than the server.
+        // A partial restore only creates missing accounts, and Redis can be shared with a running server.
         let may_run = self.config.store.kind == StoreKind::Redis && self.only != Only::All;
         if !may_run && Client::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
@@ -85,14 +85,14 @@ impl<'a> Restoring<'a> {
         } else {
             let restored = self.put_into(&runtime, store, &directory);
             restored.map_err(|failure| {
-                let rest = "accounts that were put back are whole, and `--host` puts back the others of a host";
+                let rest = "the accounts restored so far are complete; `--host` restores the rest of a host";
                 with(failure, rest)
             })?
         };
-        self.say(&restored)
+        self.report(&restored)
     }
 
-    fn say(&self, restored: &Restored) -> Result<(), Failure> {
+    fn report(&self, restored: &Restored) -> Result<(), Failure> {
         let Restored {
             accounts,
             messages,
@@ -102,12 +102,12 @@ impl<'a> Restoring<'a> {
         } = restored;
         if *accounts > 0 || self.only == Only::All {
             let counts = counts(*accounts, *messages, *files);
-            output::print(&format!("put back: {counts}\n"))?;
+            output::print(&format!("restored: {counts}\n"))?;
         }
         if *skipped_files > 0 {
             return Err(Failure::Partly(format!(
-                "{skipped_files} uploads were left out: this server stores none, or has another secret than the backup, so their \
-                 links would not work"
+                "{skipped_files} uploads were left out: this server stores none, or its secret differs from the \
+                 backup's, so their links would not work"
             )));
         }
         match (accounts, existing) {
@@ -116,13 +116,13 @@ impl<'a> Restoring<'a> {
             }
             (_, 0) => Ok(()),
             (0, _) => Err(Failure::Refused(
-                "what exists stays as it is: `rookery user delete` removes an account, and the backup can be put back then".to_owned(),
+                "existing accounts are not overwritten: remove the account with `rookery user delete`, then restore it".to_owned(),
             )),
-            _ => Err(Failure::Partly(format!("accounts that exist stay as they are: {existing}"))),
+            _ => Err(Failure::Partly(format!("existing accounts skipped: {existing}"))),
         }
     }
 
-    /// Puts accounts into a store as it is.
+    /// Restores accounts into an existing store.
     fn put_into(
         &self,
         runtime: &Runtime,
@@ -152,8 +152,8 @@ impl<'a> Restoring<'a> {
                 let hosts = redis.hosts().await;
                 let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
                 if self.only == Only::All && !hosts.is_empty() {
-                    let anew = "to begin anew, set another store.redis.prefix";
-                    return Err(Failure::Refused(format!("{OCCUPIED}: {anew}; {SOME}")));
+                    let anew = "to start afresh, set another store.redis.prefix";
+                    return Err(Failure::Refused(format!("{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}")));
                 }
                 Target {
                     accounts: &**redis,
@@ -173,20 +173,20 @@ impl<'a> Restoring<'a> {
         let files = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
         let target = Target { files, ..target };
         let mut progress = Progress::new();
-        let tell = |summary: &Summary| progress.tell(summary);
-        let restored = restore(backup, target, &self.only, tell).await;
+        let update = |summary: &Summary| progress.update(summary);
+        let restored = restore(backup, target, &self.only, update).await;
         let restored = restored.map_err(failed)?;
         if self.only == Only::All {
             directory.adopt(&secret)?;
         } else if restored.accounts > 0 && directory.secret()? != secret {
             output::complain(
-                "this server has another secret than the one of the backup: clients need their passwords once",
+                "this server's secret differs from the backup's: clients must log in with their passwords once",
             );
         }
         Ok(restored)
     }
 
-    /// Where uploads go. Their links depend on the secret, so the server must have that of the backup afterwards.
+    /// Opens the upload store. Upload links depend on the secret, so the server must end up with the backup's secret.
     fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<Files>, Failure> {
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         if !self.has_uploads || (self.only != Only::All && directory.secret()? != *secret) {
@@ -204,7 +204,7 @@ impl<'a> Restoring<'a> {
         self.file.display().to_string()
     }
 
-    /// Puts everything into new files, which take the place of those that have no accounts.
+    /// Restores into new files, which then replace the empty store.
     fn replace_files(
         &self,
         runtime: &Runtime,
@@ -214,29 +214,29 @@ impl<'a> Restoring<'a> {
         let _node = lock(&data.join("node"))?;
         let _store = lock(&directory.store())?;
         refuse_accounts(runtime, data, directory)?;
-        let beside = data.join(BESIDE);
-        remove(&beside)?;
-        let restored = self.fill(runtime, &beside).and_then(|restored| {
-            let moved = move_files(&beside, data, &directory.store());
+        let staging = data.join(STAGING_DIRECTORY);
+        remove(&staging)?;
+        let restored = self.fill(runtime, &staging).and_then(|restored| {
+            let moved = move_files(&staging, data, &directory.store());
             moved.map_err(|error| unusable(data, error))?;
             Ok(restored)
         });
-        remove(&beside)?;
-        restored.map_err(|failure| with(failure, "nothing was put back"))
+        remove(&staging)?;
+        restored.map_err(|failure| with(failure, "nothing was restored"))
     }
 
-    fn fill(&self, runtime: &Runtime, beside: &Path) -> Result<Restored, Failure> {
+    fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<Restored, Failure> {
         let mut store = self.config.store.clone();
         // All of it is synced once, at the end.
         store.embedded.durability = Durability::Unsynced;
         store.log.durability = Durability::Unsynced;
-        let restored = self.put_into(runtime, &store, &DataDirectory::prepare(beside)?)?;
-        sync(beside).map_err(|error| unusable(beside, error))?;
+        let restored = self.put_into(runtime, &store, &DataDirectory::prepare(staging)?)?;
+        sync(staging).map_err(|error| unusable(staging, error))?;
         Ok(restored)
     }
 }
 
-/// A failure, with what it has left.
+/// Appends to a failure a note on the state that it leaves behind.
 fn with(failure: Failure, rest: &str) -> Failure {
     match failure {
         Failure::Failed(text) => Failure::Failed(format!("{text}; {rest}")),
@@ -263,13 +263,13 @@ fn unusable(path: &Path, error: io::Error) -> Failure {
     .into()
 }
 
-/// Fails when the store that is there has accounts, or may have some.
+/// Fails if the existing store has accounts or cannot be read.
 fn refuse_accounts(
     runtime: &Runtime,
     data: &Path,
     directory: &DataDirectory,
 ) -> Result<(), Failure> {
-    let anew = format!("to begin anew, move {} away", data.display());
+    let anew = format!("to start afresh, move {} away", data.display());
     let unknown = |error: String| Failure::Refused(format!("{error}; {anew}"));
     let files = match EmbeddedFiles::open(&directory.store(), &directory.messages()?) {
         Ok(files) => files,
@@ -283,7 +283,7 @@ fn refuse_accounts(
     {
         return Ok(());
     }
-    Err(Failure::Refused(format!("{OCCUPIED}: {anew}; {SOME}")))
+    Err(Failure::Refused(format!("{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}")))
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {
@@ -303,7 +303,7 @@ fn remove_any(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Makes all files in a folder durable, and their names.
+/// Syncs all files and directories below `folder`.
 fn sync(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
@@ -316,7 +316,7 @@ fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Moves new files to their places, where those of an empty store are. The store comes last: without it there is none.
+/// Moves the staged files over an empty store. The database moves last, so an interruption leaves no store.
 fn move_files(from: &Path, to: &Path, store: &Path) -> io::Result<()> {
     for ending in ["", "-wal", "-shm"] {
         let mut earlier = store.as_os_str().to_owned();

@@ -1,4 +1,4 @@
-//! The domains beside the hosts that the server itself serves.
+//! The domains of built-in services, such as rooms and pubsub.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +6,8 @@ use rookery_stanza::BareJid;
 
 use crate::config::Config;
 
-/// The domains of a service: those that are set, or else one for each host, which begins with this prefix. One that a host or a component has
-/// is theirs.
+/// The domains of a service: the configured ones, or else `prefix.HOST` for each host, unless a host or
+/// component already has that domain.
 pub(super) fn domains(
     config: &Config,
     hosts: &[String],
@@ -30,7 +30,7 @@ pub(super) fn rooms(config: &Config, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.muc.domains.as_ref(), "conference")
 }
 
-/// The domains that have nodes which many share.
+/// The pubsub service domains.
 pub(super) fn pubsub(config: &Config, hosts: &[String]) -> Vec<String> {
     domains(config, hosts, config.pubsub.domains.as_ref(), "pubsub")
 }
