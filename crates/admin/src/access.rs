@@ -1,4 +1,4 @@
-//! Who may ask for what.
+//! Roles and bearer tokens for the administration API.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -11,64 +11,64 @@ use subtle::ConstantTimeEq;
 
 use crate::metrics::Method;
 
-/// Whoever has a shorter token could have guessed it.
-const SHORTEST_TOKEN: usize = 32;
+/// Minimum token length; a shorter one could be guessed.
+const MIN_TOKEN_LENGTH: usize = 32;
 
-/// What somebody may do; each may do what the one before may.
+/// A caller's permissions. Each role includes the ones before it.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// See how the server and its cluster are.
+    /// View server and cluster status.
     #[default]
     Read,
     /// Move work between nodes.
     Operate,
-    /// Everything: accounts, and which nodes there are.
+    /// Everything, including accounts and cluster membership.
     Admin,
 }
 
-/// `[[admin.token]]`: who may use the administration interface on `[listener.ops]`. `rookery admin token` makes one.
+/// `[[admin.token]]`: a bearer token for the administration API on `[listener.ops]`. `rookery admin token` creates one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Token {
-    /// Whose it is: the name that the log has for what is done with it.
+    /// The token's owner, as logged with each operation.
     pub name: String,
-    /// `read`: see how server and cluster are. `operate`: also drain nodes, have another one lead, and compare the running settings
-    /// with the file. `admin`: also accounts, and removing nodes.
+    /// `read`: view server and cluster status. `operate`: also drain nodes, transfer leadership, and compare the
+    /// running settings with the file. `admin`: also manage accounts and remove nodes.
     pub role: Role,
-    /// The SHA-256 hash of the token, in hexadecimal digits. The token itself is nowhere on the server.
+    /// The SHA-256 hash of the token, in hexadecimal. The server never stores the token itself.
     pub sha256: String,
 }
 
-/// Somebody who asks.
+/// An authenticated caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Actor {
-    /// What the log calls him.
+    /// The caller's name in the log.
     pub name: String,
-    /// What he may do.
+    /// The caller's role.
     pub role: Role,
-    /// Where he is; absent when that is this machine's socket.
+    /// The caller's IP address; `None` on the local socket.
     pub from: Option<IpAddr>,
 }
 
-/// Those who have a token.
+/// The configured tokens.
 #[derive(Clone, Debug, Default)]
 pub struct Tokens {
     known: Vec<([u8; 32], Token)>,
 }
 
-/// What is wrong with a token in the configuration, and which one that is, counted from 0.
+/// An invalid token entry in the configuration, with its zero-based index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// It has no name.
-    #[error("admin.token.{0}.name is missing; the log says by it who did what")]
+    #[error("admin.token.{0}.name is missing; it identifies the caller in the log")]
     Name(usize),
-    /// The hash is none.
+    /// The hash is malformed.
     #[error(
-        "admin.token.{0}.sha256 must be 64 hexadecimal digits; `rookery admin token` makes a token and its hash"
+        "admin.token.{0}.sha256 must be 64 hexadecimal digits; `rookery admin token` creates a token and its hash"
     )]
     Hash(usize),
 }
@@ -76,7 +76,7 @@ pub enum TokenError {
 // === impl Method ===
 
 impl Method {
-    /// Who may ask for it.
+    /// The minimum role for this operation.
     pub(crate) fn role(self) -> Role {
         match self {
             Self::ClusterStatus | Self::ListHosts => Role::Read,
@@ -122,7 +122,7 @@ impl Method {
 // === impl Actor ===
 
 impl Actor {
-    /// The server's own user, who could change anything without asking.
+    /// The server's own Unix user, who has full access to its files anyway.
     pub fn local() -> Self {
         Self {
             name: "local".to_owned(),
@@ -154,10 +154,10 @@ impl fmt::Display for Role {
 // === impl Tokens ===
 
 impl Tokens {
-    /// The tokens of a configuration.
+    /// Parses the configured tokens.
     ///
     /// # Errors
-    /// The first that is none.
+    /// The first invalid entry.
     pub fn new(tokens: &[Token]) -> Result<Self, TokenError> {
         let read = |(index, token): (usize, &Token)| {
             if token.name.is_empty() {
@@ -173,13 +173,12 @@ impl Tokens {
         Ok(Self { known })
     }
 
-    /// Whether nobody has one.
+    /// Whether no token is configured.
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
     }
 
-    /// Whose token this is, shown by somebody at an address. How long the answer takes says nothing about the tokens
-    /// that there are.
+    /// Authenticates a token presented from address `from`. Compares in constant time.
     pub fn find(&self, token: &str, from: Option<IpAddr>) -> Option<Actor> {
         let hash = hash(token);
         let mut found = None;
@@ -188,7 +187,7 @@ impl Tokens {
                 found = Some(owner);
             }
         }
-        let owner = found.filter(|_| token.len() >= SHORTEST_TOKEN)?;
+        let owner = found.filter(|_| token.len() >= MIN_TOKEN_LENGTH)?;
         Some(Actor {
             name: owner.name.clone(),
             role: owner.role,
@@ -197,10 +196,10 @@ impl Tokens {
     }
 }
 
-/// A new token, and the hash that the configuration has of it.
+/// Generates a token and the hash to put in the configuration.
 ///
 /// # Errors
-/// When the system gives no random numbers.
+/// When no random bytes are available.
 pub fn new_token() -> Result<(String, String), getrandom::Error> {
     let mut random = [0; 32];
     getrandom::fill(&mut random)?;

@@ -1,5 +1,5 @@
-//! The client's end of the local socket, in as much of HTTP/1.1 as the server at its other end speaks. It blocks: it is for
-//! commands, not for the server.
+//! Blocking HTTP/1.1 client for the local administration socket, used by the command line.
+//! It implements only as much HTTP as the server uses.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::http::PATH;
 use crate::request::{Request, Response};
 
-/// How long a server may take over one request; the longest is an import of many accounts.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Timeout of one request. The slowest is an import of many accounts.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A connection to a running server.
 #[derive(Debug)]
@@ -19,22 +19,22 @@ pub struct Client {
     stream: BufReader<UnixStream>,
 }
 
-/// Why a server was not asked, or did not answer.
+/// Why a request could not be sent or got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The socket belongs to another user.
     #[error(
-        "the administration socket {} is not for this user; run the command as the user that runs the server",
+        "the administration socket {} denies access to this user; run the command as the user that runs the server",
         .0.display()
     )]
     NotAllowed(PathBuf),
     /// The server has not answered in time.
     #[error(
-        "the server behind {} does not answer; look into its log, and start it again if it hangs",
+        "the server behind {} does not answer; check its log, and restart it if it hangs",
         .0.display()
     )]
     Silent(PathBuf),
-    /// The server closed the connection: it stops, or has too many clients.
+    /// The server closed the connection: it is stopping, or has too many clients.
     #[error(
         "the server behind {} closed the connection without an answer; try again later",
         .0.display()
@@ -45,25 +45,25 @@ pub enum ClientError {
     Io {
         /// The socket.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The answer is not one that this version knows.
-    #[error("the server's answer is not understood ({0}); use the same version of rookery")]
+    /// This version cannot parse the response.
+    #[error("cannot parse the server's response ({0}); use the same version of rookery")]
     NotUnderstood(#[from] serde_json::Error),
 }
 
 // === impl Client ===
 
 impl Client {
-    /// Connects to the server behind the socket `path`; `None` when there is none.
+    /// Connects to the socket at `path`; `None` if no server listens there.
     pub fn connect(path: &Path) -> Result<Option<Self>, ClientError> {
         let failed = |error| ClientError::from_io(path, error);
         let stream = match UnixStream::connect(path) {
             Ok(stream) => stream,
             Err(error) => {
                 return match error.kind() {
-                    // No server is behind a path that cannot be one of a socket either.
+                    // An invalid socket path also means that no server listens there.
                     io::ErrorKind::NotFound
                     | io::ErrorKind::NotADirectory
                     | io::ErrorKind::ConnectionRefused
@@ -72,15 +72,15 @@ impl Client {
                 };
             }
         };
-        stream.set_read_timeout(Some(PATIENCE)).map_err(failed)?;
-        stream.set_write_timeout(Some(PATIENCE)).map_err(failed)?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(failed)?;
+        stream.set_write_timeout(Some(REQUEST_TIMEOUT)).map_err(failed)?;
         Ok(Some(Self {
             path: path.to_owned(),
             stream: BufReader::new(stream),
         }))
     }
 
-    /// Asks the server.
+    /// Sends a request and waits for the response.
     pub fn request(&mut self, request: &Request) -> Result<Response, ClientError> {
         let message = message(request)?;
         let exchanged = self.stream.get_mut().write_all(&message);
@@ -90,7 +90,7 @@ impl Client {
     }
 }
 
-/// A request with its head.
+/// Encodes a request as HTTP.
 fn message(request: &Request) -> serde_json::Result<Vec<u8>> {
     let (operation, fields) = request.parts()?;
     let name = operation.name();
@@ -107,7 +107,7 @@ fn message(request: &Request) -> serde_json::Result<Vec<u8>> {
     Ok([head.into_bytes(), body].concat())
 }
 
-/// The body of an answer. What it means stands in it; the status only repeats that.
+/// Reads a response body. The status code is ignored, since the body has the same information.
 fn answer(stream: &mut impl BufRead) -> io::Result<Vec<u8>> {
     let mut length = 0;
     let mut line = String::new();

@@ -1,4 +1,4 @@
-//! `[admin]`: who may tell the server what to do.
+//! `[admin]`: access to the administration API.
 
 use std::path::PathBuf;
 
@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::Token;
 
-/// `[admin]`: who may tell the running server what to do. Its own user can, by a local socket, which `rookery user` and
-/// other commands use; others by HTTP on `[listener.ops]`, if they have a token.
+/// `[admin]`: access to the administration API. The server's own user connects through a local socket, as
+/// `rookery user` and other commands do. Others use HTTP on `[listener.ops]` with a token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {

@@ -1,4 +1,4 @@
-//! How requests and responses travel by HTTP: `GET /admin/v1/OPERATION?FIELD=...` for those that only read,
+//! HTTP mapping of requests and responses: `GET /admin/v1/OPERATION?FIELD=...` for those that only read,
 //! `POST /admin/v1/OPERATION` with the fields as a JSON object for those that change something.
 
 use rookery_telemetry::Label;
@@ -8,25 +8,25 @@ use crate::access::Role;
 use crate::metrics::Method;
 use crate::request::{Request, Response};
 
-/// What the path of every operation begins with.
+/// The path prefix of all operations.
 pub const PATH: &str = "/admin/v1/";
 
-/// The longest body: the most accounts with passwords of the greatest length fit.
-pub const LONGEST_BODY: usize = 4 << 20;
+/// Maximum body size. It fits the largest import with passwords of the maximum length.
+pub const MAX_BODY_BYTES: usize = 4 << 20;
 
 /// An operation, by the name in its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation(pub(crate) Method);
 
-/// Why a request is none.
+/// A request that cannot be parsed.
 #[derive(Debug, thiserror::Error)]
-#[error("the request is not understood ({0}); /admin/v1/openapi.json describes what is")]
-pub struct NotUnderstood(#[from] serde_json::Error);
+#[error("the request is not understood ({0}); see /admin/v1/openapi.json")]
+pub struct InvalidRequest(#[from] serde_json::Error);
 
 // === impl Operation ===
 
 impl Operation {
-    /// All of them.
+    /// All operations.
     pub fn all() -> impl Iterator<Item = Self> {
         Method::VALUES.iter().copied().map(Self)
     }
@@ -46,7 +46,7 @@ impl Operation {
         self.0.changes()
     }
 
-    /// Who may ask for it.
+    /// The minimum role for this operation.
     pub fn role(self) -> Role {
         self.0.role()
     }
@@ -55,7 +55,7 @@ impl Operation {
     ///
     /// # Errors
     /// When they are not those of this operation.
-    pub fn request(self, mut fields: Map<String, Value>) -> Result<Request, NotUnderstood> {
+    pub fn request(self, mut fields: Map<String, Value>) -> Result<Request, InvalidRequest> {
         let name = Value::String(self.name().to_owned());
         fields.insert("operation".to_owned(), name);
         Ok(serde_json::from_value(Value::Object(fields))?)
@@ -68,7 +68,7 @@ impl Request {
     /// The operation, and the fields that are set.
     ///
     /// # Errors
-    /// Never, for the requests that there are.
+    /// Never, for the existing request types.
     pub(crate) fn parts(&self) -> serde_json::Result<(Operation, Map<String, Value>)> {
         let Value::Object(mut fields) = serde_json::to_value(self)? else {
             return Ok((Operation(Method::of(self)), Map::new()));
@@ -81,7 +81,7 @@ impl Request {
 // === impl Response ===
 
 impl Response {
-    /// The status that it has in HTTP.
+    /// The HTTP status code.
     pub fn status(&self) -> u16 {
         match self {
             Self::Forbidden { .. } => 403,

@@ -1,14 +1,13 @@
 //! Administrative operations, defined once and offered by HTTP and on the command line.
 //!
-//! * [`Request`] and [`Response`] are everything that can be asked and answered; [`http`] is how they travel, and
-//!   [`openapi`] describes that for others;
-//! * [`Operations`] carries requests out, over the accounts of a store and, through the ports [`Nodes`], [`Rooms`],
-//!   [`Streams`] and [`Configuration`], over a cluster, the rooms, the streams with other servers and the settings;
-//! * [`access`] says who may ask for what;
-//! * [`Client`] asks a server on this machine.
+//! * [`Request`] and [`Response`] define the API; [`http`] maps it to HTTP, and [`openapi`] describes it;
+//! * [`Operations`] executes requests on the account store and, through the ports [`Nodes`], [`Rooms`],
+//!   [`Streams`] and [`Configuration`], on the cluster, rooms, server-to-server streams and settings;
+//! * [`access`] has the roles and tokens;
+//! * [`Client`] sends requests to a server on this machine.
 //!
-//! This crate does not know how a command line looks, nor what a session is: ending the sessions of an
-//! account is the port [`Sessions`].
+//! This crate knows nothing of the command line or of sessions: it ends the sessions of an
+//! account through the port [`Sessions`].
 
 pub mod access;
 mod client;
@@ -28,7 +27,7 @@ pub use client::{Client, ClientError};
 pub use cluster::Nodes;
 pub use config::Config;
 pub use operations::{Operations, Sessions};
-pub use request::{MOST_USERS, NewUser, Request, Response, Secret};
+pub use request::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 pub use rooms::Rooms;
 pub use settings::{Configuration, Difference};
 pub use streams::Streams;

@@ -1,17 +1,17 @@
-//! What is counted about administration.
+//! Administration metrics.
 
 use rookery_telemetry::{CounterFamily2, Registry, label};
 
 use crate::request::{Request, Response};
 
 label! {
-    /// What was asked: the names of the operations, also on the way to the server.
+    /// The operation. These names are also used in request paths.
     pub(crate) enum Method("method") {
-        /// An account to be made.
+        /// Create an account.
         AddUser = "add_user",
-        /// An account to be removed.
+        /// Delete an account.
         DeleteUser = "delete_user",
-        /// A password to be changed.
+        /// Change a password.
         SetPassword = "set_password",
         /// Whether there is an account.
         UserExists = "user_exists",
@@ -19,43 +19,43 @@ label! {
         ListHosts = "list_hosts",
         /// The accounts of a host.
         ListUsers = "list_users",
-        /// Many accounts to be made.
+        /// Create many accounts.
         ImportUsers = "import_users",
         /// The rooms.
         ListRooms = "list_rooms",
         /// A room.
         ShowRoom = "show_room",
-        /// A room to be made.
+        /// Create a room.
         CreateRoom = "create_room",
-        /// A room to be removed.
+        /// Destroy a room.
         DestroyRoom = "destroy_room",
-        /// Somebody to belong to a room, or not.
+        /// Change a room affiliation.
         SetAffiliation = "set_affiliation",
-        /// Somebody's messages to be erased.
+        /// Erase a user's messages in a room.
         EraseMessages = "erase_messages",
-        /// The streams with other servers.
+        /// List server-to-server streams.
         ListStreams = "list_streams",
-        /// Streams with another server to end.
+        /// Close server-to-server streams.
         CloseStreams = "close_streams",
-        /// What differs between the running settings and the file.
+        /// Compare the running settings with the file.
         CompareSettings = "compare_settings",
-        /// How the cluster is.
+        /// Cluster status.
         ClusterStatus = "cluster_status",
-        /// A node to hand over what it has.
+        /// Drain a node.
         DrainNode = "drain_node",
-        /// A node to take its share again.
+        /// Undrain a node.
         UndrainNode = "undrain_node",
-        /// Nodes to have as many sessions.
+        /// Rebalance sessions.
         Rebalance = "rebalance",
-        /// A node to be taken out.
+        /// Remove a node.
         RemoveNode = "remove_node",
-        /// Another node to lead.
+        /// Transfer leadership.
         TransferLeader = "transfer_leader",
     }
 }
 
 label! {
-    /// What came of it.
+    /// The outcome of a request.
     pub(crate) enum Code("code") {
         /// It was done.
         Ok = "ok",
@@ -76,7 +76,7 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
-        let requests = registry.counters2("admin_requests_total", "What do operators ask for?");
+        let requests = registry.counters2("admin_requests_total", "Administration requests, by operation and outcome.");
         Self { requests }
     }
 

@@ -1,4 +1,4 @@
-//! The description of the HTTP interface, as OpenAPI 3.1: made from the types that are sent.
+//! The OpenAPI 3.1 document of the HTTP API, generated from the request and response types.
 
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -7,11 +7,11 @@ use crate::http::{Operation, PATH};
 use crate::request::{Request, Response};
 
 const ABOUT: &str = "\
-What `rookery` asks the running server, and anybody else can: on the server's own socket, `admin.sock` in its \
-`data_dir`, without a token; on `[listener.ops]` with one of `[[admin.token]]`. Every answer is an object whose `answer` \
-says which of the kinds of `Response` it is.";
+The API that the `rookery` commands use, open to other tools too: on the server's local socket, `admin.sock` in its \
+`data_dir`, without a token; on `[listener.ops]` with one of `[[admin.token]]`. Every response is an object \
+whose `answer` field names the kind of `Response`.";
 
-/// The description.
+/// Builds the OpenAPI document.
 pub fn document() -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
         settings.definitions_path = "/components/schemas".into();
@@ -48,7 +48,7 @@ fn fields(requests: &Value, operation: Operation) -> Value {
         name.and_then(Value::as_str) == Some(operation.name())
     };
     let mut schema = all.and_then(|all| all.iter().find(is_it)).cloned();
-    // The path says it.
+    // The operation is named in the path, not in the fields.
     if let Some(properties) = schema.as_mut().and_then(|it| it.pointer_mut("/properties")) {
         properties.as_object_mut().map(|it| it.remove("operation"));
     }
@@ -71,12 +71,12 @@ fn described(operation: Operation, mut fields: Value) -> Value {
         "summary": text,
         "description": format!("Needs the role `{}`.", operation.role()),
         "responses": {
-            "200": answer("It is so, or was done."),
+            "200": answer("Success."),
             "401": answer("`forbidden`: there is no token, or an unknown one."),
             "403": answer("`forbidden`: the token's role does not suffice."),
-            "409": answer("`refused`: asking again changes nothing."),
-            "428": answer("`unconfirmed`: ask again with `confirmed`."),
-            "503": answer("`failed`: it may be possible later."),
+            "409": answer("`refused`: a retry will not help."),
+            "428": answer("`unconfirmed`: repeat the request with `confirmed`."),
+            "503": answer("`failed`: a retry may succeed."),
         }
     });
     let (method, key, value) = if operation.changes() {
@@ -92,7 +92,7 @@ fn described(operation: Operation, mut fields: Value) -> Value {
     json!({ method: described })
 }
 
-/// The fields of an operation that only reads stand in the query.
+/// Converts the fields of a read-only operation to query parameters.
 fn parameters(fields: &Value) -> Value {
     let required = fields.get("required").and_then(Value::as_array);
     let properties = fields.get("properties").and_then(Value::as_object);

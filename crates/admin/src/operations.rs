@@ -1,4 +1,4 @@
-//! Carries requests out.
+//! Executes administration requests.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use rookery_telemetry::{Label, Registry};
 use crate::access::Actor;
 use crate::cluster::{self, Nodes};
 use crate::metrics::{Method, Metrics};
-use crate::request::{MOST_USERS, NewUser, Request, Response};
+use crate::request::{MAX_USERS_PER_BATCH, NewUser, Request, Response};
 use crate::rooms::{self, Rooms};
 use crate::settings::Configuration;
-use crate::streams::{MOST_STREAMS, Streams};
+use crate::streams::{MAX_LISTED_STREAMS, Streams};
 
-/// The sessions of accounts, as far as administration is concerned.
+/// The session operations that administration needs.
 #[async_trait]
 pub trait Sessions: Send + Sync + fmt::Debug {
-    /// Ends all sessions of an account, because it is gone or its password is another.
+    /// Ends all sessions of an account, after its deletion or a password change.
     async fn end(&self, account: &BareJid);
 
-    /// Sends these in the name of an account that is gone.
+    /// Sends stanzas on behalf of a deleted account.
     async fn send(&self, stanzas: Vec<Stanza>);
 }
 
@@ -42,8 +42,7 @@ pub struct Operations {
 // === impl Operations ===
 
 impl Operations {
-    /// Operations on these accounts of these hosts, whose sessions are reached by `sessions`; there are
-    /// none while no server runs.
+    /// Creates the operations on the accounts of `hosts`. `sessions` is `None` while no server runs.
     pub fn new(
         accounts: Accounts,
         hosts: Vec<String>,
@@ -63,31 +62,31 @@ impl Operations {
         }
     }
 
-    /// The same on a server that takes part in a cluster.
+    /// Enables the cluster operations.
     pub fn in_cluster(self, nodes: Arc<dyn Nodes>) -> Self {
         let nodes = Some(nodes);
         Self { nodes, ..self }
     }
 
-    /// The same on a server that has rooms.
+    /// Enables the room operations.
     pub fn with_rooms(self, rooms: Arc<dyn Rooms>) -> Self {
         let rooms = Some(rooms);
         Self { rooms, ..self }
     }
 
-    /// The same on a server that runs by settings from a file.
+    /// Enables the comparison of the running settings with the file.
     pub fn with_settings(self, settings: Arc<dyn Configuration>) -> Self {
         let settings = Some(settings);
         Self { settings, ..self }
     }
 
-    /// The same on a server that talks with others.
+    /// Enables the operations on server-to-server streams.
     pub fn with_streams(self, streams: Arc<dyn Streams>) -> Self {
         let streams = Some(streams);
         Self { streams, ..self }
     }
 
-    /// Carries a request out, if whoever asks may ask for it. The log says who changed what.
+    /// Checks the caller's role and executes the request. Changes are logged with the caller's name.
     pub async fn perform(&self, actor: &Actor, request: Request) -> Response {
         let (method, subject) = (Method::of(&request), request.subject());
         let response = if actor.role < method.role() {
@@ -98,7 +97,7 @@ impl Operations {
             );
             Response::Forbidden { reason }
         } else {
-            self.carry_out(request).await
+            self.execute(request).await
         };
         let (operation, outcome) = (method.value(), outcome(&response));
         if method.changes() {
@@ -110,7 +109,7 @@ impl Operations {
         response
     }
 
-    async fn carry_out(&self, request: Request) -> Response {
+    async fn execute(&self, request: Request) -> Response {
         match request {
             Request::AddUser(user) => done(self.add(user).await),
             Request::DeleteUser { jid } => done(self.delete(&jid).await),
@@ -138,16 +137,16 @@ impl Operations {
             | Request::DestroyRoom { .. }
             | Request::SetAffiliation { .. }
             | Request::EraseMessages { .. }) => match &self.rooms {
-                Some(rooms) => rooms::carry_out(rooms.as_ref(), request).await,
+                Some(rooms) => rooms::execute(rooms.as_ref(), request).await,
                 None => Response::Refused {
-                    reason: "rooms are reached while a server runs: start it, or ask another node"
+                    reason: "room commands need a running server: start it, or use another node"
                         .to_owned(),
                 },
             },
             other => match &self.nodes {
-                Some(nodes) => cluster::carry_out(nodes.as_ref(), other).await,
+                Some(nodes) => cluster::execute(nodes.as_ref(), other).await,
                 None => Response::Refused {
-                    reason: "this server is alone: [cluster] is not configured".to_owned(),
+                    reason: "this server is standalone: [cluster] is not configured".to_owned(),
                 },
             },
         }
@@ -155,7 +154,7 @@ impl Operations {
 
     async fn compare_settings(&self) -> Response {
         let Some(settings) = &self.settings else {
-            let reason = "settings are compared while a server runs: start it".to_owned();
+            let reason = "comparing settings needs a running server: start it".to_owned();
             return Response::Refused { reason };
         };
         match settings.differences().await {
@@ -169,7 +168,7 @@ impl Operations {
             return no_streams();
         };
         let mut streams = streams.list(domain);
-        streams.truncate(MOST_STREAMS);
+        streams.truncate(MAX_LISTED_STREAMS);
         Response::Streams { streams }
     }
 
@@ -182,14 +181,14 @@ impl Operations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // While its home still knows whom to tell that they are gone.
+        // First, while the account's home still knows which contacts need unavailable presence.
         self.end_sessions(&account).await;
         let farewells = self.accounts.farewells(&account).await?;
         let deleted = self.accounts.delete(jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
         }
-        // Also of one that is gone already: perhaps the server ended before all of its contacts had lost it.
+        // Also if it was already deleted: the server may have stopped before all contacts were updated.
         self.end_sessions(&account).await;
         deleted.map(drop)
     }
@@ -214,7 +213,7 @@ impl Operations {
         let Some(host) = prepared.ok().filter(|host| self.hosts.contains(host)) else {
             return refusal(&AccountError::UnknownHost(host.to_owned()));
         };
-        match self.accounts.list(&host, after, MOST_USERS).await {
+        match self.accounts.list(&host, after, MAX_USERS_PER_BATCH).await {
             Ok(users) => Response::Users {
                 users: users.iter().map(BareJid::to_string).collect(),
             },
@@ -223,8 +222,8 @@ impl Operations {
     }
 
     async fn import(&self, users: Vec<NewUser>) -> Response {
-        if users.len() > MOST_USERS {
-            let reason = format!("at most {MOST_USERS} accounts can be imported in one request");
+        if users.len() > MAX_USERS_PER_BATCH {
+            let reason = format!("at most {MAX_USERS_PER_BATCH} accounts can be imported in one request");
             return Response::Refused { reason };
         }
         let new = |user: NewUser| NewAccount {
@@ -243,7 +242,7 @@ impl Operations {
 }
 
 fn no_streams() -> Response {
-    let reason = "no server talks with others here: start it with federation.address".to_owned();
+    let reason = "no server with federation runs here: start it with federation.address set".to_owned();
     Response::Refused { reason }
 }
 
@@ -254,7 +253,7 @@ fn done(result: Result<(), AccountError>) -> Response {
     }
 }
 
-/// Whether asking again may help.
+/// Maps an error to `Failed` if a retry may help, else to `Refused`.
 fn refusal(error: &AccountError) -> Response {
     let reason = error.to_string();
     match error {

@@ -1,5 +1,4 @@
-//! What can be asked of a server by those who run it, and what it answers: the one definition that the HTTP interface,
-//! its description and the commands are made from.
+//! Administration requests and responses. The HTTP API, its OpenAPI document and the commands all derive from them.
 
 use std::fmt;
 
@@ -12,13 +11,13 @@ use crate::settings::Difference;
 use crate::streams::Stream;
 
 /// The most accounts in one [`Request::ImportUsers`] and in one [`Response::Users`].
-pub const MOST_USERS: usize = 512;
+pub const MAX_USERS_PER_BATCH: usize = 512;
 
-/// A request. The texts are those of the interface's description; each ends with what is answered when all goes well.
+/// A request. Each description appears in the OpenAPI document and ends with the kind of response on success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
-    /// Makes an account: `done`.
+    /// Creates an account: `done`.
     AddUser(NewUser),
     /// Removes an account and all that is stored for it, and ends its sessions: `done`.
     DeleteUser {
@@ -27,52 +26,52 @@ pub enum Request {
     },
     /// Changes a password and ends the account's sessions: `done`.
     SetPassword(NewUser),
-    /// Whether there is an account: `exists`.
+    /// Checks whether an account exists: `exists`.
     UserExists {
         /// The account.
         jid: String,
     },
-    /// The hosts that are served: `hosts`.
+    /// Lists the served hosts: `hosts`.
     ListHosts,
-    /// Accounts of a host in order, at most 512: `users`.
+    /// Lists the accounts of a host in order, at most 512: `users`.
     ListUsers {
         /// The host.
         host: String,
-        /// Those after this localpart; absent, from the first on.
+        /// Start after this localpart; if absent, from the beginning.
         after: Option<String>,
     },
-    /// Makes many accounts, at most 512: `imported`.
+    /// Creates up to 512 accounts: `imported`.
     ImportUsers {
         /// The accounts.
         users: Vec<NewUser>,
     },
-    /// Rooms in order, at most 512: `rooms`.
+    /// Lists rooms in order, at most 512: `rooms`.
     ListRooms {
-        /// Those after this one; absent, from the first on.
+        /// Start after this room; if absent, from the beginning.
         after: Option<String>,
     },
-    /// A room, who is in it, and who belongs to it: `room`.
+    /// Shows a room with its occupants and affiliations: `room`.
     ShowRoom {
         /// The room.
         jid: String,
     },
-    /// Makes a room that stays when it is empty: `done`.
+    /// Creates a persistent room: `done`.
     CreateRoom {
         /// The room.
         jid: String,
         /// The account that owns it.
         owner: String,
-        /// Its name for people.
+        /// Its display name.
         name: Option<String>,
     },
-    /// Removes everybody from a room, and the room with all that was said there: `done`.
+    /// Removes all occupants, then the room and its archive: `done`.
     DestroyRoom {
         /// The room.
         jid: String,
-        /// Why; its occupants are told.
+        /// The reason, which is sent to the occupants.
         reason: Option<String>,
     },
-    /// Says how an account belongs to a room: `done`.
+    /// Sets an account's affiliation with a room: `done`.
     SetAffiliation {
         /// The room.
         jid: String,
@@ -81,58 +80,58 @@ pub enum Request {
         /// `owner`, `admin`, `member`, `outcast`, or `none`.
         affiliation: String,
     },
-    /// Erases all that an account has said in a room, and tells its occupants: `erased`.
+    /// Erases all of an account's messages in a room, and notifies the occupants: `erased`.
     EraseMessages {
         /// The room.
         jid: String,
         /// The account.
         user: String,
     },
-    /// Streams of this node with other servers, in the order of their domains, at most 512: `streams`.
+    /// Lists this node's server-to-server streams, ordered by domain, at most 512: `streams`.
     ListStreams {
-        /// Those with this domain; absent, with all.
+        /// Only streams with this domain; if absent, all.
         domain: Option<String>,
     },
-    /// Ends the streams of this node with another server when all is sent, and has that one tried again if it could not be reached:
-    /// `closed`.
+    /// Closes this node's streams with a remote server once their queues are sent, and allows a new attempt if it
+    /// was unreachable: `closed`.
     CloseStreams {
         /// Its domain.
         domain: String,
     },
-    /// What differs between the settings that the server runs by and those of its file: `settings`.
+    /// Compares the running settings with the configuration file: `settings`.
     CompareSettings,
-    /// How the cluster is: `cluster`.
+    /// Returns the cluster status: `cluster`.
     ClusterStatus,
-    /// Has a node take nothing new, and hand its sessions to the others: `done` when it was told to. `cluster_status`
-    /// says how many it still has.
+    /// Drains a node, which stops accepting work and moves its sessions to other nodes: `done` once started.
+    /// `cluster_status` shows the remaining sessions.
     DrainNode {
         /// The node.
         node: u64,
     },
-    /// Has a node take its share again: `done`.
+    /// Returns a drained node to service: `done`.
     UndrainNode {
         /// The node.
         node: u64,
     },
-    /// Has nodes that have many more sessions than the others give them some: `done` when they were told to. `cluster_status` says
-    /// how many are still to go.
+    /// Moves sessions from overloaded nodes to the others: `done` once started. `cluster_status` shows how many
+    /// are still to move.
     Rebalance {
-        /// As many go from each node in a second at most, up to 1000; 0: none go any more.
+        /// Maximum sessions per second that leave each node, up to 1000; 0 stops rebalancing.
         rate: u32,
-        /// Only those that have been there for so many seconds.
+        /// Move only sessions that have been on their node for this many seconds.
         min_age: u32,
     },
-    /// Takes a node out of the cluster for good, which has to be drained or down: `done`.
+    /// Permanently removes a node, which must be drained or down: `done`.
     RemoveNode {
         /// The node.
         node: u64,
-        /// That this is meant. Without it nothing is done but to say what would be: `unconfirmed`.
+        /// Confirms the removal. Without it, the response only describes the consequences: `unconfirmed`.
         #[serde(default)]
         confirmed: bool,
     },
-    /// Has another node lead what all of them agree on: `leader`.
+    /// Transfers Raft leadership: `leader`.
     TransferLeader {
-        /// Which one; absent, the one that is best prepared.
+        /// The new leader; if absent, the most up-to-date voter.
         to: Option<u64>,
     },
 }
@@ -147,12 +146,12 @@ pub struct NewUser {
     pub password: Secret,
 }
 
-/// A text that no log shows.
+/// A string that is hidden in logs.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(pub String);
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "answer", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Response {
@@ -173,7 +172,7 @@ pub enum Response {
         /// Their addresses in order.
         users: Vec<String>,
     },
-    /// What became of each account, in order: nothing for one that was made, else why it was not.
+    /// The result for each account, in order: null if it was created, else the reason.
     Imported {
         /// The reasons.
         refused: Vec<Option<String>>,
@@ -185,17 +184,17 @@ pub enum Response {
     },
     /// A room.
     Room(Room),
-    /// What was erased.
+    /// Messages were erased.
     Erased {
         /// How many messages.
         messages: usize,
     },
-    /// Streams with other servers.
+    /// Server-to-server streams.
     Streams {
         /// In the order of their domains.
         streams: Vec<Stream>,
     },
-    /// What ends.
+    /// Streams are being closed.
     Closed {
         /// How many streams.
         streams: usize,
@@ -207,22 +206,22 @@ pub enum Response {
     },
     /// The cluster.
     Cluster(Cluster),
-    /// Who leads now.
+    /// The current leader.
     Leader {
         /// The node.
         node: u64,
     },
-    /// It was not done, because it cannot be taken back: ask again with `confirmed`.
+    /// Not done, because it is irreversible: repeat the request with `confirmed`.
     Unconfirmed {
-        /// What would be done.
+        /// The consequences of confirming.
         consequence: String,
     },
-    /// It was not done, because whoever asked may not ask for it.
+    /// Not done, because the caller lacks permission.
     Forbidden {
-        /// What he lacks.
+        /// The missing permission.
         reason: String,
     },
-    /// It was not done, because it must not or need not be: asking again changes nothing.
+    /// Not done, because it is not allowed or not needed. A retry will not help.
     Refused {
         /// Why, and what to do.
         reason: String,
@@ -237,7 +236,7 @@ pub enum Response {
 // === impl Request ===
 
 impl Request {
-    /// What it is about, for the log.
+    /// The target of the request, for the log.
     pub(crate) fn subject(&self) -> String {
         match self {
             Self::AddUser(user) | Self::SetPassword(user) => user.jid.clone(),

@@ -9,37 +9,37 @@ use serde::{Deserialize, Serialize};
 use crate::request::{Request, Response};
 
 /// The most rooms in one [`Response::Rooms`].
-pub const MOST_ROOMS: usize = 512;
+pub const MAX_ROOMS_PER_PAGE: usize = 512;
 
-/// The way to the rooms of a server, or of all its nodes. Who asks for what there is not, or may not be, is told why.
+/// Administration of the rooms of a server or cluster. Errors carry a reason for the caller.
 #[async_trait]
 pub trait Rooms: Send + Sync + fmt::Debug {
     /// Rooms in order, at most 512, those after `after`.
-    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, Refused>;
+    async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomError>;
 
     /// A room.
-    async fn show(&self, room: &str) -> Result<Room, Refused>;
+    async fn show(&self, room: &str) -> Result<Room, RoomError>;
 
-    /// Makes a room that stays when it is empty.
-    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), Refused>;
+    /// Creates a persistent room.
+    async fn create(&self, room: &str, owner: &str, name: Option<String>) -> Result<(), RoomError>;
 
-    /// Removes everybody from a room, and the room.
-    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), Refused>;
+    /// Removes all occupants and destroys the room.
+    async fn destroy(&self, room: &str, reason: Option<String>) -> Result<(), RoomError>;
 
     /// Gives an account an affiliation with a room.
-    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), Refused>;
+    async fn affiliate(&self, room: &str, user: &str, affiliation: &str) -> Result<(), RoomError>;
 
-    /// Erases all that an account has said in a room: how many messages.
-    async fn erase(&self, room: &str, user: &str) -> Result<usize, Refused>;
+    /// Erases all of an account's messages in a room, and returns their number.
+    async fn erase(&self, room: &str, user: &str) -> Result<usize, RoomError>;
 }
 
-/// Why something was not done.
+/// Why a room operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
-    /// It must not or need not be.
-    Never(String),
+pub enum RoomError {
+    /// Permanent: it is not allowed or not needed.
+    Permanent(String),
     /// It may be possible later.
-    Now(String),
+    Temporary(String),
 }
 
 /// A room.
@@ -47,30 +47,30 @@ pub enum Refused {
 pub struct Room {
     /// Its address.
     pub jid: String,
-    /// Its name for people.
+    /// Its display name.
     pub name: String,
-    /// What it is about.
+    /// Its description.
     pub description: String,
-    /// What it is: `public`, `persistent`, `members_only`, `moderated`, `password`, `non_anonymous`.
+    /// Its enabled options: `public`, `persistent`, `members_only`, `moderated`, `password`, `non_anonymous`.
     pub settings: Vec<String>,
-    /// Who is in it.
+    /// Its occupants.
     pub occupants: Vec<Occupant>,
-    /// Who belongs to it, or is banned.
+    /// Its affiliations, including bans.
     pub affiliations: Vec<Affiliation>,
 }
 
-/// Somebody in a room.
+/// A room occupant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Occupant {
-    /// His nickname.
+    /// The nickname.
     pub nick: String,
-    /// One of his clients.
+    /// The full JID of one of the occupant's clients.
     pub jid: String,
-    /// What he may do there.
+    /// The occupant's role.
     pub role: String,
 }
 
-/// Somebody who belongs to a room, or is banned.
+/// An account's affiliation with a room.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Affiliation {
     /// The account.
@@ -80,7 +80,7 @@ pub struct Affiliation {
 }
 
 /// Carries out a request about rooms.
-pub(crate) async fn carry_out(rooms: &dyn Rooms, request: Request) -> Response {
+pub(crate) async fn execute(rooms: &dyn Rooms, request: Request) -> Response {
     let done = match request {
         Request::ListRooms { after } => {
             let rooms = rooms.list(after.as_deref()).await;
@@ -106,10 +106,10 @@ pub(crate) async fn carry_out(rooms: &dyn Rooms, request: Request) -> Response {
             let erased = rooms.erase(&jid, &user).await;
             erased.map(|messages| Response::Erased { messages })
         }
-        _ => Err(Refused::Never("this is not about a room".to_owned())),
+        _ => Err(RoomError::Permanent("this is not about a room".to_owned())),
     };
     done.unwrap_or_else(|refused| match refused {
-        Refused::Never(reason) => Response::Refused { reason },
-        Refused::Now(reason) => Response::Failed { reason },
+        RoomError::Permanent(reason) => Response::Refused { reason },
+        RoomError::Temporary(reason) => Response::Failed { reason },
     })
 }

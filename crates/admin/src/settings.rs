@@ -1,4 +1,4 @@
-//! The settings of the running server, beside those of its file.
+//! Comparison of the running settings with the configuration file.
 
 use std::fmt;
 
@@ -6,25 +6,25 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The way to the settings of a server.
+/// Access to a server's settings.
 #[async_trait]
 pub trait Configuration: Send + Sync + fmt::Debug {
-    /// What differs between the settings that the server runs by and those of its file.
+    /// Lists the settings whose running value differs from the file.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The problems in the file.
     async fn differences(&self) -> Result<Vec<Difference>, String>;
 }
 
-/// A setting that the running server has otherwise than its file. Values are written as in the file; secrets are hidden.
+/// A setting whose running value differs from the file. Values are in TOML syntax; secrets are hidden.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Difference {
     /// The key, such as `limits.connections` or `host[example.org].registration`.
     pub key: String,
-    /// What holds in the running server; absent where that is nothing.
+    /// The running value; absent if unset.
     pub running: Option<String>,
-    /// What the file says; absent where that is nothing.
+    /// The value in the file; absent if unset.
     pub file: Option<String>,
-    /// Whether the file is followed only after a restart; else it is within seconds.
+    /// Whether the change needs a restart; otherwise it applies within seconds.
     pub needs_restart: bool,
 }

@@ -1,4 +1,4 @@
-//! Streams with other servers, as operators see them.
+//! Server-to-server streams, as operators see them.
 
 use std::fmt;
 
@@ -6,40 +6,40 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The most streams in one [`Response::Streams`](crate::Response::Streams).
-pub const MOST_STREAMS: usize = 512;
+pub const MAX_LISTED_STREAMS: usize = 512;
 
-/// The way to the streams of a server.
+/// Administration of server-to-server streams.
 pub trait Streams: Send + Sync + fmt::Debug {
-    /// Those with a domain, or all of them, in the order of their domains.
+    /// Lists the streams with `domain`, or all streams, ordered by domain.
     fn list(&self, domain: Option<&str>) -> Vec<Stream>;
 
-    /// Ends those with a domain: how many.
+    /// Closes the streams with `domain`, and returns their number.
     fn close(&self, domain: &str) -> usize;
 }
 
-/// A stream with another server.
+/// A server-to-server stream.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Stream {
-    /// The other server's domain; absent as long as it has not proved any.
+    /// The remote domain; absent until it is authenticated.
     pub domain: Option<String>,
-    /// Ours.
+    /// The local domain.
     pub host: Option<String>,
-    /// Whose stanzas it carries: `in` those of the other server, `out` ours.
+    /// `in` carries the remote server's stanzas, `out` ours.
     pub direction: Direction,
-    /// Where the other server is; absent while it is looked for.
+    /// The remote address; absent while it is being resolved.
     pub address: Option<String>,
-    /// How many stanzas wait for it, or for its acknowledgement.
+    /// How many stanzas are queued or unacknowledged.
     pub waiting: usize,
 }
 
-/// Whose stanzas a stream carries.
+/// The direction of a stream.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// Those of the other server.
+    /// Inbound.
     In,
-    /// Ours.
+    /// Outbound.
     Out,
 }

@@ -1,8 +1,8 @@
 //! The nodes of a cluster as operators see them.
 //!
-//! `judgement` says from this alone what is wrong and what would be; `operations.rs` asks it before anything is done.
+//! `diagnosis` finds problems and checks operations from this snapshot alone; `operations.rs` calls it before acting.
 
-mod judgement;
+mod diagnosis;
 mod operations;
 
 use std::fmt;
@@ -11,89 +11,88 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use operations::carry_out;
+pub(crate) use operations::execute;
 
-/// The way to the cluster that a server takes part in. What is asked of it was judged before.
+/// Control of the server's cluster. Callers run the safety checks first.
 #[async_trait]
 pub trait Nodes: Send + Sync + fmt::Debug {
-    /// How the cluster is now. Nodes that do not answer within a second or two are told as such.
+    /// Takes a snapshot of the cluster. Nodes that do not respond within a second or two are marked as silent.
     async fn look(&self) -> Cluster;
 
-    /// The node takes nothing new, and its sessions go to the others.
+    /// Drains a node: it accepts no new work, and its sessions move to other nodes.
     async fn drain(&self, node: u64) -> Result<(), String>;
 
-    /// The node takes its share again.
+    /// Returns a drained node to service.
     async fn undrain(&self, node: u64) -> Result<(), String>;
 
-    /// The node gives sessions to others if it has many more: so many in a second, and only those that have been there for so many
-    /// seconds.
+    /// Makes an overloaded node move sessions to others: `rate` per second, and only those `min_age` seconds old.
     async fn rebalance(&self, node: u64, rate: u32, min_age: u32) -> Result<(), String>;
 
-    /// The node does not belong to the cluster any more.
+    /// Removes a node from the cluster.
     async fn remove(&self, node: u64) -> Result<(), String>;
 
-    /// The node leads from now on.
+    /// Transfers leadership to a node.
     async fn lead(&self, node: u64) -> Result<(), String>;
 }
 
 /// A cluster, as one of its nodes sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
-    /// The name that it gave itself when it was founded.
+    /// The cluster id, chosen at bootstrap.
     pub id: String,
-    /// The node that answers.
+    /// The node that reported this status.
     pub seen_by: u64,
-    /// The node that leads; absent while there is none.
+    /// The Raft leader; absent while there is none.
     pub leader: Option<u64>,
-    /// How many elections there were.
+    /// The Raft term.
     pub term: u64,
-    /// The last entry of the log that any node has.
+    /// The highest Raft log index on any node.
     pub last_entry: u64,
-    /// What keeps the node that answers from being ready: its gates that are shut.
+    /// The closed readiness gates of the reporting node.
     #[serde(default)]
     pub shut: Vec<String>,
     /// The nodes, the oldest first.
     pub nodes: Vec<Node>,
 }
 
-/// One node of it.
+/// A cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Node {
-    /// Its number, which no other node ever gets.
+    /// The node id, which is never reused.
     pub id: u64,
-    /// Where the others reach it.
+    /// The address at which other nodes reach it.
     pub address: String,
-    /// What it does.
+    /// Its state.
     pub state: State,
     /// The readiness gates that keep it from serving.
     #[serde(default)]
     pub shut: Vec<String>,
-    /// Whether its vote counts; others only listen.
+    /// Whether it is a Raft voter; the other nodes are learners.
     pub votes: bool,
-    /// The last entry of the log that its table has; absent when it does not answer.
+    /// The last Raft index applied to its routing table; absent if it does not respond.
     pub applied: Option<u64>,
     /// How many sessions it has.
     pub sessions: u64,
-    /// How many of them it is about to give to others, since it has more than they have.
+    /// How many of them are scheduled to move to other nodes by rebalancing.
     #[serde(default)]
     pub leaving: u64,
 }
 
-/// What a node does.
+/// The state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
     /// It has just started.
     Joining,
-    /// It takes its share.
+    /// It serves clients.
     Serving,
     /// It has started, and a readiness gate is shut: it has no lease, no store or no valid certificate.
     NotReady,
-    /// It takes nothing new.
+    /// It accepts no new work.
     Draining,
     /// It does not answer. If that lasts, the others take over from it.
     Silent,
-    /// It has ended, or was given up.
+    /// It has stopped, or was declared dead.
     Down,
 }
 
@@ -110,7 +109,7 @@ impl Node {
         self.state == State::Serving && self.answers()
     }
 
-    /// Whether nothing can be had from it any more.
+    /// Whether it is down or unresponsive.
     pub fn is_gone(&self) -> bool {
         self.state == State::Down || !self.answers()
     }

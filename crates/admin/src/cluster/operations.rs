@@ -1,13 +1,13 @@
-//! Changes of the cluster: each is judged by how the cluster is at that moment.
+//! Cluster operations. Each is checked against a fresh snapshot of the cluster.
 
 use super::{Cluster, Nodes};
 use crate::request::{Request, Response};
 
-/// How often a node is asked to hand leadership over before that has failed.
-const ATTEMPTS: usize = 5;
+/// How many times a leadership transfer is attempted.
+const MAX_TRANSFER_ATTEMPTS: usize = 5;
 
 /// Carries out a request that is about the cluster.
-pub(crate) async fn carry_out(nodes: &dyn Nodes, request: Request) -> Response {
+pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
     let cluster = nodes.look().await;
     match request {
         Request::DrainNode { node } => match cluster.may_drain(node) {
@@ -22,7 +22,7 @@ pub(crate) async fn carry_out(nodes: &dyn Nodes, request: Request) -> Response {
             Ok(serving) => {
                 let mut told = Ok(());
                 for node in serving {
-                    // The others do it all the same.
+                    // One node's failure does not stop the others.
                     told = told.and(nodes.rebalance(node, rate, min_age).await);
                 }
                 done(told)
@@ -49,37 +49,37 @@ pub(crate) async fn carry_out(nodes: &dyn Nodes, request: Request) -> Response {
     }
 }
 
-/// A node that leads has another one lead before it goes. If nobody else votes yet, somebody does before its own vote goes.
+/// Removes a node, transferring leadership first if it leads. If it is the only voter, another is promoted first.
 async fn remove(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), String> {
     if cluster.leader == Some(node)
         && let Ok(successor) = cluster.successor(None)
     {
-        have_another_lead(nodes, successor, node).await?;
+        transfer_leadership(nodes, successor, node).await?;
     }
     nodes.remove(node).await
 }
 
-/// The same for one that will be away; if nobody else votes, it goes on leading.
+/// Drains a node, and transfers leadership if it leads. The only voter stays leader.
 async fn drain(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), String> {
     nodes.drain(node).await?;
     match cluster.successor(None) {
         Ok(successor) if cluster.leader == Some(node) => {
-            have_another_lead(nodes, successor, node).await
+            transfer_leadership(nodes, successor, node).await
         }
         _ => Ok(()),
     }
 }
 
-/// Has this successor lead in place of a node, or whomever the others elect meanwhile: on a busy machine that may be another
-/// one, or the same node again.
-async fn have_another_lead(nodes: &dyn Nodes, mut successor: u64, node: u64) -> Result<(), String> {
+/// Moves leadership from `node` to `successor`, or to any other node that is elected meanwhile.
+/// On a busy machine `node` may be re-elected, so this retries.
+async fn transfer_leadership(nodes: &dyn Nodes, mut successor: u64, node: u64) -> Result<(), String> {
     let mut attempts = 1;
     while let Err(reason) = nodes.lead(successor).await {
         let cluster = nodes.look().await;
         if cluster.leader != Some(node) {
             break;
         }
-        if attempts == ATTEMPTS {
+        if attempts == MAX_TRANSFER_ATTEMPTS {
             return Err(reason);
         }
         attempts += 1;
@@ -105,13 +105,12 @@ mod tests {
     use super::super::{Node, State};
     use super::*;
 
-    /// Three nodes, of which the first leads until so many attempts to change that are over; then the second does, whoever was
-    /// asked to.
+    /// Three nodes. Node 1 leads for the given number of transfer attempts; then node 2 does, whatever the target.
     #[derive(Debug)]
-    struct Reluctant(AtomicUsize);
+    struct FlakyElections(AtomicUsize);
 
     #[async_trait]
-    impl Nodes for Reluctant {
+    impl Nodes for FlakyElections {
         async fn look(&self) -> Cluster {
             let node = |id| Node {
                 id,
@@ -158,16 +157,16 @@ mod tests {
     }
 
     fn drained(attempts: usize) -> Response {
-        let nodes = Reluctant(AtomicUsize::new(attempts));
+        let nodes = FlakyElections(AtomicUsize::new(attempts));
         let request = Request::DrainNode { node: 1 };
-        carry_out(&nodes, request).now_or_never().unwrap()
+        execute(&nodes, request).now_or_never().unwrap()
     }
 
     #[test]
     fn a_node_is_drained_when_any_other_leads() {
         assert_eq!(drained(1), Response::Done);
-        assert_eq!(drained(ATTEMPTS), Response::Done);
+        assert_eq!(drained(MAX_TRANSFER_ATTEMPTS), Response::Done);
         let reason = "node 3 was not elected in time".to_owned();
-        assert_eq!(drained(ATTEMPTS + 1), Response::Failed { reason });
+        assert_eq!(drained(MAX_TRANSFER_ATTEMPTS + 1), Response::Failed { reason });
     }
 }

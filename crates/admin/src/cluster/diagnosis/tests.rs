@@ -127,7 +127,7 @@ fn a_node_that_was_taken_out_says_so() {
     cluster.seen_by = 9;
     let problems = cluster.problems();
     assert!(
-        problems[0].starts_with("node 9, which says this"),
+        problems[0].starts_with("node 9 (this node)"),
         "{problems:?}"
     );
 }

@@ -1,14 +1,14 @@
-//! What is wrong with a cluster, and what may not be done to it.
+//! Cluster diagnosis, and safety checks for cluster operations.
 
 use super::{Cluster, Node, State};
 
-/// Who lacks more entries of the log than this is behind. An entry holds up to 512 changes.
-const BEHIND: u64 = 1024;
+/// A node that lacks more Raft entries than this is reported as lagging. An entry holds up to 512 changes.
+const MAX_LAG_ENTRIES: u64 = 1024;
 
 // === impl Cluster ===
 
 impl Cluster {
-    /// The node with this number.
+    /// The node with this id.
     pub fn node(&self, id: u64) -> Option<&Node> {
         self.nodes.iter().find(|node| node.id == id)
     }
@@ -31,25 +31,25 @@ impl Cluster {
             .count()
     }
 
-    /// How many serving voters there are beyond a majority; `None` when they are no majority.
+    /// How many serving voters there are beyond a majority; `None` if they are not a majority.
     pub fn spare(&self) -> Option<usize> {
         spare((self.voters().0, self.serving_voters()))
     }
 
-    /// What somebody has to do something about, in words for whoever was woken by it.
+    /// Problems that need action, worded for the on-call operator.
     pub fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         if self.node(self.seen_by).is_none() {
             problems.push(format!(
-                "node {}, which says this, was taken out of the cluster: end its process; if it starts again, it joins as a \
-                 new node",
+                "node {} (this node) was removed from the cluster: stop its process; if it starts again, it \
+                 joins as a new node",
                 self.seen_by
             ));
         }
         problems.extend(self.quorum_problem());
         if !self.shut.is_empty() {
             problems.push(format!(
-                "node {}, which says this, is not ready ({}): look at its log, and at /readyz?verbose of all nodes",
+                "node {} (this node) is not ready ({}): check its log, and /readyz?verbose of all nodes",
                 self.seen_by,
                 self.shut.join(", ")
             ));
@@ -66,8 +66,8 @@ impl Cluster {
         let needed = majority(voters);
         if !self.has_quorum() {
             return Some(format!(
-                "only {answering} of {voters} voters answer, {needed} are needed: nobody can log in until more are back; if they or \
-                 their disks are lost for good, see `rookery cluster reform`"
+                "only {answering} of {voters} voters answer, {needed} are needed: nobody can log in until more \
+                 are back; if they or their disks are lost for good, see `rookery cluster reform`"
             ));
         }
         match self.spare() {
@@ -83,7 +83,7 @@ impl Cluster {
                 }
             )),
             Some(_) if self.leader.is_none() => {
-                Some("nobody leads: an election should end within seconds".to_owned())
+                Some("there is no leader: an election should end within seconds".to_owned())
             }
             Some(_) => None,
         }
@@ -96,8 +96,8 @@ impl Cluster {
             .map(|applied| self.last_entry.saturating_sub(applied));
         match (node.state, missing) {
             (State::Down, _) => Some(format!(
-                "{node} is down or unreachable: if it runs, its /readyz says what it is waiting for; otherwise start it, or remove it \
-                 with `rookery node decommission {id} --yes`"
+                "{node} is down or unreachable: if it runs, its /readyz says what it is waiting for; otherwise \
+                 start it, or remove it with `rookery node decommission {id} --yes`"
             )),
             (_, None) => Some(format!(
                 "{node} does not answer node {}: look at its process and at the network between them{}",
@@ -111,19 +111,19 @@ impl Cluster {
             (State::Joining, _) => Some(format!(
                 "{node} is joining and does not serve yet: its log and its /readyz say what it is waiting for"
             )),
-            // The node that answers has a line of its own.
+            // The reporting node's readiness is reported separately.
             (State::NotReady, _) if id != self.seen_by => Some(format!(
                 "{node} is not ready ({}): look at its log",
                 node.shut.join(", ")
             )),
-            (_, Some(missing)) if missing > BEHIND => Some(format!(
-                "{node} is {missing} entries behind: look at its disk and its processor"
+            (_, Some(missing)) if missing > MAX_LAG_ENTRIES => Some(format!(
+                "{node} is {missing} entries behind: check its disk and CPU"
             )),
             _ => None,
         }
     }
 
-    /// Why a node cannot hand over what it has.
+    /// Checks that a node can be drained.
     ///
     /// # Errors
     /// The reason.
@@ -135,28 +135,29 @@ impl Cluster {
         }
         if !node.answers() {
             return Err(format!(
-                "{node} does not answer: it can hand nothing over; if it is lost, `rookery node decommission {id}` takes it out"
+                "{node} does not answer: it cannot hand over its sessions; if it is lost, `rookery node \
+                 decommission {id}` removes it"
             ));
         }
         self.others_serve(node)
     }
 
-    /// Who can give sessions to others, or get some.
+    /// Returns the nodes that can take part in rebalancing.
     ///
     /// # Errors
-    /// Why nobody can.
+    /// Why rebalancing is impossible.
     pub fn may_rebalance(&self) -> Result<Vec<u64>, String> {
         self.can_decide()?;
         let serving = self.nodes.iter();
         let serving = serving.filter(|node| node.serves());
         let serving: Vec<u64> = serving.map(|node| node.id).collect();
         match serving.as_slice() {
-            [] | [_] => Err("no other node serves: there is nobody to give sessions to".to_owned()),
+            [] | [_] => Err("no other node serves: there is nowhere to move sessions to".to_owned()),
             _ => Ok(serving),
         }
     }
 
-    /// Why a node cannot take its share again.
+    /// Checks that a node can be undrained.
     ///
     /// # Errors
     /// The reason.
@@ -170,10 +171,10 @@ impl Cluster {
         }
     }
 
-    /// Why a node that may be removed still has to hand over what it has.
+    /// Checks that a node is drained or down, so that it can be removed.
     ///
     /// # Errors
-    /// What it has.
+    /// The node's state and remaining sessions.
     pub fn has_left(&self, id: u64) -> Result<(), String> {
         let node = self.known(id)?;
         let state = node.state;
@@ -186,23 +187,23 @@ impl Cluster {
         }
     }
 
-    /// What becomes of the cluster without this node.
+    /// Checks that a node can be removed, and describes the consequences.
     ///
     /// # Errors
-    /// Why that must not be.
+    /// Why removal is unsafe.
     pub fn may_remove(&self, id: u64) -> Result<String, String> {
         let node = self.known(id)?;
         self.can_decide()?;
         self.others_serve(node)?;
         let (mut voters, mut answering) = count(&self.nodes, Some(id));
         if voters == 0 {
-            // Of two nodes one votes. The other one does before that goes.
+            // A two-node cluster has one voter. The other node is promoted before that voter leaves.
             (voters, answering) = (1, 1);
         }
         let spare = spare((voters, answering)).ok_or_else(|| {
             format!(
-                "without {node} {voters} voters are left, of which {answering} answer: the cluster would stand still; \
-                 bring others back first"
+                "without {node} {voters} voters are left, of which {answering} answer: the cluster would lose \
+                 its quorum; bring others back first"
             )
         })?;
         let mut consequence = format!(
@@ -218,10 +219,10 @@ impl Cluster {
         Ok(consequence)
     }
 
-    /// Who can lead in place of the node that does: this one, or the best if none is named.
+    /// Picks the next leader: `wanted`, or else the best candidate.
     ///
     /// # Errors
-    /// Why nobody can.
+    /// Why there is no eligible node.
     pub fn successor(&self, wanted: Option<u64>) -> Result<u64, String> {
         self.can_decide()?;
         let Some(id) = wanted else {
@@ -232,7 +233,7 @@ impl Cluster {
             let able = others.filter(|node| node.votes && node.answers());
             let best = able.max_by_key(|node| (node.state == State::Serving, node.applied));
             return best.map(|node| node.id).ok_or_else(|| {
-                "no other voter answers: there is nobody who could lead".to_owned()
+                "no other voter answers: there is no candidate for leader".to_owned()
             });
         };
         let node = self.known(id)?;
@@ -250,7 +251,7 @@ impl Cluster {
         })
     }
 
-    /// Whether anything can be changed at all.
+    /// Checks that the cluster has a quorum.
     fn can_decide(&self) -> Result<(), String> {
         let (voters, answering) = self.voters();
         if self.has_quorum() {
@@ -279,7 +280,7 @@ impl Cluster {
     }
 }
 
-/// How many vote, and how many of them answer, without this one.
+/// Counts the voters and the responding voters, leaving out `except`.
 fn count(nodes: &[Node], except: Option<u64>) -> (usize, usize) {
     let others = nodes.iter().filter(|node| Some(node.id) != except);
     let votes = others.filter(|node| node.votes).map(Node::answers);
