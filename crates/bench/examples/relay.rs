@@ -1,11 +1,11 @@
-//! The floor under every figure of `rookery bench`: a program that moves the bytes and reads none of them.
+//! The baseline for `rookery bench`: a relay that forwards bytes without parsing them.
 //!
-//! `relay ADDRESS [CERTIFICATE KEY]` listens there, with TLS from the first byte when it has a certificate.
+//! `relay ADDRESS [CERTIFICATE KEY]` listens on the address, with direct TLS if it has a certificate.
 //! The first eight bytes of a connection are its number, and what it sends from then on goes to the other
 //! connection of its pair: 0 and 1, 2 and 3, and so on. `rookery bench --mechanism none` speaks that.
 #![expect(
     clippy::print_stdout,
-    reason = "whoever starts it waits until it listens"
+    reason = "the parent process waits for this line"
 )]
 
 use std::cell::RefCell;
@@ -38,13 +38,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Bytes for T {}
 
 type Connection = Box<dyn Bytes>;
 
-/// What all connections share. All of them live on one thread, which is the cheapest way.
+/// State shared by all connections. They run on one thread, which is cheapest.
 struct Relay {
     tls: Option<TlsAcceptor>,
-    /// Connections whose other half has not sent yet, by the number of that other half.
+    /// Write halves that their partner has not claimed yet, by the partner's number.
     waiting: RefCell<HashMap<u32, WriteHalf<Connection>>>,
     arrived: Notify,
-    /// Lent to whoever reads, so that a connection that waits has no buffer.
+    /// One shared read buffer, so that an idle connection needs none.
     room: RefCell<Box<[u8]>>,
 }
 
@@ -55,7 +55,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         (Some(certificate), Some(key)) => Some(acceptor(&certificate, &key)?),
         _ => None,
     };
-    // A system that refuses refuses a connection later.
+    // If this fails, a connection fails later.
     drop(rlimit::increase_nofile_limit(u64::MAX));
     let relay = Rc::new(Relay {
         tls,
@@ -87,12 +87,12 @@ async fn listen(relay: Rc<Relay>, address: String) -> io::Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        // A connection that ends takes nothing with it; the generator keeps the books.
+        // A failed connection affects no other; the generator counts the losses.
         spawn_local(carry(relay.clone(), socket));
     }
 }
 
-/// Moves what a connection sends to the other one of its pair.
+/// Forwards a connection's bytes to its partner.
 async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
     let mut connection: Connection = match &relay.tls {
         Some(tls) => Box::new(tls.accept(socket).await?),
@@ -118,7 +118,7 @@ async fn carry(relay: Rc<Relay>, socket: TcpStream) -> io::Result<()> {
 // === impl Relay ===
 
 impl Relay {
-    /// What one read brings; nothing at the end.
+    /// Reads once; empty at the end of the stream.
     async fn read(&self, from: &mut ReadHalf<Connection>) -> io::Result<Vec<u8>> {
         poll_fn(|cx| {
             let mut room = self.room.borrow_mut();
@@ -129,7 +129,7 @@ impl Relay {
         .await
     }
 
-    /// The way to the other connection of a pair, as soon as that is there.
+    /// Waits for the partner connection, and returns its write half.
     async fn partner(&self, number: u32) -> WriteHalf<Connection> {
         loop {
             let arrived = self.arrived.notified();

@@ -1,4 +1,4 @@
-//! The accounts of a run: their names, and what their passwords come to.
+//! The accounts of a run: their names and cached SCRAM keys.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::options::Options;
 use crate::scram::Keys;
 
-/// The accounts of a run, by their place among them.
+/// The accounts of a run, by index.
 #[derive(Debug)]
 pub(crate) struct Accounts {
     /// SCRAM keys of earlier logins; at most one entry for each account.

@@ -1,13 +1,13 @@
-//! Why a run did not come to its end.
+//! Errors that abort a run.
 
 use std::io;
 
 use rookery_xml::XmlError;
 
-/// Why a run did not come to its end.
+/// Why a run was aborted.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    /// Options that make no sense together.
+    /// Conflicting options.
     #[error("{0}")]
     Options(&'static str),
     /// The runtime did not start.
@@ -25,22 +25,22 @@ pub enum BenchError {
     /// The server closed the connection.
     #[error("the server closed the connection")]
     Closed,
-    /// The server sent XML that no stream may have.
+    /// The server sent XML that is not allowed in a stream.
     #[error("the server sent bad xml: {0}")]
     Xml(#[from] XmlError),
-    /// Nothing came in time.
+    /// The server did not answer in time.
     #[error("the server did not answer in time")]
     Silence,
     /// The server does not offer what was asked for.
     #[error("the server does not offer {0}")]
     NotOffered(&'static str),
-    /// Another answer came than was expected.
+    /// The server sent an unexpected response.
     #[error("expected {0}, received {1}")]
     Unexpected(&'static str, String),
     /// Authentication failed.
     #[error(
-        "{0} cannot log in: {1} (are the accounts made? `rookery bench accounts | rookery user import -` \
-         with the same options makes them)"
+        "{0} cannot log in: {1} (do the accounts exist? `rookery bench accounts | rookery user import -` \
+         with the same options creates them)"
     )]
     Login(String, String),
     /// The server's side of SCRAM is wrong (RFC 5802 §5).
@@ -49,13 +49,13 @@ pub enum BenchError {
     /// The server process cannot be observed.
     #[error("process {0} cannot be observed: {1}")]
     Process(u32, io::Error),
-    /// A task of the generator ended badly.
-    #[error("a task ended badly: {0}")]
+    /// A task of the generator panicked or was cancelled.
+    #[error("a task failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The report could not be made.
     #[error("the report cannot be written: {0}")]
     Report(#[from] serde_json::Error),
-    /// The scenario needs something of the server that is not there.
+    /// The server lacks something that the scenario needs.
     #[error("{0}")]
     Unprepared(&'static str),
 }

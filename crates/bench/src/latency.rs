@@ -1,12 +1,12 @@
-//! How long things took.
+//! Latency histograms.
 
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// Nothing takes longer, or is told from what does: one minute, in nanoseconds.
-const LONGEST: u64 = 60_000_000_000;
+/// The histogram's upper bound: one minute, in nanoseconds. Longer durations are clamped.
+const MAX_NANOSECONDS: u64 = 60_000_000_000;
 
 /// A distribution of durations, exact to 1 %.
 #[derive(Clone, Debug)]
@@ -14,14 +14,14 @@ pub(crate) struct Latency {
     histogram: Option<Histogram<u64>>,
 }
 
-/// What is told of a distribution, in milliseconds.
+/// Percentiles of a distribution, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Percentiles {
     /// The median.
     pub p50: f64,
-    /// 99 of 100 are not above it.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 999 of 1000 are not above it.
+    /// The 99.9th percentile.
     pub p999: f64,
     /// The longest.
     pub max: f64,
@@ -31,7 +31,7 @@ pub struct Percentiles {
 
 impl Latency {
     pub(crate) fn new() -> Self {
-        let histogram = Histogram::new_with_bounds(1, LONGEST, 2).ok();
+        let histogram = Histogram::new_with_bounds(1, MAX_NANOSECONDS, 2).ok();
         Self { histogram }
     }
 
@@ -41,7 +41,7 @@ impl Latency {
         }
     }
 
-    /// Adds what another one recorded.
+    /// Merges another histogram into this one.
     pub(crate) fn add(&mut self, other: &Self) {
         if let (Some(histogram), Some(other)) = (&mut self.histogram, &other.histogram) {
             // Both have the same bounds, so that everything fits.

@@ -1,18 +1,18 @@
-//! The books of one flow of numbered stanzas: what was lost, repeated, reordered.
+//! Counts lost, duplicate and reordered stanzas by their sequence numbers.
 
 use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-/// How many missing numbers are remembered of one flow; what is missing beyond counts as lost for good.
-const REMEMBERED: usize = 1 << 16;
+/// How many missing numbers are tracked per flow; any beyond that count as lost.
+const MAX_TRACKED_GAPS: usize = 1 << 16;
 
-/// The books of one flow, at its receiver. The sender numbers from 0 without gaps.
+/// Tracks the sequence numbers of one flow at its receiver. The sender numbers from 0 without gaps.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// The number that is due next.
     next: u64,
-    /// Numbers that were passed over.
+    /// Numbers that were skipped.
     missing: BTreeSet<u64>,
     forgotten: u64,
     received: u64,
@@ -20,16 +20,16 @@ pub(crate) struct Ledger {
     reordered: u64,
 }
 
-/// The sum of the books of many flows.
+/// Delivery counts, summed over flows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Balance {
+pub struct DeliveryCounts {
     /// Stanzas sent.
     pub sent: u64,
     /// Stanzas received, each counted once.
     pub received: u64,
-    /// Stanzas that never came.
+    /// Stanzas that never arrived.
     pub lost: u64,
-    /// Stanzas that came again.
+    /// Duplicate stanzas.
     pub repeated: u64,
     /// Stanzas that came after one that was sent later.
     pub reordered: u64,
@@ -40,7 +40,7 @@ pub struct Balance {
 // === impl Ledger ===
 
 impl Ledger {
-    /// Enters a stanza that has come.
+    /// Records a received stanza.
     pub(crate) fn receive(&mut self, number: u64) {
         if number < self.next {
             if self.missing.remove(&number) {
@@ -51,7 +51,7 @@ impl Ledger {
             }
             return;
         }
-        let room = REMEMBERED.saturating_sub(self.missing.len());
+        let room = MAX_TRACKED_GAPS.saturating_sub(self.missing.len());
         let gap = number - self.next;
         let remembered = gap.min(u64::try_from(room).unwrap_or(u64::MAX));
         self.missing.extend(self.next..self.next + remembered);
@@ -60,15 +60,15 @@ impl Ledger {
         self.received += 1;
     }
 
-    /// Stanzas that have come, each counted once.
+    /// Stanzas received, each counted once.
     pub(crate) fn received(&self) -> u64 {
         self.received
     }
 
-    /// Closes the books: `sent` stanzas were sent.
-    pub(crate) fn close(&self, sent: u64) -> Balance {
+    /// The final counts, given that `sent` stanzas were sent.
+    pub(crate) fn close(&self, sent: u64) -> DeliveryCounts {
         let passed_over = u64::try_from(self.missing.len()).unwrap_or(u64::MAX);
-        Balance {
+        DeliveryCounts {
             sent,
             received: self.received,
             lost: passed_over + self.forgotten + sent.saturating_sub(self.next),
@@ -79,10 +79,10 @@ impl Ledger {
     }
 }
 
-// === impl Balance ===
+// === impl DeliveryCounts ===
 
-impl Balance {
-    /// Adds the books of another flow.
+impl DeliveryCounts {
+    /// Adds the counts of another flow.
     pub(crate) fn add(&mut self, other: Self) {
         self.sent += other.sent;
         self.received += other.received;
@@ -92,7 +92,7 @@ impl Balance {
         self.refused += other.refused;
     }
 
-    /// Whether everything came, once and in order.
+    /// Whether everything arrived once and in order.
     pub fn is_clean(&self) -> bool {
         self.lost == 0 && self.repeated == 0 && self.reordered == 0 && self.refused == 0
     }
@@ -102,7 +102,7 @@ impl Balance {
 mod tests {
     use super::*;
 
-    fn books(numbers: &[u64], sent: u64) -> Balance {
+    fn books(numbers: &[u64], sent: u64) -> DeliveryCounts {
         let mut ledger = Ledger::default();
         for &number in numbers {
             ledger.receive(number);
@@ -110,8 +110,8 @@ mod tests {
         ledger.close(sent)
     }
 
-    fn balance(sent: u64, received: u64, lost: u64, repeated: u64, reordered: u64) -> Balance {
-        Balance {
+    fn balance(sent: u64, received: u64, lost: u64, repeated: u64, reordered: u64) -> DeliveryCounts {
+        DeliveryCounts {
             sent,
             received,
             lost,

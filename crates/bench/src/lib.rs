@@ -1,8 +1,8 @@
 //! A load generator for any XMPP server: `rookery bench`.
 //!
-//! Every stanza that is measured carries a number, so that a run also says what was lost, repeated or
-//! reordered. The generator shares no protocol logic with the server: a mistake in one does not hide the
-//! same mistake in the other. [`check`] has the same client see whether a server works: `rookery check`.
+//! Every measured stanza carries a sequence number, so a run also reports lost, duplicate and reordered
+//! stanzas. The generator shares no protocol logic with the server, so a bug in one cannot hide the
+//! same bug in the other. [`check`] uses the same client for `rookery check`.
 
 mod accounts;
 pub mod check;
@@ -19,7 +19,7 @@ mod sasl;
 mod scenario;
 mod scram;
 mod session;
-mod stage;
+mod harness;
 mod stamp;
 mod transport;
 mod websocket;
@@ -28,11 +28,11 @@ pub use error::BenchError;
 pub use options::{Command, Options, Scenario};
 pub use report::Report;
 
-/// Runs a scenario, and gives what is to be printed on standard output.
+/// Runs a scenario, and returns the text for standard output.
 ///
 /// # Errors
-/// Options that contradict each other, and everything that keeps a scenario from being run to its end.
-/// Lost stanzas are no error here: the report has them, and [`Outcome::is_clean`] says it.
+/// Conflicting options, or any failure that aborts the scenario.
+/// Lost stanzas are not an error: the report lists them, and [`Outcome::is_clean`] is false.
 pub fn run(command: &Command) -> Result<Outcome, BenchError> {
     let options = &command.options;
     if let Scenario::Accounts = command.scenario {
@@ -41,7 +41,7 @@ pub fn run(command: &Command) -> Result<Outcome, BenchError> {
             clean: true,
         });
     }
-    // A system that refuses refuses a connection later, with an error that says so.
+    // If this fails, a connection fails later with a clear error.
     drop(rlimit::increase_nofile_limit(u64::MAX));
     let mut builder = match options.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -66,7 +66,7 @@ pub fn run(command: &Command) -> Result<Outcome, BenchError> {
     Ok(Outcome { text, clean })
 }
 
-/// What a command leads to.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Outcome {
     /// For standard output.

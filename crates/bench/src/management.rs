@@ -1,28 +1,28 @@
-//! XEP-0198 on the client's side: what comes is counted and acknowledged, what is sent is asked about.
+//! Client-side stream management (XEP-0198): counts and acknowledges received stanzas, and requests acks.
 
 use bytes::BytesMut;
 
-/// What asks the server how much it has handled (XEP-0198 §4).
+/// An ack request (XEP-0198 §4).
 pub(crate) const REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
-/// What enables it, with resumption (XEP-0198 §3).
+/// The request that enables stream management with resumption (XEP-0198 §3).
 pub(crate) const ENABLE: &str = "<enable xmlns='urn:xmpp:sm:3' resume='true'/>";
 
-/// Stream management that is enabled.
+/// The state of enabled stream management.
 #[derive(Debug, Default)]
-pub(crate) struct Management {
-    /// How many stanzas have come, modulo 2^32.
+pub(crate) struct StreamManagement {
+    /// Stanzas received, modulo 2^32.
     handled: u32,
-    /// How many of the client's own stanzas the server has, modulo 2^32, when it last said so.
+    /// Stanzas that the server has acknowledged, modulo 2^32.
     pub(crate) acknowledged: u32,
-    /// The stream, by which it is resumed.
+    /// The resumption id.
     id: String,
     /// Acknowledgements that have yet to be sent.
     pub(crate) answers: BytesMut,
 }
 
-impl Management {
-    /// As the server has enabled it, or resumed it.
+impl StreamManagement {
+    /// Creates the state from the server's `<enabled/>`.
     pub(crate) fn of(enabled: &str) -> Self {
         let id = enabled.split_once(" id='").map(|(_, rest)| rest);
         let id = id.or_else(|| Some(enabled.split_once(" id=\"")?.1));
@@ -33,14 +33,14 @@ impl Management {
         }
     }
 
-    /// What resumes the stream on another connection (XEP-0198 §5).
+    /// The `<resume/>` request for a new connection (XEP-0198 §5).
     pub(crate) fn resume(&self) -> String {
         let (id, handled) = (&self.id, self.handled);
         format!("<resume xmlns='urn:xmpp:sm:3' previd='{id}' h='{handled}'/>")
     }
 
-    /// The same on another connection, as the server has resumed it.
-    pub(crate) fn go_on(&self, resumed: &str) -> Self {
+    /// The state for the new connection, from the server's `<resumed/>`.
+    pub(crate) fn resumed(&self, resumed: &str) -> Self {
         Self {
             acknowledged: handled(resumed.as_bytes()).unwrap_or(self.acknowledged),
             answers: BytesMut::new(),
@@ -49,7 +49,7 @@ impl Management {
         }
     }
 
-    /// Takes note of what has come; true if it is no stanza, and nobody else needs it.
+    /// Handles a received element. Returns true if it is an ack or ack request, which the caller should skip.
     pub(crate) fn takes(&mut self, element: &[u8]) -> bool {
         if is(element, b"<r") {
             let answer = format!("<a xmlns='urn:xmpp:sm:3' h='{}'/>", self.handled);
@@ -65,7 +65,7 @@ impl Management {
     }
 }
 
-/// How many stanzas an acknowledgement is for (XEP-0198 §4).
+/// The `h` attribute of an acknowledgement (XEP-0198 §4).
 fn handled(acknowledgement: &[u8]) -> Option<u32> {
     let text = str::from_utf8(acknowledgement).ok()?;
     let (_, count) = text.split_once(" h=")?;
@@ -89,17 +89,17 @@ mod tests {
             "<enabled id='some-id' resume='true'/>",
             "<enabled id=\"some-id\"/>",
         ] {
-            let mut management = Management::of(enabled);
+            let mut management = StreamManagement::of(enabled);
             management.takes(b"<message/>");
             let resume = "<resume xmlns='urn:xmpp:sm:3' previd='some-id' h='1'/>";
-            let again = management.go_on("<resumed h='3' previd='some-id'/>");
+            let again = management.resumed("<resumed h='3' previd='some-id'/>");
             assert_eq!((&*again.resume(), again.acknowledged), (resume, 3));
         }
     }
 
     #[test]
     fn requests_are_answered_with_the_number_of_stanzas_s4() {
-        let mut management = Management::default();
+        let mut management = StreamManagement::default();
         assert!(!management.takes(b"<message/>"));
         assert!(!management.takes(b"<abc/>"));
         assert!(management.takes(b"<a xmlns='urn:xmpp:sm:3' h='7'/>"));

@@ -1,4 +1,4 @@
-//! Which mechanism a client logs in by.
+//! Selects the SASL mechanism.
 
 use crate::error::BenchError;
 use crate::options::Mechanism;
@@ -7,11 +7,11 @@ use crate::scram::Hash;
 
 /// The mechanism of one login.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Chosen {
+pub(crate) struct ChosenMechanism {
     pub(crate) name: &'static str,
-    /// That of SCRAM; none for PLAIN.
+    /// The SCRAM hash; `None` for PLAIN.
     pub(crate) hash: Option<Hash>,
-    /// What the TLS channel exports, if the login is bound to it.
+    /// The `tls-exporter` value, if channel binding is used.
     pub(crate) exported: Option<[u8; 32]>,
 }
 
@@ -22,20 +22,20 @@ const BOUND: [(&str, Hash); 2] = [
 ];
 const UNBOUND: [(&str, Hash); 2] = [("SCRAM-SHA-256", Hash::Sha256), ("SCRAM-SHA-1", Hash::Sha1)];
 
-/// The mechanism that is wanted, if these stream features offer it.
+/// Selects the wanted mechanism, if the stream features offer it.
 pub(crate) fn choose(
     wanted: Mechanism,
     profile: Profile,
     features: &str,
     exporter: impl FnOnce() -> Option<[u8; 32]>,
-) -> Result<Chosen, BenchError> {
+) -> Result<ChosenMechanism, BenchError> {
     let offered = |(name, _): &&(&str, Hash)| profile.offers(features, name);
     let hash = match wanted {
         Mechanism::ScramSha1 => Some(Hash::Sha1),
         Mechanism::ScramSha256 => Some(Hash::Sha256),
         Mechanism::Plain | Mechanism::None => None,
         Mechanism::Scram => {
-            // XEP-0440: whoever says nothing of types knows this one.
+            // XEP-0440: a server that lists no binding types is assumed to support `tls-exporter`.
             let is_known = features.contains("'tls-exporter'") || !features.contains("sasl-cb:0");
             let bound = BOUND.iter().find(offered).filter(|_| is_known);
             let bound = bound.and_then(|it| Some((it, exporter()?)));
@@ -49,7 +49,7 @@ pub(crate) fn choose(
                     None,
                 ),
             };
-            return Ok(Chosen {
+            return Ok(ChosenMechanism {
                 name,
                 hash: Some(hash),
                 exported,
@@ -60,7 +60,7 @@ pub(crate) fn choose(
     if !profile.offers(features, name) {
         return Err(BenchError::NotOffered(name));
     }
-    Ok(Chosen {
+    Ok(ChosenMechanism {
         name,
         hash,
         exported: None,
@@ -77,7 +77,7 @@ mod tests {
         format!("{}{more}", offered.collect::<String>())
     }
 
-    fn chosen(mechanisms: &[&str], more: &str) -> Result<Chosen, BenchError> {
+    fn chosen(mechanisms: &[&str], more: &str) -> Result<ChosenMechanism, BenchError> {
         let features = features(mechanisms, more);
         choose(Mechanism::Scram, Profile::Sasl, &features, || Some([7; 32]))
     }

@@ -9,67 +9,67 @@ use serde::Serialize;
 use crate::error::BenchError;
 use crate::stamp;
 
-/// `rookery bench`: puts load on any XMPP server and measures what it does.
+/// `rookery bench`: a load generator for any XMPP server.
 #[derive(Clone, Debug, Args)]
 pub struct Command {
-    /// What is to be done.
+    /// The scenario to run.
     #[command(subcommand)]
     pub scenario: Scenario,
-    /// How.
+    /// The options shared by all scenarios.
     #[command(flatten)]
     pub options: Options,
 }
 
-/// What is to be done.
+/// A benchmark scenario.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Scenario {
     /// Print the accounts that a run needs, for `rookery user import -`
     Accounts,
-    /// Make each account and its neighbours in a ring contacts of each other; `idle` and `presence` need it
+    /// Subscribe each account to its neighbours in a ring, mutually; `idle` and `presence` need this
     Rosters,
-    /// Log in once with every account, and measure that
+    /// Measure one login of every account
     Login,
-    /// Log in with every second account, ask for the roster, be available; measure memory for each session
+    /// Measure memory per idle session: every second account logs in, fetches its roster and sends presence
     Idle {
-        /// Logins before the first look at the memory
+        /// Logins before the first memory measurement
         #[arg(long, default_value_t = 50)]
         warm_up_logins: u32,
     },
-    /// Log in with every second account and lose the connections; measure memory for each session that waits for its
-    /// client, and for each message that waits in it. Needs --stream-management
+    /// Measure memory per detached session and per queued message: every second account logs in and drops its
+    /// connection. Needs --stream-management
     Away {
-        /// Messages that are sent to each
+        /// Messages sent to each detached session
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1000))]
         waiting: u32,
     },
     /// Send numbered messages from the first account of each pair to the second
     Chat {
-        /// Closed loop: messages of a pair that are under way at any time
+        /// Closed loop: messages in flight per pair
         #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
         in_flight: u32,
-        /// Open loop: messages a second of all pairs together, however long they take
+        /// Open loop: total messages per second, regardless of latency
         #[arg(long, conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
         rate: Option<u32>,
-        /// Bytes of a body
+        /// Body size in bytes
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(stamp::LENGTH as i64..=60_000))]
         body: u32,
     },
-    /// Each account changes its status again when all its contacts have seen the last one
+    /// Broadcast presence: each account sends a new status once all its contacts have received the last one
     Presence,
-    /// Enter rooms (XEP-0045), in each of which one occupant speaks again when everybody has his last message
+    /// Join rooms (XEP-0045); one occupant of each sends a new message once all have received the last one
     Rooms {
-        /// How many are in a room
+        /// Occupants per room
         #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
         size: u32,
-        /// Where rooms are
+        /// The domain of the room service
         #[arg(long, default_value = "conference.localhost", value_name = "DOMAIN")]
         service: String,
-        /// Occupants are not told of each other, as in rooms of thousands
+        /// Disable presence broadcast, as in rooms with thousands of occupants
         #[arg(long)]
         unannounced: bool,
     },
-    /// Log in with all accounts but the first, which writes to them from another node; whoever loses the connection goes on
-    /// with the stream elsewhere. To be run while the node of --server ends or is drained. Needs --stream-management
+    /// Measure stream resumption on other nodes while the --server node stops or drains. The first account sends to
+    /// all others from another node. Needs --stream-management
     Travel {
         /// Where the other nodes listen
         #[arg(
@@ -79,15 +79,15 @@ pub enum Scenario {
             required = true
         )]
         elsewhere: Vec<SocketAddr>,
-        /// Messages a second to all of them together
+        /// Total messages per second
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
         rate: u32,
     },
-    /// Log in, be available and leave, again and again
+    /// Repeatedly log in, send presence and log out
     Churn,
 }
 
-/// How a scenario is run, and against what.
+/// The target server, and the options shared by all scenarios.
 #[derive(Clone, Debug, Serialize, Args)]
 pub struct Options {
     /// Where the server listens
@@ -98,7 +98,7 @@ pub struct Options {
         value_name = "IP:PORT"
     )]
     pub server: SocketAddr,
-    /// Where further nodes of it listen: the first account connects to --server, each other one to the next of all
+    /// Addresses of further nodes; accounts connect round-robin, starting with --server
     #[arg(long, global = true, value_delimiter = ',', value_name = "IP:PORT,...")]
     pub nodes: Vec<SocketAddr>,
     /// The domain of the accounts, and the name that the certificate must have
@@ -107,7 +107,7 @@ pub struct Options {
     /// How the connection is secured
     #[arg(long, global = true, value_enum, default_value_t = Mode::Starttls)]
     pub mode: Mode,
-    /// The authorities that are trusted to have issued the certificate, in PEM
+    /// The trusted CA certificates, in PEM
     #[arg(long, global = true, value_name = "FILE", conflicts_with = "insecure")]
     pub ca: Option<String>,
     /// Trust any certificate
@@ -116,10 +116,10 @@ pub struct Options {
     /// How to authenticate
     #[arg(long, global = true, value_enum, default_value_t = Mechanism::ScramSha1)]
     pub mechanism: Mechanism,
-    /// By which protocol to log in
+    /// The login protocol
     #[arg(long, global = true, value_enum, default_value_t = LogIn::Sasl)]
     pub login: LogIn,
-    /// Enable stream management (XEP-0198) after each login: acknowledge what comes, and ask about what is sent
+    /// Enable stream management (XEP-0198) after each login: send acks and request them
     #[arg(long, global = true)]
     pub stream_management: bool,
     /// How many accounts take part; `chat` makes half as many pairs of them
@@ -135,13 +135,13 @@ pub struct Options {
     #[arg(long, global = true, default_value = "benchmark")]
     #[serde(skip)]
     pub password: String,
-    /// How many contacts an account has: half before it, half behind it in the ring of accounts
+    /// Contacts per account: half before it and half after it in the ring of accounts
     #[arg(long, global = true, default_value_t = 20, value_parser = clap::value_parser!(u32).range(2..=1000))]
     pub contacts: u32,
-    /// Seconds that are measured
+    /// Seconds to measure
     #[arg(long, global = true, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
-    /// Seconds before them
+    /// Seconds of warm-up before measuring
     #[arg(long, global = true, default_value_t = 2, value_parser = clap::value_parser!(u64).range(0..=3600))]
     pub warm_up: u64,
     /// Seconds of rest before memory is measured, and after which missing stanzas count as lost
@@ -150,13 +150,13 @@ pub struct Options {
     /// Logins in progress at any time
     #[arg(long, global = true, default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub parallel: u32,
-    /// Logins begun a second, at most
+    /// Maximum logins started per second
     #[arg(long, global = true, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub login_rate: Option<u32>,
-    /// Addresses to connect from, in turn
+    /// Source addresses to connect from, round-robin
     #[arg(long, global = true, value_delimiter = ',', value_name = "IP,...")]
     pub source: Vec<IpAddr>,
-    /// The server's process, to measure what it and its children use
+    /// The server's process id, to measure CPU and memory of it and its children
     #[arg(long, global = true)]
     pub pid: Option<u32>,
     /// Threads of the generator
@@ -174,11 +174,11 @@ pub struct Options {
 pub enum Mode {
     /// TLS is negotiated in the stream (RFC 6120 §5).
     Starttls,
-    /// TLS from the first byte (XEP-0368).
+    /// Direct TLS (XEP-0368).
     Tls,
-    /// The same, and WebSocket in it (RFC 7395), at `/xmpp-websocket`.
+    /// WebSocket over TLS (RFC 7395), at `/xmpp-websocket`.
     Websocket,
-    /// Not at all.
+    /// No encryption.
     Plain,
 }
 
@@ -196,12 +196,12 @@ pub enum Mechanism {
     Scram,
     /// PLAIN (RFC 4616).
     Plain,
-    /// None at all: there is no XMPP server but a relay that moves bytes between the connections of a pair,
-    /// `crates/bench/examples/relay.rs`. For `login` (which is the TLS handshake then), `idle` and `chat`.
+    /// No authentication, for the baseline relay `crates/bench/examples/relay.rs` in place of an XMPP server.
+    /// For `login` (which then measures the TLS handshake), `idle` and `chat`.
     None,
 }
 
-/// By which protocol to log in.
+/// The login protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogIn {
@@ -214,7 +214,7 @@ pub enum LogIn {
 // === impl Scenario ===
 
 impl Scenario {
-    /// As on the command line.
+    /// The subcommand's name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Accounts => "accounts",
@@ -234,7 +234,7 @@ impl Scenario {
 // === impl Options ===
 
 impl Options {
-    /// Refuses what makes no sense.
+    /// Rejects conflicting options.
     pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), BenchError> {
         let ring = matches!(scenario, Scenario::Rosters | Scenario::Presence);
         if !self.user.contains("%d") && self.users > 1 {
@@ -264,7 +264,7 @@ impl Options {
             ));
         }
         if matches!(scenario, Scenario::Travel { .. }) && self.login == LogIn::Sasl2 {
-            return Err(BenchError::Options("travel logs in by --login sasl"));
+            return Err(BenchError::Options("travel needs --login sasl"));
         }
         let needs_server = ring || matches!(scenario, Scenario::Churn);
         if self.is_relay()
@@ -275,7 +275,7 @@ impl Options {
             ));
         }
         if self.is_relay() && self.stream_management {
-            return Err(BenchError::Options("a relay manages no streams"));
+            return Err(BenchError::Options("--mechanism none does not support --stream-management"));
         }
         if self.mode != Mode::Plain && self.ca.is_none() && !self.insecure {
             return Err(BenchError::Options("TLS needs --ca or --insecure"));
@@ -283,14 +283,14 @@ impl Options {
         Ok(())
     }
 
-    /// Where an account connects.
+    /// The node that an account connects to.
     pub(crate) fn node(&self, index: u32) -> SocketAddr {
         let nodes = std::iter::once(&self.server).chain(&self.nodes);
         let turn = usize::try_from(index).unwrap_or(0) % (self.nodes.len() + 1);
         nodes.copied().nth(turn).unwrap_or(self.server)
     }
 
-    /// Whether there is no server but a relay that moves bytes.
+    /// Whether the target is the baseline relay instead of an XMPP server.
     pub(crate) fn is_relay(&self) -> bool {
         self.mechanism == Mechanism::None
     }
@@ -303,8 +303,8 @@ impl Options {
             .copied()
     }
 
-    /// How long anything may take that is not measured.
-    pub(crate) fn patience(&self) -> Duration {
+    /// The timeout for steps that are not measured.
+    pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.settle.max(20))
     }
 
@@ -347,7 +347,7 @@ impl Default for Options {
 }
 
 impl Mechanism {
-    /// As SASL calls it.
+    /// The SASL name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ScramSha1 => "SCRAM-SHA-1",

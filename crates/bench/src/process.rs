@@ -1,4 +1,4 @@
-//! What the server costs, as Linux tells it: processor time and resident memory of a process and its children.
+//! Reads the CPU time and resident memory of a process and its children from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,25 +7,25 @@ use std::time::Duration;
 
 use crate::error::BenchError;
 
-/// `USER_HZ`, the unit of times in `/proc/PID/stat` (proc(5)); 100 on all that this is built for.
+/// `USER_HZ`, the unit of times in `/proc/PID/stat` (proc(5)); 100 on all supported platforms.
 const TICKS_PER_SECOND: u64 = 100;
 
 /// A process with all of its descendants.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Tree {
+pub(crate) struct ProcessTree {
     root: u32,
 }
 
-/// What one line of `/proc/PID/stat` tells.
+/// The relevant fields of `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Stat {
     parent: u32,
     ticks: u64,
 }
 
-// === impl Tree ===
+// === impl ProcessTree ===
 
-impl Tree {
+impl ProcessTree {
     pub(crate) fn new(root: u32) -> Self {
         Self { root }
     }
@@ -75,7 +75,7 @@ impl Tree {
 // === impl Stat ===
 
 impl Stat {
-    /// The name, in parentheses, may hold anything; the fields count from behind it (proc(5)).
+    /// The name in parentheses may contain anything, so fields are counted from its end (proc(5)).
     fn parse(line: &str) -> Option<Self> {
         let (_, fields) = line.rsplit_once(") ")?;
         let fields: Vec<_> = fields.split(' ').collect();
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn this_process_can_be_observed() {
-        let tree = Tree::new(std::process::id());
+        let tree = ProcessTree::new(std::process::id());
         assert!(tree.memory().unwrap() > 0);
         tree.cpu().unwrap();
     }

@@ -1,4 +1,4 @@
-//! The line that tells a person how far the run is.
+//! The progress line of a run.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-/// What is counted while it happens.
+/// A live count of completed operations.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     done: Arc<AtomicU64>,
@@ -20,7 +20,7 @@ impl Progress {
         self.done.fetch_add(done, Ordering::Relaxed);
     }
 
-    /// Writes a line a second on standard error while `work` goes on, if that is a terminal.
+    /// Updates a line on standard error every second while `work` runs, if that is a terminal.
     pub(crate) async fn show<T>(&self, what: &str, work: impl Future<Output = T>) -> T {
         if !io::stderr().is_terminal() {
             return work.await;
@@ -39,7 +39,7 @@ impl Progress {
                 _ = ticks.tick() => {
                     let done = self.done.load(Ordering::Relaxed);
                     let seconds = begun.elapsed().as_secs();
-                    // Where standard error cannot be written, there is nobody to tell.
+                    // A failure to write to standard error cannot be reported anywhere.
                     write!(io::stderr(), "\r{what}: {seconds} s, {done} in all, {} in the last second\x1b[K", done - last)
                         .unwrap_or_default();
                     last = done;

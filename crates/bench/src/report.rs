@@ -1,4 +1,4 @@
-//! What a run found: a table for people, JSON for machines.
+//! The results of a run, as a table or JSON.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,52 +7,52 @@ use serde::Serialize;
 
 use crate::error::BenchError;
 use crate::latency::{Latency, Percentiles};
-use crate::ledger::Balance;
+use crate::ledger::DeliveryCounts;
 use crate::options::{Command, Options, Scenario};
 
-/// What a run found.
+/// The results of a run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// The scenario.
     pub scenario: &'static str,
-    /// How the scenario was made, where it has options of its own.
+    /// The scenario's own options, if it has any.
     pub detail: String,
     /// The options.
     pub options: Options,
     /// What is counted: `messages`, `logins`, …
     pub unit: &'static str,
-    /// How many of them were done while it was measured.
+    /// How many of them completed in the measurement window.
     pub done: u64,
     /// Seconds that were measured.
     pub seconds: f64,
-    /// `done` a second.
+    /// `done` per second.
     pub per_second: f64,
     /// How long one took, in milliseconds.
     pub latency_ms: Option<Percentiles>,
-    /// Of each room, the longest time until all had what was said, in milliseconds.
+    /// The distribution of each room's longest broadcast time, in milliseconds.
     pub pauses_ms: Option<Percentiles>,
     /// How late the generator itself was in an open loop, in milliseconds.
     pub generator_late_ms: Option<Percentiles>,
-    /// Processor time of the server while it was measured, in milliseconds for 1000 of them.
+    /// The server's CPU time in milliseconds per 1000 units.
     pub server_cpu_ms_per_1000: Option<f64>,
-    /// Processor time of the generator, likewise.
+    /// The generator's CPU time in milliseconds per 1000 units.
     pub generator_cpu_ms_per_1000: Option<f64>,
-    /// Resident memory of the server, where that was asked for.
+    /// The server's resident memory, in the `idle` scenario.
     pub memory: Option<Memory>,
-    /// Resident memory of the server while clients are away, where that was asked for.
-    pub away: Option<Away>,
-    /// The books of the whole run, warm-up and end included, where stanzas are numbered.
-    pub balance: Option<Balance>,
+    /// The server's resident memory, in the `away` scenario.
+    pub away: Option<DetachedMemory>,
+    /// Delivery counts of the whole run, including warm-up and settling, if stanzas are numbered.
+    pub balance: Option<DeliveryCounts>,
 }
 
 /// Resident memory of the server.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Memory {
-    /// Bytes before the sessions came.
+    /// Bytes before the logins.
     pub before: u64,
-    /// Bytes while they were there.
+    /// Bytes with all sessions connected.
     pub with_sessions: u64,
-    /// Bytes after they had gone.
+    /// Bytes after the logouts.
     pub after: u64,
     /// Bytes for each session.
     pub per_session: u64,
@@ -60,24 +60,24 @@ pub struct Memory {
 
 /// Resident memory of the server, in bytes, as clients lose their connections.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub struct Away {
-    /// Before the sessions came.
+pub struct DetachedMemory {
+    /// Before the logins.
     pub before: u64,
     /// While they were connected.
     pub connected: u64,
     /// When the connections were lost.
     pub lost: u64,
-    /// When messages waited for them besides.
+    /// With messages queued for the detached sessions.
     pub full: u64,
-    /// For each session that waits for its client.
+    /// Per detached session.
     pub per_session: u64,
-    /// For each message that waits.
+    /// Per queued message.
     pub per_message: u64,
 }
 
-/// What was used while it was measured.
+/// Wall-clock and CPU time used in the measurement window.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Used {
+pub(crate) struct TimeUsed {
     pub(crate) time: Duration,
     pub(crate) server: Option<Duration>,
     pub(crate) generator: Duration,
@@ -86,7 +86,7 @@ pub(crate) struct Used {
 // === impl Report ===
 
 impl Report {
-    pub(crate) fn new(command: &Command, unit: &'static str, done: u64, used: Used) -> Self {
+    pub(crate) fn new(command: &Command, unit: &'static str, done: u64, used: TimeUsed) -> Self {
         let per_1000 = |time: Duration| (done > 0).then(|| time.as_secs_f64() * 1e6 / float(done));
         let seconds = used.time.as_secs_f64();
         let detail = match command.scenario {
@@ -138,7 +138,7 @@ impl Report {
         self
     }
 
-    pub(crate) fn with_balance(mut self, balance: Balance) -> Self {
+    pub(crate) fn with_balance(mut self, balance: DeliveryCounts) -> Self {
         self.balance = Some(balance);
         self
     }
@@ -148,14 +148,14 @@ impl Report {
         self.balance.is_none_or(|balance| balance.is_clean())
     }
 
-    /// For machines.
+    /// Formats the report as JSON.
     pub fn json(&self) -> Result<String, BenchError> {
         let mut text = serde_json::to_string_pretty(self)?;
         text.push('\n');
         Ok(text)
     }
 
-    /// For people.
+    /// Formats the report as a table.
     pub fn table(&self) -> String {
         let mut rows = vec![
             (
@@ -195,13 +195,13 @@ impl Report {
         self.costs(&mut rows);
         let mut table = String::new();
         for (name, text) in rows {
-            // A string takes everything.
+            // Writing to a `String` cannot fail.
             writeln!(table, "{name:<15} {text}").unwrap_or_default();
         }
         table
     }
 
-    /// What the server and the generator used, and what became of the stanzas.
+    /// Adds the rows for CPU, memory and delivery counts.
     fn costs(&self, rows: &mut Vec<(&'static str, String)>) {
         if let Some(cpu) = self.server_cpu_ms_per_1000 {
             rows.push(("server CPU", format!("{cpu:.2} ms per 1000 {}", self.unit)));
@@ -237,7 +237,7 @@ impl Report {
                 ),
             ));
         }
-        if let Some(Balance {
+        if let Some(DeliveryCounts {
             sent,
             received,
             lost,
@@ -273,7 +273,7 @@ impl Report {
 
 #[expect(
     clippy::cast_precision_loss,
-    reason = "it is for reading, and 2^53 is far away"
+    reason = "for display only, and values stay far below 2^53"
 )]
 fn float(number: u64) -> f64 {
     number as f64
@@ -292,16 +292,16 @@ mod tests {
             },
             options: Options::default(),
         };
-        let used = Used {
+        let used = TimeUsed {
             time: Duration::from_secs(2),
             server: Some(Duration::from_millis(60)),
             generator: Duration::from_millis(30),
         };
-        let balance = Balance {
+        let balance = DeliveryCounts {
             sent: 10,
             received: 9,
             lost: 1,
-            ..Balance::default()
+            ..DeliveryCounts::default()
         };
         let mut latency = Latency::new();
         latency.record(Duration::from_millis(1));

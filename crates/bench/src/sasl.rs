@@ -1,12 +1,12 @@
-//! The two profiles of SASL: RFC 6120 §6, and XEP-0388 with XEP-0386, by which the resource comes with the
-//! authentication and there is no second header.
+//! The two SASL profiles: RFC 6120 §6, and XEP-0388 with XEP-0386, which binds the resource during
+//! authentication and needs no stream restart.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::error::BenchError;
 
-/// How mechanisms are offered, begun and ended.
+/// A SASL profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Profile {
     /// RFC 6120 §6.
@@ -15,13 +15,13 @@ pub(crate) enum Profile {
     Sasl2,
 }
 
-/// What is asked for along with the authentication.
+/// The inline bind request.
 const BIND: &str = "<bind xmlns='urn:xmpp:bind:0'><tag>bench</tag></bind>";
 
 // === impl Profile ===
 
 impl Profile {
-    /// Whether a resource comes with the authentication.
+    /// Whether authentication also binds a resource.
     pub(crate) fn binds(self) -> bool {
         self == Self::Sasl2
     }
@@ -38,7 +38,7 @@ impl Profile {
         offered.is_some_and(|offered| offered.contains(&wanted))
     }
 
-    /// What begins an exchange.
+    /// The element that starts an exchange.
     pub(crate) fn begin(self, mechanism: &str, message: &str) -> String {
         let message = STANDARD.encode(message);
         let namespace = self.namespace();
@@ -53,7 +53,7 @@ impl Profile {
         }
     }
 
-    /// What answers a challenge.
+    /// The response to a challenge.
     pub(crate) fn respond(self, message: &str) -> String {
         let message = STANDARD.encode(message);
         format!(

@@ -1,4 +1,4 @@
-//! The client's side of SCRAM (RFC 5802, RFC 7677), bound to the TLS channel (RFC 9266) where that is wanted.
+//! The client side of SCRAM (RFC 5802, RFC 7677), with optional channel binding (RFC 9266).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::BenchError;
 
-/// More iterations would keep the generator busy with itself.
-const MOST_ITERATIONS: u32 = 1_000_000;
+/// With more iterations, key derivation would dominate the generator's CPU time.
+const MAX_ITERATIONS: u32 = 1_000_000;
 
 /// The hash of the mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub(crate) enum Hash {
     Sha256,
 }
 
-/// What the password comes to with a salt; kept between the logins of an account, as §5.1 allows.
+/// The keys derived from a password and salt; cached between logins, as §5.1 allows.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     salt: Vec<u8>,
@@ -33,13 +33,13 @@ pub(crate) struct Exchange {
     hash: Hash,
     bare: String,
     nonce: String,
-    /// What the channel exports; empty if the exchange is not bound to it.
+    /// The channel binding data; empty without channel binding.
     binding: Vec<u8>,
 }
 
-/// What the client sends last, and what the server has to answer.
+/// The client's final message, and the expected server signature.
 #[derive(Debug)]
-pub(crate) struct Final {
+pub(crate) struct ClientFinal {
     pub(crate) message: String,
     signature: Vec<u8>,
 }
@@ -58,7 +58,7 @@ impl Exchange {
         }
     }
 
-    /// The same exchange, bound to the channel that exports this.
+    /// Adds channel binding with this `tls-exporter` value.
     pub(crate) fn bound_to(self, exported: Option<[u8; 32]>) -> Self {
         let binding = exported.map(Vec::from).unwrap_or_default();
         Self { binding, ..self }
@@ -77,13 +77,13 @@ impl Exchange {
         }
     }
 
-    /// Reads `server-first-message`. `keys` are those of an earlier login, or will be those of the next.
+    /// Answers `server-first-message`. `keys` caches the derived keys between logins.
     pub(crate) fn prove(
         &self,
         server_first: &str,
         password: &str,
         keys: &mut Option<Keys>,
-    ) -> Result<Final, BenchError> {
+    ) -> Result<ClientFinal, BenchError> {
         let wrong = BenchError::Scram("the server's first message is malformed");
         let mut parts = server_first.split(',');
         let mut value = |name| parts.next()?.strip_prefix(name);
@@ -99,7 +99,7 @@ impl Exchange {
                 "the server's nonce is not an extension of ours",
             ));
         }
-        if iterations > MOST_ITERATIONS {
+        if iterations > MAX_ITERATIONS {
             return Err(BenchError::Scram("the server wants too many iterations"));
         }
         let fits = |keys: &Keys| keys.salt == salt && keys.iterations == iterations;
@@ -115,16 +115,16 @@ impl Exchange {
         }
         let signature = self.hash.mac(&known.server_key, auth_message.as_bytes());
         *keys = Some(known);
-        Ok(Final {
+        Ok(ClientFinal {
             message: format!("{without_proof},p={}", STANDARD.encode(proof)),
             signature,
         })
     }
 }
 
-// === impl Final ===
+// === impl ClientFinal ===
 
-impl Final {
+impl ClientFinal {
     /// Whether `server-final-message` shows that the server knows the password's keys.
     pub(crate) fn is_answered_by(&self, server_final: &str) -> bool {
         let verifier = server_final.strip_prefix("v=");

@@ -1,4 +1,4 @@
-//! One client session: logging in, and moving stanzas with buffers that are used again.
+//! A client session: logs in, and sends and receives stanzas with reused buffers.
 
 use std::net::SocketAddr;
 
@@ -12,39 +12,39 @@ use tokio::time::timeout;
 
 use crate::accounts::{self, Accounts};
 use crate::error::BenchError;
-use crate::management::{self, Management};
-use crate::mechanism::{self, Chosen};
+use crate::management::{self, StreamManagement};
+use crate::mechanism::{self, ChosenMechanism};
 use crate::options::{LogIn, Mode, Options};
 use crate::sasl::Profile;
 use crate::scram::Exchange;
 use crate::transport::{Tls, Transport};
 use crate::websocket::WebSocket;
 
-/// The room for what one read brings.
-const READ: usize = 16 * 1024;
-/// What a peer that sends nonsense is quoted with, at most.
-const QUOTE: usize = 200;
+/// The buffer space reserved for one read.
+const READ_BYTES: usize = 16 * 1024;
+/// Maximum characters of an unexpected stanza that an error quotes.
+const MAX_QUOTED_CHARS: usize = 200;
 
 /// A client session.
 #[derive(Debug)]
 pub(crate) struct Session {
     transport: Transport,
     input: BytesMut,
-    /// What the next [`flush`](Self::flush) sends.
+    /// The bytes that the next [`flush`](Self::flush) sends.
     pub(crate) output: Vec<u8>,
     scanner: Scanner,
     limits: Limits,
     /// Stream management, once it is enabled.
-    management: Option<Box<Management>>,
-    /// What carries the stream, if it is not the connection itself.
+    management: Option<Box<StreamManagement>>,
+    /// The WebSocket framing, if used.
     web: Option<Box<WebSocket>>,
-    /// Answers that have yet to be sent, as the connection carries them.
+    /// Unsent acks, already framed for the connection.
     answers: BytesMut,
-    /// By which mechanism its user has logged in.
+    /// The SASL mechanism that was used.
     pub(crate) mechanism: &'static str,
 }
 
-/// What all logins of a run share.
+/// State shared by all logins of a run.
 #[derive(Debug)]
 pub(crate) struct Login {
     pub(crate) options: Options,
@@ -73,7 +73,7 @@ impl Session {
         }
     }
 
-    /// Sends what stands in `output`, and asks whether it has come, if streams are managed.
+    /// Sends `output`, followed by an ack request if stream management is enabled.
     pub(crate) async fn flush(&mut self) -> Result<(), BenchError> {
         if !self.output.is_empty() {
             if self.management.is_some() {
@@ -97,7 +97,7 @@ impl Session {
         self.flush().await
     }
 
-    /// Waits for bytes. It may be dropped at any time without losing any.
+    /// Waits for more input. Cancel-safe.
     pub(crate) async fn fill(&mut self) -> Result<(), BenchError> {
         if let Some(management) = &mut self.management
             && !management.answers.is_empty()
@@ -115,9 +115,9 @@ impl Session {
             self.transport.flush().await?;
         }
         let read = if let Some(web) = &mut self.web {
-            web.fill(&mut self.transport, READ, &mut self.input).await?
+            web.fill(&mut self.transport, READ_BYTES, &mut self.input).await?
         } else {
-            self.input.reserve(READ);
+            self.input.reserve(READ_BYTES);
             self.transport.read_buf(&mut self.input).await?
         };
         match read {
@@ -126,13 +126,13 @@ impl Session {
         }
     }
 
-    /// How many of the stanzas that were sent the server has, when it last said so (XEP-0198 §4).
+    /// How many sent stanzas the server has acknowledged (XEP-0198 §4).
     pub(crate) fn acknowledged(&self) -> u32 {
         let management = self.management.as_ref();
         management.map_or(0, |management| management.acknowledged)
     }
 
-    /// Shows `see` each stanza that has come whole, and forgets it.
+    /// Passes each complete stanza to `see`, and consumes it.
     pub(crate) fn stanzas(
         &mut self,
         mut see: impl FnMut(&[u8]) -> Result<(), BenchError>,
@@ -144,8 +144,7 @@ impl Session {
         Ok(())
     }
 
-    /// The length of the stanza at the start of the input, if one has come whole. What is no stanza is
-    /// removed.
+    /// The length of the complete stanza at the start of the input, if any. Other frames are consumed.
     fn whole(&mut self) -> Result<Option<usize>, BenchError> {
         while !self.input.is_empty() {
             match self.scanner.scan(&self.input)? {
@@ -187,7 +186,7 @@ impl Session {
         }
     }
 
-    /// Sends a request, and gives the answer with the same id. What comes before it is left behind.
+    /// Sends an IQ and returns the response with the same id. Earlier stanzas are discarded.
     pub(crate) async fn ask(&mut self, id: &str, request: &str) -> Result<String, BenchError> {
         self.send(request).await?;
         let quoted = [format!("id='{id}'"), format!("id=\"{id}\"")];
@@ -203,11 +202,11 @@ impl Session {
     async fn enable_management(&mut self) -> Result<(), BenchError> {
         self.send(management::ENABLE).await?;
         let enabled = self.expect("enabled").await?;
-        self.management = Some(Box::new(Management::of(&enabled)));
+        self.management = Some(Box::new(StreamManagement::of(&enabled)));
         Ok(())
     }
 
-    /// Opens a stream, and gives the features.
+    /// Opens a stream, and returns the features.
     async fn open(&mut self, domain: &str) -> Result<String, BenchError> {
         self.scanner = Scanner::new(&self.limits);
         if let Some(web) = &mut self.web {
@@ -217,7 +216,7 @@ impl Session {
         self.expect("stream:features").await
     }
 
-    /// Tells a relay which connection this is, and takes it for a stream that is open.
+    /// Sends the connection number to the relay, and treats the stream as open.
     async fn greet_relay(&mut self, index: u32) -> Result<(), BenchError> {
         self.scanner.scan(header("").as_bytes())?;
         self.send(&format!("{index:07}\n")).await
@@ -228,7 +227,7 @@ impl Session {
         if options.is_relay() {
             return Ok(());
         }
-        // After the end of a stream nothing is asked.
+        // No ack request may follow the end of the stream.
         self.management = None;
         let goodbye = async {
             self.send("</stream:stream>").await?;
@@ -237,14 +236,14 @@ impl Session {
                 self.fill().await?;
             }
         };
-        match timeout(options.patience(), goodbye).await {
+        match timeout(options.timeout(), goodbye).await {
             Ok(Err(BenchError::Closed | BenchError::Connection(_)) | Ok(())) => Ok(()),
             Ok(Err(error)) => Err(error),
             Err(_) => Err(BenchError::Silence),
         }
     }
 
-    /// Proves who the user is, in the way of one of the two profiles.
+    /// Authenticates with the given SASL profile.
     pub(crate) async fn authenticate(
         &mut self,
         login: &Login,
@@ -255,7 +254,7 @@ impl Session {
         let options = &login.options;
         let exported = || self.transport.exporter();
         let chosen = mechanism::choose(options.mechanism, profile, features, exported)?;
-        let Chosen {
+        let ChosenMechanism {
             name,
             hash,
             exported,
@@ -287,7 +286,7 @@ impl Session {
         self.transport.tls_version()
     }
 
-    /// Waits for the success; gives what has the additional data in it.
+    /// Waits for `<success/>`, and returns the part with the additional data.
     async fn succeed(&mut self, user: &str, profile: Profile) -> Result<String, BenchError> {
         let success = match self.expect("success").await {
             Err(BenchError::Unexpected(_, answer)) => {
@@ -322,7 +321,7 @@ impl Login {
         self.log_in_at(self.options.node(index), index).await
     }
 
-    /// The same at another node.
+    /// Connects to `server`, authenticates and binds.
     pub(crate) async fn log_in_at(
         &self,
         server: SocketAddr,
@@ -335,12 +334,12 @@ impl Login {
             }
             Ok(session)
         };
-        timeout(self.options.patience(), attempt)
+        timeout(self.options.timeout(), attempt)
             .await
             .map_err(|_| BenchError::Silence)?
     }
 
-    /// Goes on at another node with the stream of a session whose connection is lost.
+    /// Resumes a disconnected session's stream at `server`.
     pub(crate) async fn resume(
         &self,
         server: SocketAddr,
@@ -348,16 +347,16 @@ impl Login {
         lost: &Session,
     ) -> Result<Session, BenchError> {
         let management = lost.management.as_ref();
-        let management = management.ok_or(BenchError::Options("travel needs managed streams"))?;
+        let management = management.ok_or(BenchError::Options("travel needs --stream-management"))?;
         let attempt = async {
             let mut session = self.authenticated(server, index).await?;
             session.open(&self.options.domain).await?;
             session.send(&management.resume()).await?;
             let resumed = session.expect("resumed").await?;
-            session.management = Some(Box::new(management.go_on(&resumed)));
+            session.management = Some(Box::new(management.resumed(&resumed)));
             Ok(session)
         };
-        timeout(self.options.patience(), attempt)
+        timeout(self.options.timeout(), attempt)
             .await
             .map_err(|_| BenchError::Silence)?
     }
@@ -378,7 +377,7 @@ impl Login {
         Ok(session)
     }
 
-    /// Connects and proves who the user is; with SASL2 a resource is bound as well.
+    /// Connects and authenticates; SASL2 also binds a resource.
     async fn authenticated(&self, server: SocketAddr, index: u32) -> Result<Session, BenchError> {
         let options = &self.options;
         let mut transport = Transport::connect(server, options.source(index)).await?;
@@ -419,7 +418,7 @@ impl Login {
     }
 }
 
-/// What opens a stream.
+/// The stream header.
 pub(crate) fn header(domain: &str) -> String {
     format!(
         "<?xml version='1.0'?><stream:stream to='{domain}' version='1.0' xmlns='jabber:client' \
@@ -434,7 +433,7 @@ pub(crate) fn nonce() -> Result<String, BenchError> {
     Ok(STANDARD.encode(bytes))
 }
 
-/// The text of an element without children, out of base 64.
+/// Decodes the base64 text of an element without children.
 pub(crate) fn decoded(element: &str) -> Result<String, BenchError> {
     let text = element
         .split_once('>')
@@ -444,9 +443,9 @@ pub(crate) fn decoded(element: &str) -> Result<String, BenchError> {
     text.ok_or(BenchError::Scram("the server's message is not base 64"))
 }
 
-/// The beginning of a stanza, for people.
+/// The beginning of a stanza, for an error message.
 pub(crate) fn quote(stanza: &str) -> String {
-    stanza.chars().take(QUOTE).collect()
+    stanza.chars().take(MAX_QUOTED_CHARS).collect()
 }
 
 #[cfg(test)]
@@ -462,6 +461,6 @@ mod tests {
 
     #[test]
     fn an_answer_that_goes_on_for_ever_is_quoted_in_part() {
-        assert_eq!(quote(&"ü".repeat(1000)).chars().count(), QUOTE);
+        assert_eq!(quote(&"ü".repeat(1000)).chars().count(), MAX_QUOTED_CHARS);
     }
 }

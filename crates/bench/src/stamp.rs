@@ -1,15 +1,15 @@
-//! What a measured stanza carries: in which run it was sent, by whom, its number, and when.
+//! The stamp in each measured stanza: run, sender, sequence number and send time.
 
 use std::io::Write as _;
 
 use memchr::memmem;
 
-/// What a measured stanza carries, as text of fixed length.
+/// The payload of a measured stanza, written as fixed-length text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// The run: what a server has kept from an earlier one is not in the books of this one.
+    /// The run number, so that stanzas stored from an earlier run are not counted.
     pub(crate) run: u32,
-    /// The sender's place among the accounts.
+    /// The sender's account index.
     pub(crate) sender: u32,
     /// The stanza's number in its flow.
     pub(crate) number: u64,
@@ -34,11 +34,11 @@ impl Stamp {
             number,
             nanoseconds,
         } = self;
-        // A vector takes everything.
+        // Writing to a `Vec` cannot fail.
         write!(out, "#{run:08} {sender:07} {number:014} {nanoseconds:016}").unwrap_or_default();
     }
 
-    /// Finds the stamp of this run behind `tag` (a start tag) in a stanza.
+    /// Finds this run's stamp after the start tag `tag` in a stanza.
     pub(crate) fn find(stanza: &[u8], tag: &[u8], run: u32) -> Option<Self> {
         let at = memmem::find(stanza, tag)? + tag.len();
         let stamp = stanza.get(at..at + LENGTH)?.strip_prefix(b"#")?;

@@ -1,4 +1,4 @@
-//! The bytes of a session: TCP, and TLS over it.
+//! The transport of a session: TCP, optionally with TLS.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -22,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 use crate::error::BenchError;
 use crate::options::{Mode, Options};
 
-/// How TLS is done: whom to trust, and without resumption, so that each login costs the same.
+/// The TLS client settings. Resumption is off, so that each login costs the same.
 #[derive(Clone)]
 pub(crate) struct Tls {
     connector: TlsConnector,
@@ -38,9 +38,9 @@ pub(crate) enum Transport {
     Gone,
 }
 
-/// Takes any certificate, as `--insecure` says; signatures are checked all the same.
+/// Accepts any certificate, for `--insecure`. Handshake signatures are still verified.
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
 // === impl Tls ===
 
@@ -52,7 +52,7 @@ impl Tls {
             .with_safe_default_protocol_versions()
             .map_err(|error| bad(&error))?;
         let mut config = if options.insecure {
-            let anybody = Arc::new(Anybody(provider));
+            let anybody = Arc::new(AcceptAnyCertificate(provider));
             let builder = builder
                 .dangerous()
                 .with_custom_certificate_verifier(anybody);
@@ -81,14 +81,14 @@ impl Tls {
     }
 }
 
-/// Whom to trust: those in a file, or those that the system trusts.
+/// The trusted CAs: those in `file`, or else the system's.
 fn authorities(file: Option<&str>) -> Result<RootCertStore, BenchError> {
     let mut roots = RootCertStore::empty();
     let Some(file) = file else {
-        // A system may have some that cannot be read, beside many that can.
+        // Skip unparsable system certificates; the rest are still usable.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         if roots.is_empty() {
-            let missing = "this system has no list of authorities; name a file by --ca";
+            let missing = "this system has no trusted CA certificates; give a file with --ca";
             return Err(BenchError::Tls(missing.to_owned()));
         }
         return Ok(roots);
@@ -136,7 +136,7 @@ impl Transport {
         }
     }
 
-    /// What a login is bound to by `tls-exporter` (RFC 9266 §2).
+    /// The `tls-exporter` channel binding (RFC 9266 §2).
     pub(crate) fn exporter(&self) -> Option<[u8; 32]> {
         let Self::Tls(stream) = self else {
             return None;
@@ -193,9 +193,9 @@ impl AsyncWrite for Transport {
     }
 }
 
-// === impl Anybody ===
+// === impl AcceptAnyCertificate ===
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _end_entity: &CertificateDer<'_>,

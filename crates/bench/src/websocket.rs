@@ -1,4 +1,4 @@
-//! RFC 7395: the stream of a session over WebSocket, as its client sees it.
+//! The client side of XMPP over WebSocket (RFC 7395).
 
 use actix_http::ws::{Codec, Frame, Message};
 use bytes::BytesMut;
@@ -12,10 +12,10 @@ use crate::transport::Transport;
 
 const CLOSE: &str = "<close xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
 
-/// Between the text of a stream and messages of a WebSocket.
+/// Converts between an XML stream and WebSocket messages.
 pub(crate) struct WebSocket {
     codec: Codec,
-    /// Cuts what the client says.
+    /// Splits the client's output into elements.
     scanner: Scanner,
     limits: Limits,
     domain: String,
@@ -31,7 +31,7 @@ impl std::fmt::Debug for WebSocket {
 // === impl WebSocket ===
 
 impl WebSocket {
-    /// Asks for one (RFC 6455 §4.1).
+    /// Performs the opening handshake (RFC 6455 §4.1).
     pub(crate) async fn open(
         transport: &mut Transport,
         domain: &str,
@@ -61,7 +61,7 @@ impl WebSocket {
         })
     }
 
-    /// A stream begins.
+    /// Resets the scanner for a new stream.
     pub(crate) fn restart(&mut self) {
         self.scanner = Scanner::new(&self.limits);
     }
@@ -89,7 +89,7 @@ impl WebSocket {
         format!("<open xmlns='urn:ietf:params:xml:ns:xmpp-framing' to='{domain}' version='1.0'/>")
     }
 
-    /// Waits for bytes, and adds what they say to the text of the stream. It may be dropped at any time without losing any.
+    /// Reads WebSocket messages and appends their XML to `stream`. Cancel-safe.
     pub(crate) async fn fill(
         &mut self,
         transport: &mut Transport,
@@ -108,7 +108,7 @@ impl WebSocket {
                 }
                 Frame::Text(text) => stream.extend_from_slice(&text),
                 Frame::Close(_) => return Ok(0),
-                // The server does neither; it would have to be answered.
+                // The server sends neither; a ping would need a reply.
                 Frame::Ping(_) | Frame::Pong(_) => {}
                 Frame::Binary(_) | Frame::Continuation(_) => {
                     return Err(BenchError::Unexpected("text", "other data".to_owned()));
@@ -119,7 +119,7 @@ impl WebSocket {
     }
 }
 
-/// An element with the namespace that it has from the stream over TCP.
+/// Adds the namespace that a stanza would inherit from a TCP stream.
 fn standalone(element: &[u8]) -> String {
     let text = String::from_utf8_lossy(element).into_owned();
     for name in ["<message", "<iq", "<presence"] {

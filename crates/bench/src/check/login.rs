@@ -1,4 +1,4 @@
-//! One login.
+//! The login check.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use super::{Account, Security};
 use crate::error::BenchError;
 
-/// How somebody logged in.
+/// Details of a successful login.
 #[derive(Clone, Copy, Debug)]
 pub struct LoggedIn {
-    /// Where.
+    /// The server address.
     pub server: SocketAddr,
     /// The version of TLS.
     pub tls: &'static str,
@@ -21,21 +21,20 @@ pub struct LoggedIn {
     pub took: Duration,
 }
 
-/// Logs in at the first of these addresses that can be reached: TLS with a certificate that is verified, SCRAM, a resource, and
-/// stream management.
+/// Logs in at the first reachable address, with verified TLS, SCRAM, resource binding and stream management.
 ///
 /// # Errors
-/// What does not work.
+/// The step that failed.
 pub async fn login(
     account: &Account,
     security: &Security,
     servers: &[SocketAddr],
 ) -> Result<LoggedIn, BenchError> {
-    let stage = account.stage(security)?;
+    let harness = account.harness(security)?;
     let mut failure = BenchError::Options("there is no address to connect to");
     for &server in servers {
         let begun = Instant::now();
-        match stage.login.log_in_at(server, 0).await {
+        match harness.login.log_in_at(server, 0).await {
             Ok(session) => {
                 let logged_in = LoggedIn {
                     server,
@@ -43,10 +42,10 @@ pub async fn login(
                     mechanism: session.mechanism,
                     took: begun.elapsed(),
                 };
-                session.leave(stage.options()).await?;
+                session.leave(harness.options()).await?;
                 return Ok(logged_in);
             }
-            // Another address may lead there.
+            // Try the next address.
             Err(error @ BenchError::Connection(_)) => failure = error,
             Err(error) => return Err(error),
         }

@@ -1,16 +1,16 @@
-//! Whether a running server works, as a client sees it: `rookery check`.
+//! Client-side checks of a running server, for `rookery check`.
 
 mod login;
 mod nodes;
 
 use crate::error::BenchError;
 use crate::options::{Mechanism, Mode, Options};
-use crate::stage::Stage;
+use crate::harness::Harness;
 
 pub use login::{LoggedIn, login};
 pub use nodes::{Flow, exchange};
 
-/// An account that there is.
+/// An existing account.
 #[derive(Clone)]
 pub struct Account {
     /// The part before the `@`.
@@ -24,18 +24,18 @@ pub struct Account {
 /// How a check connects.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// With TLS from the first byte (XEP-0368), and not with STARTTLS.
+    /// Use direct TLS (XEP-0368) instead of STARTTLS.
     pub direct_tls: bool,
-    /// The authorities that are trusted, in PEM; those that the system trusts if it is left out.
+    /// A PEM file with the trusted CAs; by default the system's.
     pub ca: Option<String>,
 }
 
 // === impl Account ===
 
 impl Account {
-    /// What it logs in by.
-    fn stage(&self, security: &Security) -> Result<Stage, BenchError> {
-        Stage::new(Options {
+    /// The harness that logs this account in.
+    fn harness(&self, security: &Security) -> Result<Harness, BenchError> {
+        Harness::new(Options {
             domain: self.domain.clone(),
             mode: if security.direct_tls {
                 Mode::Tls

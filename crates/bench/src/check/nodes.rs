@@ -1,4 +1,4 @@
-//! Two accounts on two nodes, which write to each other.
+//! The cross-node check: two accounts on two nodes exchange messages.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,50 +9,50 @@ use tokio::time::{Instant, sleep_until};
 use super::{Account, Security};
 use crate::error::BenchError;
 use crate::latency::{Latency, Percentiles};
-use crate::ledger::{Balance, Ledger};
+use crate::ledger::{DeliveryCounts, Ledger};
 use crate::session::{Session, quote};
-use crate::stage::Stage;
+use crate::harness::Harness;
 use crate::stamp::Stamp;
 
-/// Each writes so many messages at a time, and goes on when both have all of them.
-const AT_ONCE: u64 = 10;
+/// Messages that each side sends per round. A round ends when both have received all of them.
+const MESSAGES_PER_ROUND: u64 = 10;
 
-/// How often.
+/// Number of rounds.
 const ROUNDS: u64 = 10;
 
-/// What has not come by then is lost.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Messages not received within this time count as lost.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What one account has got of the other.
+/// The result for one direction.
 #[derive(Clone, Copy, Debug)]
 pub struct Flow {
     /// The node that the messages came from.
     pub from: SocketAddr,
     /// The node that they went to.
     pub to: SocketAddr,
-    /// The books.
-    pub balance: Balance,
-    /// From sending a message to having it, in milliseconds.
+    /// The delivery counts.
+    pub balance: DeliveryCounts,
+    /// Delivery latency in milliseconds.
     pub delay_ms: Percentiles,
 }
 
-/// One of the two.
-struct End {
-    stage: Stage,
+/// One side of the exchange.
+struct Participant {
+    harness: Harness,
     session: Session,
     node: SocketAddr,
-    /// What a message to the other one begins with.
+    /// The start of each message to the other side.
     head: String,
-    /// How many of them it has written.
+    /// How many messages it has sent.
     sent: u64,
     received: Ledger,
     delay: Latency,
 }
 
-/// Has the first account log in at the first node and the second at the second, and each write 100 messages to the other.
+/// Logs each account in at its node, and sends 100 messages in each direction.
 ///
 /// # Errors
-/// What keeps them from doing that. What was lost, repeated or reordered is in the books.
+/// When a login or a connection fails. Lost, duplicate and reordered messages are reported in the result.
 pub async fn exchange(
     accounts: [&Account; 2],
     security: &Security,
@@ -60,31 +60,31 @@ pub async fn exchange(
 ) -> Result<[Flow; 2], BenchError> {
     let ([one, other], [here, there]) = (accounts, nodes);
     let mut ends = [
-        End::log_in((one, other), security, here).await?,
-        End::log_in((other, one), security, there).await?,
+        Participant::log_in((one, other), security, here).await?,
+        Participant::log_in((other, one), security, there).await?,
     ];
-    // Both measure on one clock, and know the stanzas of this run.
-    let clock = ends[0].stage.clone();
+    // Both sides use the same clock and run number.
+    let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {
             end.write(&clock).await?;
         }
-        if !all_come(&mut ends, &clock).await? {
+        if !all_received(&mut ends, &clock).await? {
             break;
         }
     }
     let [one, other] = &ends;
     let flows = [one.flow(other), other.flow(one)];
     for end in ends {
-        end.session.leave(end.stage.options()).await?;
+        end.session.leave(end.harness.options()).await?;
     }
     Ok(flows)
 }
 
-/// Waits until both have what was written; false if it does not come.
-async fn all_come(ends: &mut [End; 2], clock: &Stage) -> Result<bool, BenchError> {
-    let deadline = Instant::now() + PATIENCE;
-    // Both have written as many.
+/// Waits until both sides have received everything; false on timeout.
+async fn all_received(ends: &mut [Participant; 2], clock: &Harness) -> Result<bool, BenchError> {
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
+    // Both sides have sent the same number.
     while ends.iter().any(|end| end.received.received() < end.sent) {
         let [one, other] = ends;
         tokio::select! {
@@ -99,24 +99,24 @@ async fn all_come(ends: &mut [End; 2], clock: &Stage) -> Result<bool, BenchError
     Ok(true)
 }
 
-// === impl End ===
+// === impl Participant ===
 
-impl End {
-    /// Logs in, and is available when this returns.
+impl Participant {
+    /// Logs in and waits until the session is available.
     async fn log_in(
         (own, other): (&Account, &Account),
         security: &Security,
         node: SocketAddr,
     ) -> Result<Self, BenchError> {
-        let stage = own.stage(security)?;
-        let mut session = stage.login.log_in_at(node, 0).await?;
+        let harness = own.harness(security)?;
+        let mut session = harness.login.log_in_at(node, 0).await?;
         session.send("<presence/>").await?;
         let domain = &own.domain;
         let ping =
             format!("<iq type='get' id='here' to='{domain}'><ping xmlns='urn:xmpp:ping'/></iq>");
         session.ask("here", &ping).await?;
         Ok(Self {
-            stage,
+            harness,
             session,
             node,
             head: format!(
@@ -129,9 +129,9 @@ impl End {
         })
     }
 
-    /// Writes some messages.
-    async fn write(&mut self, clock: &Stage) -> Result<(), BenchError> {
-        for number in self.sent..self.sent + AT_ONCE {
+    /// Sends one round of messages.
+    async fn write(&mut self, clock: &Harness) -> Result<(), BenchError> {
+        for number in self.sent..self.sent + MESSAGES_PER_ROUND {
             let out = &mut self.session.output;
             out.extend_from_slice(self.head.as_bytes());
             let stamp = Stamp {
@@ -143,12 +143,12 @@ impl End {
             stamp.write(out);
             out.extend_from_slice(b"</body></message>");
         }
-        self.sent += AT_ONCE;
+        self.sent += MESSAGES_PER_ROUND;
         self.session.flush().await
     }
 
-    /// Enters what has come.
-    fn read(&mut self, clock: &Stage) -> Result<(), BenchError> {
+    /// Records the received messages.
+    fn read(&mut self, clock: &Harness) -> Result<(), BenchError> {
         let now = Instant::now();
         self.session.stanzas(|stanza| {
             let is_error = [&b"type='error'"[..], b"type=\"error\""]
@@ -166,7 +166,7 @@ impl End {
         })
     }
 
-    /// What the other one has got of this one.
+    /// The result for the direction from this side to `other`.
     fn flow(&self, other: &Self) -> Flow {
         Flow {
             from: self.node,

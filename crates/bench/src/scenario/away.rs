@@ -1,5 +1,4 @@
-//! Sessions whose connections are lost, which wait for their clients (XEP-0198 §5): what memory each takes, and what
-//! each message that waits in them.
+//! Measures the memory of detached sessions that await resumption (XEP-0198 §5), and of their queued messages.
 
 use std::time::Duration;
 
@@ -8,34 +7,34 @@ use tokio::time::sleep;
 use crate::accounts;
 use crate::error::BenchError;
 use crate::options::Command;
-use crate::report::{Away, Report};
-use crate::stage::Stage;
+use crate::report::{DetachedMemory, Report};
+use crate::harness::Harness;
 
 /// Messages that are sent at once.
 const BATCH: u32 = 100;
 
 pub(super) async fn run(
-    stage: &Stage,
+    harness: &Harness,
     command: &Command,
     waiting: u32,
 ) -> Result<Report, BenchError> {
     let users = command.options.users;
     let rest = Duration::from_secs(command.options.settle);
-    let (mut senders, _) = stage.log_in(1..2).await?;
-    let before = stage.memory()?;
-    let begun = stage.mark()?;
-    let (mut sessions, latency) = stage.log_in((0..users).step_by(2)).await?;
+    let (mut senders, _) = harness.log_in(1..2).await?;
+    let before = harness.memory()?;
+    let begun = harness.mark()?;
+    let (mut sessions, latency) = harness.log_in((0..users).step_by(2)).await?;
     for session in &mut sessions {
         session.output.extend_from_slice(b"<presence/>");
         session.flush().await?;
     }
     sleep(rest).await;
-    let connected = stage.memory()?;
+    let connected = harness.memory()?;
     let count = u64::try_from(sessions.len()).unwrap_or(u64::MAX).max(1);
-    // The streams are left as they are.
+    // Drop the connections without closing the streams.
     drop(sessions);
     sleep(rest).await;
-    let lost = stage.memory()?;
+    let lost = harness.memory()?;
     if let Some(sender) = senders.first_mut() {
         for index in (0..users).step_by(2) {
             let to = accounts::jid(&command.options, index);
@@ -51,10 +50,10 @@ pub(super) async fn run(
         }
     }
     sleep(rest).await;
-    let full = stage.memory()?;
-    let used = begun.used(stage)?;
+    let full = harness.memory()?;
+    let used = begun.used(harness)?;
     let mut report = Report::new(command, "sessions", count, used).with_latency(&latency);
-    report.away = Some(Away {
+    report.away = Some(DetachedMemory {
         before,
         connected,
         lost,

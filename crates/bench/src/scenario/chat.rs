@@ -1,4 +1,4 @@
-//! Pairs of accounts: one sends numbered messages, the other keeps the books.
+//! Pairs of accounts: one sends numbered messages, and the other checks their delivery.
 
 use std::time::Duration;
 
@@ -8,29 +8,28 @@ use tokio::time::{Instant, sleep_until};
 use crate::accounts;
 use crate::error::BenchError;
 use crate::latency::Latency;
-use crate::ledger::{Balance, Ledger};
+use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::{Command, Scenario};
 use crate::report::Report;
 use crate::session::Session;
-use crate::stage::{Stage, Window};
+use crate::harness::{Harness, Window};
 use crate::stamp::{self, Stamp};
 
-/// How late a timer may wake the generator without that being held against the server: timers are as
-/// exact as a millisecond.
-const TIMER: Duration = Duration::from_millis(2);
+/// Timer lateness that is not counted as server latency. Timers have a resolution of one millisecond.
+const TIMER_TOLERANCE: Duration = Duration::from_millis(2);
 
-/// When a pair sends.
+/// How a pair paces its messages.
 #[derive(Clone, Copy, Debug)]
-enum Loop {
-    /// As many messages are under way at any time.
+enum Pacing {
+    /// Keep this many messages in flight.
     Closed(u32),
-    /// One each time this has passed.
+    /// Send one message per period.
     Open(Duration),
 }
 
-/// One pair at work.
+/// A sender and its receiver.
 struct Pair {
-    stage: Stage,
+    harness: Harness,
     window: Window,
     sender: Session,
     receiver: Session,
@@ -39,18 +38,18 @@ struct Pair {
     sent: u64,
     refused: u64,
     ledger: Ledger,
-    found: Found,
+    found: PairResult,
 }
 
-/// What a pair found.
-struct Found {
+/// The results of a pair.
+struct PairResult {
     done: u64,
     latency: Latency,
     late: Latency,
-    balance: Balance,
+    balance: DeliveryCounts,
 }
 
-pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
     let Scenario::Chat {
         in_flight,
         rate,
@@ -60,19 +59,19 @@ pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, Benc
         return Err(BenchError::Options("chat is another scenario"));
     };
     let pairs = command.options.users / 2;
-    let (sessions, _) = stage.log_in(0..pairs * 2).await?;
+    let (sessions, _) = harness.log_in(0..pairs * 2).await?;
     let mut sessions = sessions.into_iter();
-    let kind = rate.map_or(Loop::Closed(in_flight), |rate| {
-        Loop::Open(Duration::from_secs(1) * pairs / rate)
+    let kind = rate.map_or(Pacing::Closed(in_flight), |rate| {
+        Pacing::Open(Duration::from_secs(1) * pairs / rate)
     });
     let mut ready = Vec::new();
-    let window = stage.window();
+    let window = harness.window();
     for index in 0..pairs {
         let (Some(sender), Some(receiver)) = (sessions.next(), sessions.next()) else {
             break;
         };
         ready.push(Pair::new(
-            stage,
+            harness,
             window,
             [sender, receiver],
             index * 2 + 1,
@@ -83,8 +82,8 @@ pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, Benc
     for (place, pair) in (0..).zip(ready) {
         tasks.spawn(pair.run(kind, place, pairs));
     }
-    let used = stage.measure(window).await?;
-    let mut sum = Found::new();
+    let used = harness.measure(window).await?;
+    let mut sum = PairResult::new();
     while let Some(found) = tasks.join_next().await {
         sum.add(&found??);
     }
@@ -97,44 +96,44 @@ pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, Benc
 // === impl Pair ===
 
 impl Pair {
-    fn new(stage: &Stage, window: Window, pair: [Session; 2], to: u32, body: u32) -> Self {
+    fn new(harness: &Harness, window: Window, pair: [Session; 2], to: u32, body: u32) -> Self {
         let [sender, receiver] = pair;
-        let jid = accounts::jid(stage.options(), to);
+        let jid = accounts::jid(harness.options(), to);
         Self {
             head: format!("<message to='{jid}' type='chat'><body>").into_bytes(),
             padding: usize::try_from(body)
                 .unwrap_or(0)
                 .saturating_sub(stamp::LENGTH),
-            stage: stage.clone(),
+            harness: harness.clone(),
             window,
             sender,
             receiver,
             sent: 0,
             refused: 0,
             ledger: Ledger::default(),
-            found: Found::new(),
+            found: PairResult::new(),
         }
     }
 
-    async fn run(mut self, kind: Loop, place: u32, pairs: u32) -> Result<Found, BenchError> {
+    async fn run(mut self, kind: Pacing, place: u32, pairs: u32) -> Result<PairResult, BenchError> {
         for session in [&mut self.sender, &mut self.receiver] {
             session.output.extend_from_slice(b"<presence/>");
             session.flush().await?;
         }
         match kind {
-            Loop::Closed(in_flight) => self.closed(u64::from(in_flight)).await?,
-            Loop::Open(period) => self.open(period, period * place / pairs.max(1)).await?,
+            Pacing::Closed(in_flight) => self.closed(u64::from(in_flight)).await?,
+            Pacing::Open(period) => self.open(period, period * place / pairs.max(1)).await?,
         }
         self.rest().await?;
         self.found.balance = self.ledger.close(self.sent);
         self.found.balance.refused = self.refused;
-        let options = self.stage.options();
+        let options = self.harness.options();
         self.sender.leave(options).await?;
         self.receiver.leave(options).await?;
         Ok(self.found)
     }
 
-    /// Sends a message for each that has come.
+    /// Closed loop: sends a message for each one received.
     async fn closed(&mut self, in_flight: u64) -> Result<(), BenchError> {
         loop {
             let now = Instant::now();
@@ -149,7 +148,7 @@ impl Pair {
         }
     }
 
-    /// Sends a message whenever one is due, whatever has come.
+    /// Open loop: sends on schedule, regardless of deliveries.
     async fn open(&mut self, period: Duration, delay: Duration) -> Result<(), BenchError> {
         let mut due = Instant::now() + delay;
         while due < self.window.until {
@@ -160,7 +159,7 @@ impl Pair {
                 if self.window.contains(now) {
                     self.found.late.record(late);
                 }
-                self.put(if late > TIMER { due } else { now });
+                self.put(if late > TIMER_TOLERANCE { due } else { now });
                 due += period;
             }
             self.sender.flush().await?;
@@ -168,12 +167,12 @@ impl Pair {
         Ok(())
     }
 
-    /// Waits for what is still under way.
+    /// Waits for the messages still in flight.
     async fn rest(&mut self) -> Result<(), BenchError> {
         while self.ledger.received() + self.refused < self.sent
-            && Instant::now() < self.window.patience
+            && Instant::now() < self.window.deadline
         {
-            self.read(self.window.patience).await?;
+            self.read(self.window.deadline).await?;
         }
         Ok(())
     }
@@ -183,10 +182,10 @@ impl Pair {
         let out = &mut self.sender.output;
         out.extend_from_slice(&self.head);
         let stamp = Stamp {
-            run: self.stage.run,
+            run: self.harness.run,
             sender: 0,
             number: self.sent,
-            nanoseconds: self.stage.nanoseconds(at),
+            nanoseconds: self.harness.nanoseconds(at),
         };
         stamp.write(out);
         out.resize(out.len() + self.padding, b'x');
@@ -194,7 +193,7 @@ impl Pair {
         self.sent += 1;
     }
 
-    /// Waits for something to come to one of the two, and enters it.
+    /// Waits for input on either session, and records it.
     async fn read(&mut self, deadline: Instant) -> Result<(), BenchError> {
         tokio::select! {
             biased;
@@ -203,7 +202,7 @@ impl Pair {
             () = sleep_until(deadline) => return Ok(()),
         }
         let Self {
-            stage,
+            harness,
             window,
             ledger,
             found,
@@ -213,11 +212,11 @@ impl Pair {
         let now = Instant::now();
         let before = found.done;
         self.receiver.stanzas(|stanza| {
-            if let Some(stamp) = Stamp::find(stanza, b"<body>", stage.run) {
+            if let Some(stamp) = Stamp::find(stanza, b"<body>", harness.run) {
                 ledger.receive(stamp.number);
                 if window.contains(now) {
                     found.done += 1;
-                    found.latency.record(stage.since(stamp.nanoseconds, now));
+                    found.latency.record(harness.since(stamp.nanoseconds, now));
                 }
             }
             Ok(())
@@ -226,20 +225,20 @@ impl Pair {
             *refused += u64::from(stanza.starts_with(b"<message"));
             Ok(())
         })?;
-        stage.progress.count(found.done - before);
+        harness.progress.count(found.done - before);
         Ok(())
     }
 }
 
-// === impl Found ===
+// === impl PairResult ===
 
-impl Found {
+impl PairResult {
     fn new() -> Self {
         Self {
             done: 0,
             latency: Latency::new(),
             late: Latency::new(),
-            balance: Balance::default(),
+            balance: DeliveryCounts::default(),
         }
     }
 

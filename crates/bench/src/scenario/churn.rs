@@ -1,4 +1,4 @@
-//! Sessions come, are available, and leave, as many at once as `--parallel` says.
+//! Sessions repeatedly log in, send presence and log out, `--parallel` at a time.
 
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -7,16 +7,16 @@ use crate::error::BenchError;
 use crate::latency::Latency;
 use crate::options::Command;
 use crate::report::Report;
-use crate::stage::{Stage, Window};
+use crate::harness::{Harness, Window};
 
-pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, BenchError> {
-    let window = stage.window();
+pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
+    let window = harness.window();
     let workers = command.options.parallel.min(command.options.users);
     let mut tasks = JoinSet::new();
     for worker in 0..workers {
-        tasks.spawn(cycles(stage.clone(), window, worker, workers));
+        tasks.spawn(cycles(harness.clone(), window, worker, workers));
     }
-    let used = stage.measure(window).await?;
+    let used = harness.measure(window).await?;
     let mut latency = Latency::new();
     let mut done = 0;
     while let Some(task) = tasks.join_next().await {
@@ -29,12 +29,12 @@ pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, Benc
 
 /// Every `step`th account in turn, until the window closes.
 async fn cycles(
-    stage: Stage,
+    harness: Harness,
     window: Window,
     first: u32,
     step: u32,
 ) -> Result<(u64, Latency), BenchError> {
-    let users = stage.options().users;
+    let users = harness.options().users;
     let mut latency = Latency::new();
     let mut done = 0;
     let mut accounts = (first..users)
@@ -42,15 +42,15 @@ async fn cycles(
         .cycle();
     while let Some(index) = accounts.next().filter(|_| Instant::now() < window.until) {
         let begun = Instant::now();
-        let mut session = stage.login.log_in(index).await?;
+        let mut session = harness.login.log_in(index).await?;
         session.output.extend_from_slice(b"<presence/>");
-        session.leave(stage.options()).await?;
+        session.leave(harness.options()).await?;
         let ended = Instant::now();
         if window.contains(ended) {
             done += 1;
             latency.record(ended - begun);
         }
-        stage.progress.count(1);
+        harness.progress.count(1);
     }
     Ok((done, latency))
 }

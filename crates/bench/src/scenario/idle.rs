@@ -1,6 +1,6 @@
-//! Sessions that have asked for their roster, are available, and do nothing: what memory each takes.
+//! Measures the memory of idle sessions that have fetched their roster and sent presence.
 //!
-//! Every second account logs in, so that half of the contacts of each are there.
+//! Every second account logs in, so that half of each account's contacts are online.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use crate::error::BenchError;
 use crate::options::Command;
 use crate::report::{Memory, Report};
 use crate::session::Session;
-use crate::stage::Stage;
+use crate::harness::Harness;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 
 pub(super) async fn run(
-    stage: &Stage,
+    harness: &Harness,
     command: &Command,
     warm_up_logins: u32,
 ) -> Result<Report, BenchError> {
     let users = command.options.users;
     let rest = Duration::from_secs(command.options.settle);
-    let (sessions, _) = stage.log_in(0..warm_up_logins.min(users)).await?;
-    stage.leave(sessions).await?;
+    let (sessions, _) = harness.log_in(0..warm_up_logins.min(users)).await?;
+    harness.leave(sessions).await?;
     sleep(rest).await;
-    let before = stage.memory()?;
-    let begun = stage.mark()?;
-    let (sessions, latency) = stage.log_in((0..users).step_by(2)).await?;
+    let before = harness.memory()?;
+    let begun = harness.mark()?;
+    let (sessions, latency) = harness.log_in((0..users).step_by(2)).await?;
     let count = u64::try_from(sessions.len()).unwrap_or(u64::MAX);
     let mut tasks = JoinSet::new();
     for session in sessions {
@@ -37,14 +37,14 @@ pub(super) async fn run(
     while let Some(session) = tasks.join_next().await {
         sessions.push(session??);
     }
-    let with_sessions = stage.memory()?;
-    let used = begun.used(stage)?;
-    stage.leave(sessions).await?;
+    let with_sessions = harness.memory()?;
+    let used = begun.used(harness)?;
+    harness.leave(sessions).await?;
     sleep(rest).await;
     let memory = Memory {
         before,
         with_sessions,
-        after: stage.memory()?,
+        after: harness.memory()?,
         per_session: with_sessions.saturating_sub(before) / count.max(1),
     };
     let mut report = Report::new(command, "sessions", count, used).with_latency(&latency);
@@ -52,7 +52,7 @@ pub(super) async fn run(
     Ok(report)
 }
 
-/// Asks for the roster, becomes available, and reads what comes for a while.
+/// Fetches the roster, sends presence, and reads input for a while.
 async fn settle(
     mut session: Session,
     rest: Duration,

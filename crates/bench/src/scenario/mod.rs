@@ -13,41 +13,41 @@ mod travel;
 use crate::error::BenchError;
 use crate::options::{Command, Scenario};
 use crate::report::Report;
-use crate::stage::Stage;
+use crate::harness::Harness;
 
 /// Runs a scenario to its end.
 pub(crate) async fn run(command: &Command) -> Result<Report, BenchError> {
     command.options.check(&command.scenario)?;
-    let stage = Stage::new(command.options.clone())?;
+    let harness = Harness::new(command.options.clone())?;
     let work = async {
         match command.scenario {
             Scenario::Accounts => Err(BenchError::Options("accounts need no server")),
-            Scenario::Rosters => Box::pin(rosters::run(&stage, command)).await,
-            Scenario::Login => Box::pin(login::run(&stage, command)).await,
+            Scenario::Rosters => Box::pin(rosters::run(&harness, command)).await,
+            Scenario::Login => Box::pin(login::run(&harness, command)).await,
             Scenario::Idle { warm_up_logins } => {
-                Box::pin(idle::run(&stage, command, warm_up_logins)).await
+                Box::pin(idle::run(&harness, command, warm_up_logins)).await
             }
-            Scenario::Away { waiting } => Box::pin(away::run(&stage, command, waiting)).await,
-            Scenario::Chat { .. } => Box::pin(chat::run(&stage, command)).await,
-            Scenario::Presence => Box::pin(presence::run(&stage, command)).await,
+            Scenario::Away { waiting } => Box::pin(away::run(&harness, command, waiting)).await,
+            Scenario::Chat { .. } => Box::pin(chat::run(&harness, command)).await,
+            Scenario::Presence => Box::pin(presence::run(&harness, command)).await,
             Scenario::Rooms {
                 size,
                 ref service,
                 unannounced,
             } => {
-                let rooms = rooms::Rooms {
+                let rooms = rooms::RoomOptions {
                     size,
                     service,
                     unannounced,
                 };
-                Box::pin(rooms::run(&stage, command, rooms)).await
+                Box::pin(rooms::run(&harness, command, rooms)).await
             }
             Scenario::Travel {
                 ref elsewhere,
                 rate,
-            } => Box::pin(travel::run(&stage, command, elsewhere, rate)).await,
-            Scenario::Churn => Box::pin(churn::run(&stage, command)).await,
+            } => Box::pin(travel::run(&harness, command, elsewhere, rate)).await,
+            Scenario::Churn => Box::pin(churn::run(&harness, command)).await,
         }
     };
-    stage.progress.show(command.scenario.name(), work).await
+    harness.progress.show(command.scenario.name(), work).await
 }

@@ -11,92 +11,92 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
 use crate::latency::Latency;
-use crate::ledger::{Balance, Ledger};
+use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::stage::{Stage, Window};
+use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
-/// What the receivers tell a sender.
+/// Delivery feedback from the receivers to one sender.
 #[derive(Debug, Default)]
-struct Seen {
-    /// How often one of its statuses was seen by one of its contacts.
+struct DeliveryFeedback {
+    /// How many of its statuses its contacts have received in total.
     count: AtomicU64,
     changed: Notify,
 }
 
-/// One account at work.
+/// One account in the ring.
 struct Member {
-    stage: Stage,
+    harness: Harness,
     window: Window,
     session: Session,
     index: u32,
-    ring: Arc<[Seen]>,
+    ring: Arc<[DeliveryFeedback]>,
     sent: u64,
     done: u64,
-    books: HashMap<u32, Ledger>,
+    ledgers: HashMap<u32, Ledger>,
     latency: Latency,
 }
 
-/// What an account found.
-struct Found {
+/// The results of an account.
+struct MemberResult {
     index: u32,
     sent: u64,
     done: u64,
-    books: HashMap<u32, Ledger>,
+    ledgers: HashMap<u32, Ledger>,
     latency: Latency,
     session: Session,
 }
 
-pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
     let users = command.options.users;
-    let (mut sessions, _) = stage.log_in(0..users).await?;
+    let (mut sessions, _) = harness.log_in(0..users).await?;
     for session in &mut sessions {
         session.output.extend_from_slice(b"<presence/>");
         session.flush().await?;
     }
     sleep(Duration::from_secs(command.options.settle)).await;
-    let ring: Arc<[Seen]> = (0..users).map(|_| Seen::default()).collect();
-    let window = stage.window();
+    let ring: Arc<[DeliveryFeedback]> = (0..users).map(|_| DeliveryFeedback::default()).collect();
+    let window = harness.window();
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
         let member = Member {
-            stage: stage.clone(),
+            harness: harness.clone(),
             window,
             session,
             index,
             ring: ring.clone(),
             sent: 0,
             done: 0,
-            books: HashMap::new(),
+            ledgers: HashMap::new(),
             latency: Latency::new(),
         };
         tasks.spawn(member.run());
     }
-    let used = stage.measure(window).await?;
+    let used = harness.measure(window).await?;
     let mut all = Vec::new();
     while let Some(found) = tasks.join_next().await {
         all.push(found??);
     }
     all.sort_unstable_by_key(|found| found.index);
-    let (balance, latency) = close(stage, &all);
+    let (balance, latency) = close(harness, &all);
     let done: u64 = all.iter().map(|found| found.done).sum();
     if balance.received == 0 {
         return Err(BenchError::Unprepared(
             "no status reached a contact; `rookery bench rosters` makes the accounts contacts of each other",
         ));
     }
-    stage
+    harness
         .leave(all.into_iter().map(|found| found.session).collect())
         .await?;
     let report = Report::new(command, "deliveries", done, used);
     Ok(report.with_latency(&latency).with_balance(balance))
 }
 
-/// Closes the books of each account on each of its contacts.
-fn close(stage: &Stage, all: &[Found]) -> (Balance, Latency) {
-    let mut balance = Balance::default();
+/// Sums the delivery counts of every account and contact.
+fn close(harness: &Harness, all: &[MemberResult]) -> (DeliveryCounts, Latency) {
+    let mut balance = DeliveryCounts::default();
     let mut latency = Latency::new();
     let sent = |index: u32| {
         let found = usize::try_from(index).ok().and_then(|index| all.get(index));
@@ -105,8 +105,8 @@ fn close(stage: &Stage, all: &[Found]) -> (Balance, Latency) {
     let nothing = Ledger::default();
     for found in all {
         latency.add(&found.latency);
-        for contact in stage.options().neighbours(found.index) {
-            let ledger = found.books.get(&contact).unwrap_or(&nothing);
+        for contact in harness.options().neighbours(found.index) {
+            let ledger = found.ledgers.get(&contact).unwrap_or(&nothing);
             balance.add(ledger.close(sent(contact)));
         }
     }
@@ -116,8 +116,8 @@ fn close(stage: &Stage, all: &[Found]) -> (Balance, Latency) {
 // === impl Member ===
 
 impl Member {
-    async fn run(mut self) -> Result<Found, BenchError> {
-        let contacts = u64::from(self.stage.options().contacts);
+    async fn run(mut self) -> Result<MemberResult, BenchError> {
+        let contacts = u64::from(self.harness.options().contacts);
         let ring = self.ring.clone();
         let place = usize::try_from(self.index).ok();
         let Some(own) = place.and_then(|place| ring.get(place)) else {
@@ -130,14 +130,14 @@ impl Member {
                 self.put(now);
                 self.session.flush().await?;
             }
-            // The others may still have something under way for a while.
-            if now >= self.window.patience {
+            // Keep reading until the deadline: the others may still have stanzas in flight.
+            if now >= self.window.deadline {
                 return Ok(self.into_found());
             }
             tokio::select! {
                 filled = self.session.fill() => filled?,
                 () = own.changed.notified() => {}
-                () = sleep_until(self.window.patience) => {}
+                () = sleep_until(self.window.deadline) => {}
             }
             self.take()?;
         }
@@ -147,39 +147,39 @@ impl Member {
         let out = &mut self.session.output;
         out.extend_from_slice(b"<presence><status>");
         let stamp = Stamp {
-            run: self.stage.run,
+            run: self.harness.run,
             sender: self.index,
             number: self.sent,
-            nanoseconds: self.stage.nanoseconds(now),
+            nanoseconds: self.harness.nanoseconds(now),
         };
         stamp.write(out);
         out.extend_from_slice(b"</status></presence>");
         self.sent += 1;
     }
 
-    /// Enters what has come, and tells the senders.
+    /// Records the received statuses, and notifies their senders.
     fn take(&mut self) -> Result<(), BenchError> {
         let Self {
-            stage,
+            harness,
             window,
             index,
             ring,
-            books,
+            ledgers,
             latency,
             done,
             ..
         } = self;
-        let contacts = u64::from(stage.options().contacts);
+        let contacts = u64::from(harness.options().contacts);
         let now = Instant::now();
         let before = *done;
         self.session.stanzas(|stanza| {
-            let stamp = Stamp::find(stanza, b"<status>", stage.run);
+            let stamp = Stamp::find(stanza, b"<status>", harness.run);
             let stamp = stamp.filter(|stamp| stamp.sender != *index);
             let Some(stamp) = stamp else { return Ok(()) };
-            books.entry(stamp.sender).or_default().receive(stamp.number);
+            ledgers.entry(stamp.sender).or_default().receive(stamp.number);
             if window.contains(now) {
                 *done += 1;
-                latency.record(stage.since(stamp.nanoseconds, now));
+                latency.record(harness.since(stamp.nanoseconds, now));
             }
             let place = usize::try_from(stamp.sender).ok();
             if let Some(sender) = place.and_then(|place| ring.get(place)) {
@@ -190,16 +190,16 @@ impl Member {
             }
             Ok(())
         })?;
-        stage.progress.count(*done - before);
+        harness.progress.count(*done - before);
         Ok(())
     }
 
-    fn into_found(self) -> Found {
-        Found {
+    fn into_found(self) -> MemberResult {
+        MemberResult {
             index: self.index,
             sent: self.sent,
             done: self.done,
-            books: self.books,
+            ledgers: self.ledgers,
             latency: self.latency,
             session: self.session,
         }

@@ -1,4 +1,4 @@
-//! Rooms (XEP-0045) in which one occupant speaks again when everybody there has the last message.
+//! Rooms (XEP-0045) in which one occupant sends a new message once all occupants have the last one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,63 +10,63 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
 use crate::latency::Latency;
-use crate::ledger::{Balance, Ledger};
+use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::stage::{Stage, Window};
+use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
-/// What the rooms are like.
+/// The options of the scenario.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rooms<'a> {
+pub(super) struct RoomOptions<'a> {
     pub(super) size: u32,
-    /// Where they are.
+    /// The domain of the room service.
     pub(super) service: &'a str,
-    /// Nobody is told who is there.
+    /// Whether presence broadcast is disabled.
     pub(super) unannounced: bool,
 }
 
-/// A room, as its speaker hears of it.
+/// Delivery feedback from a room's occupants to its speaker.
 #[derive(Debug, Default)]
-struct Heard {
-    /// How often one of his messages came to somebody.
+struct RoomFeedback {
+    /// How many of the speaker's messages the occupants have received in total.
     count: AtomicU64,
-    /// How many he has sent.
+    /// How many messages the speaker has sent.
     sent: AtomicU64,
     changed: Notify,
 }
 
-/// One occupant at work.
+/// One occupant of a room.
 struct Occupant {
-    stage: Stage,
+    harness: Harness,
     window: Window,
     session: Session,
     index: u32,
     room: String,
-    /// How many are in it.
+    /// The number of occupants in the room.
     size: u64,
-    heard: Arc<Heard>,
+    heard: Arc<RoomFeedback>,
     speaks: bool,
     ledger: Ledger,
     latency: Latency,
     done: u64,
-    /// When the speaker last spoke, and the longest time that he had to wait until everybody had it.
+    /// When the speaker last sent a message, and the longest wait until all occupants had one.
     spoke: Option<Instant>,
     pause: Duration,
 }
 
 pub(super) async fn run(
-    stage: &Stage,
+    harness: &Harness,
     command: &Command,
-    rooms: Rooms<'_>,
+    rooms: RoomOptions<'_>,
 ) -> Result<Report, BenchError> {
-    let Rooms { size, service, .. } = rooms;
+    let RoomOptions { size, service, .. } = rooms;
     let users = command.options.users / size * size;
-    let (mut sessions, _) = stage.log_in(0..users).await?;
-    enter(stage, &mut sessions, rooms).await?;
-    let window = stage.window();
-    let mut heard = Arc::new(Heard::default());
+    let (mut sessions, _) = harness.log_in(0..users).await?;
+    enter(harness, &mut sessions, rooms).await?;
+    let window = harness.window();
+    let mut heard = Arc::new(RoomFeedback::default());
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
         let speaks = index % size == 0;
@@ -74,11 +74,11 @@ pub(super) async fn run(
             heard = Arc::default();
         }
         let occupant = Occupant {
-            stage: stage.clone(),
+            harness: harness.clone(),
             window,
             session,
             index,
-            room: room(stage, index / size, service),
+            room: room(harness, index / size, service),
             size: size.into(),
             heard: Arc::clone(&heard),
             speaks,
@@ -90,8 +90,8 @@ pub(super) async fn run(
         };
         tasks.spawn(occupant.run());
     }
-    let used = stage.measure(window).await?;
-    let (mut balance, mut latency, mut done) = (Balance::default(), Latency::new(), 0);
+    let used = harness.measure(window).await?;
+    let (mut balance, mut latency, mut done) = (DeliveryCounts::default(), Latency::new(), 0);
     let (mut sessions, mut pauses) = (Vec::new(), Latency::new());
     while let Some(found) = tasks.join_next().await {
         let found = found??;
@@ -105,37 +105,37 @@ pub(super) async fn run(
     }
     if balance.received == 0 {
         return Err(BenchError::Unprepared(
-            "no message came back from a room; --service names where rooms are",
+            "no message came back from a room; check the room domain in --service",
         ));
     }
-    stage.leave(sessions).await?;
+    harness.leave(sessions).await?;
     let report = Report::new(command, "deliveries", done, used);
     let report = report.with_latency(&latency).with_balance(balance);
     Ok(report.with_pauses(&pauses))
 }
 
 /// The address of a room.
-fn room(stage: &Stage, number: u32, service: &str) -> String {
-    format!("bench{}-{number}@{service}", stage.run)
+fn room(harness: &Harness, number: u32, service: &str) -> String {
+    format!("bench{}-{number}@{service}", harness.run)
 }
 
-/// Has everybody enter his room; the first of each opens it for the others.
+/// Joins all sessions to their rooms. The first occupant creates and unlocks each room.
 async fn enter(
-    stage: &Stage,
+    harness: &Harness,
     sessions: &mut [Session],
-    rooms: Rooms<'_>,
+    rooms: RoomOptions<'_>,
 ) -> Result<(), BenchError> {
     const ENTERS: &str = "<x xmlns='http://jabber.org/protocol/muc'/></presence>";
     const OPENS: &str = "<query xmlns='http://jabber.org/protocol/muc#owner'><x xmlns='jabber:x:data' type='submit'>";
     const UNANNOUNCED: &str = "<field var='muc#roomconfig_presencebroadcast'/>";
-    let Rooms { size, service, .. } = rooms;
+    let RoomOptions { size, service, .. } = rooms;
     let field = if rooms.unannounced { UNANNOUNCED } else { "" };
     for is_first in [true, false] {
         for (index, session) in (0..).zip(sessions.iter_mut()) {
             if (index % size == 0) != is_first {
                 continue;
             }
-            let room = room(stage, index / size, service);
+            let room = room(harness, index / size, service);
             let enter = format!("<presence to='{room}/{index}'>{ENTERS}");
             session.output.extend_from_slice(enter.as_bytes());
             if is_first {
@@ -145,7 +145,7 @@ async fn enter(
             }
             session.flush().await?;
         }
-        sleep(Duration::from_secs(stage.options().settle)).await;
+        sleep(Duration::from_secs(harness.options().settle)).await;
     }
     Ok(())
 }
@@ -163,13 +163,13 @@ impl Occupant {
                 self.speak(sent, now);
                 self.session.flush().await?;
             }
-            if now >= self.window.patience {
+            if now >= self.window.deadline {
                 return Ok(self);
             }
             tokio::select! {
                 filled = self.session.fill() => filled?,
                 () = heard.changed.notified(), if self.speaks => {}
-                () = sleep_until(self.window.patience) => {}
+                () = sleep_until(self.window.deadline) => {}
             }
             self.take()?;
         }
@@ -187,10 +187,10 @@ impl Occupant {
             format!("<message type='groupchat' to='{}'><body>", self.room).as_bytes(),
         );
         let stamp = Stamp {
-            run: self.stage.run,
+            run: self.harness.run,
             sender: self.index,
             number,
-            nanoseconds: self.stage.nanoseconds(now),
+            nanoseconds: self.harness.nanoseconds(now),
         };
         stamp.write(out);
         out.extend_from_slice(b"</body></message>");
@@ -198,7 +198,7 @@ impl Occupant {
 
     fn take(&mut self) -> Result<(), BenchError> {
         let Self {
-            stage,
+            harness,
             window,
             size,
             heard,
@@ -209,13 +209,13 @@ impl Occupant {
         } = self;
         let (now, before) = (Instant::now(), *done);
         self.session.stanzas(|stanza| {
-            let Some(stamp) = Stamp::find(stanza, b"<body>", stage.run) else {
+            let Some(stamp) = Stamp::find(stanza, b"<body>", harness.run) else {
                 return Ok(());
             };
             ledger.receive(stamp.number);
             if window.contains(now) {
                 *done += 1;
-                latency.record(stage.since(stamp.nanoseconds, now));
+                latency.record(harness.since(stamp.nanoseconds, now));
             }
             let count = heard.count.fetch_add(1, Ordering::AcqRel) + 1;
             if count.is_multiple_of(*size) {
@@ -223,7 +223,7 @@ impl Occupant {
             }
             Ok(())
         })?;
-        stage.progress.count(*done - before);
+        harness.progress.count(*done - before);
         Ok(())
     }
 }

@@ -15,43 +15,43 @@ use crate::error::BenchError;
 use crate::options::{Command, Options};
 use crate::report::Report;
 use crate::session::Session;
-use crate::stage::Stage;
+use crate::harness::Harness;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
-/// How long subscriptions may take, however many they are.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// How often an account looks whether it is done.
-const LOOK: Duration = Duration::from_secs(1);
-/// How many contacts it asks again then.
-const AGAIN: usize = 5;
+/// The timeout for completing all subscriptions.
+const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(300);
+/// How often an account checks its roster.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How many missing subscriptions it retries on each check.
+const RETRIES_PER_POLL: usize = 5;
 
-pub(super) async fn run(stage: &Stage, command: &Command) -> Result<Report, BenchError> {
+pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
     let users = command.options.users;
-    let begun = stage.mark()?;
-    let (sessions, _) = stage.log_in(0..users).await?;
+    let begun = harness.mark()?;
+    let (sessions, _) = harness.log_in(0..users).await?;
     let (done, _) = watch::channel(0_u32);
     let mut tasks = JoinSet::new();
     for (index, session) in (0..).zip(sessions) {
-        tasks.spawn(befriend(stage.clone(), session, index, done.clone()));
+        tasks.spawn(befriend(harness.clone(), session, index, done.clone()));
     }
     while let Some(task) = tasks.join_next().await {
         task??;
     }
-    let used = begun.used(stage)?;
+    let used = begun.used(harness)?;
     Ok(Report::new(command, "rosters", u64::from(users), used))
 }
 
-/// Asks all neighbours, agrees to what they ask, and stays until all accounts are done.
+/// Subscribes to all neighbours, approves their requests, and stays online until all accounts are done.
 async fn befriend(
-    stage: Stage,
+    harness: Harness,
     mut session: Session,
     index: u32,
     done: watch::Sender<u32>,
 ) -> Result<(), BenchError> {
-    let options = stage.options();
+    let options = harness.options();
     let users = options.users;
     let mut everybody = done.subscribe();
-    // Requests come from the first presence on (RFC 6121 §3.1.3), and none may be overlooked.
+    // Requests arrive after the initial presence (RFC 6121 §3.1.3), and none may be missed.
     let roster = session.ask("roster", ROSTER).await?;
     session.output.extend_from_slice(b"<presence/>");
     let mut ready = is_ready(&mutual(&roster), options);
@@ -67,22 +67,22 @@ async fn befriend(
         }
         session.flush().await?;
     }
-    let deadline = Instant::now() + PATIENCE;
-    let mut look = Instant::now() + LOOK;
+    let deadline = Instant::now() + SUBSCRIPTION_TIMEOUT;
+    let mut look = Instant::now() + POLL_INTERVAL;
     loop {
         let roster = take(&mut session)?;
         if let Some(roster) = roster.filter(|_| !ready) {
             let mutual = mutual(&roster);
             ready = is_ready(&mutual, options);
             if ready {
-                stage.progress.count(1);
+                harness.progress.count(1);
                 done.send_modify(|done| *done += 1);
             }
-            // A server may have refused what was too much at once: the request, or the consent.
+            // The server may have rate-limited the request or the approval.
             let missing = neighbours
                 .iter()
                 .filter(|jid| !mutual.contains(jid.as_str()));
-            for jid in missing.take(AGAIN) {
+            for jid in missing.take(RETRIES_PER_POLL) {
                 put(&mut session, "subscribe", jid);
                 put(&mut session, "subscribed", jid);
             }
@@ -100,7 +100,7 @@ async fn befriend(
             filled = session.fill() => filled?,
             changed = everybody.changed() => if changed.is_err() { return Ok(()) },
             () = sleep_until(look) => {
-                look = Instant::now() + LOOK;
+                look = Instant::now() + POLL_INTERVAL;
                 if !ready {
                     session.output.extend_from_slice(ROSTER.as_bytes());
                 }
@@ -109,7 +109,7 @@ async fn befriend(
     }
 }
 
-/// Agrees to what has come, and gives the roster, if that has come.
+/// Approves received subscription requests, and returns the roster if it has arrived.
 fn take(session: &mut Session) -> Result<Option<String>, BenchError> {
     let mut answers = Vec::new();
     let mut roster = None;
@@ -127,13 +127,13 @@ fn take(session: &mut Session) -> Result<Option<String>, BenchError> {
     Ok(roster)
 }
 
-/// Asks an account for its presence, or consents to its request (RFC 6121 §3.1.1, §3.1.4).
+/// Queues a subscription request or approval (RFC 6121 §3.1.1, §3.1.4).
 fn put(session: &mut Session, kind: &str, jid: &str) {
     let presence = format!("<presence type='{kind}' to='{jid}'/>");
     session.output.extend_from_slice(presence.as_bytes());
 }
 
-/// The contacts in a roster whose subscription goes both ways.
+/// The roster's contacts with subscription `both`.
 fn mutual(roster: &str) -> HashSet<&str> {
     let items = roster.split("<item ").skip(1);
     let items = items.filter_map(|rest| rest.split('>').next());
@@ -143,7 +143,7 @@ fn mutual(roster: &str) -> HashSet<&str> {
         .collect()
 }
 
-/// Whether these are all the contacts that an account is to have.
+/// Whether the account has all its contacts.
 fn is_ready(mutual: &HashSet<&str>, options: &Options) -> bool {
     u32::try_from(mutual.len()).is_ok_and(|mutual| mutual >= options.contacts)
 }
@@ -157,7 +157,7 @@ fn attribute<'a>(tag: &'a str, name: &str) -> Option<&'a str> {
     value('\'').or_else(|| value('"'))
 }
 
-/// Answers a request to subscribe with consent (RFC 6121 §3.1.4).
+/// Approves a subscription request (RFC 6121 §3.1.4).
 fn agree(stanza: &[u8], answers: &mut Vec<u8>) {
     let is_request = [&b"type='subscribe'"[..], b"type=\"subscribe\""]
         .iter()

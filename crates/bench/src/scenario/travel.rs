@@ -1,5 +1,4 @@
-//! Clients that are written to while their node ends or is drained: each goes on with its stream on another node
-//! (XEP-0198 §5).
+//! Clients receive messages while their node stops or drains, and resume their streams on another node (XEP-0198 §5).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,22 +9,22 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 use crate::accounts;
 use crate::error::BenchError;
 use crate::latency::Latency;
-use crate::ledger::{Balance, Ledger};
+use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::stage::{Stage, Window};
+use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
-/// How often the writer writes.
+/// The interval between the writer's batches.
 const TICK: Duration = Duration::from_millis(10);
 
 /// How soon a client that cannot connect tries again.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// One client that is written to.
-struct Traveller {
-    stage: Stage,
+/// A receiving client.
+struct ResumingClient {
+    harness: Harness,
     window: Window,
     elsewhere: Vec<SocketAddr>,
     index: u32,
@@ -35,16 +34,16 @@ struct Traveller {
     count: u64,
 }
 
-/// What became of the messages of the writer, who writes to everybody in turn.
-struct Written {
-    /// The server has so many.
+/// The writer's totals. It sends to all other accounts in turn.
+struct WriterTotals {
+    /// Messages that the server acknowledged.
     acknowledged: u64,
-    /// So many came back.
+    /// Messages that bounced.
     refused: u64,
 }
 
 pub(super) async fn run(
-    stage: &Stage,
+    harness: &Harness,
     command: &Command,
     elsewhere: &[SocketAddr],
     rate: u32,
@@ -52,13 +51,13 @@ pub(super) async fn run(
     let refuge = elsewhere.first();
     let refuge = *refuge.ok_or(BenchError::Options("travel needs --elsewhere"))?;
     let users = command.options.users;
-    let mut writer = stage.login.log_in_at(refuge, 0).await?;
-    let (sessions, _) = stage.log_in(1..users).await?;
-    let window = stage.window();
+    let mut writer = harness.login.log_in_at(refuge, 0).await?;
+    let (sessions, _) = harness.log_in(1..users).await?;
+    let window = harness.window();
     let mut travellers = JoinSet::new();
     for (index, session) in (1..).zip(sessions) {
-        let traveller = Traveller {
-            stage: stage.clone(),
+        let traveller = ResumingClient {
+            harness: harness.clone(),
             window,
             elsewhere: elsewhere.to_vec(),
             index,
@@ -69,9 +68,9 @@ pub(super) async fn run(
         };
         travellers.spawn(traveller.run());
     }
-    let writing = write(stage, &mut writer, rate, window);
-    let (used, written) = tokio::try_join!(stage.measure(window), writing)?;
-    let (mut resumed, mut count, mut balance) = (Latency::new(), 0, Balance::default());
+    let writing = write(harness, &mut writer, rate, window);
+    let (used, written) = tokio::try_join!(harness.measure(window), writing)?;
+    let (mut resumed, mut count, mut balance) = (Latency::new(), 0, DeliveryCounts::default());
     while let Some(traveller) = travellers.join_next().await {
         let traveller = traveller?;
         resumed.add(&traveller.resumed);
@@ -88,14 +87,14 @@ pub(super) async fn run(
     Ok(report.with_latency(&resumed).with_balance(balance))
 }
 
-/// Writes to everybody in turn.
+/// Sends messages to all other accounts in turn.
 async fn write(
-    stage: &Stage,
+    harness: &Harness,
     writer: &mut Session,
     rate: u32,
     window: Window,
-) -> Result<Written, BenchError> {
-    let users = stage.options().users;
+) -> Result<WriterTotals, BenchError> {
+    let users = harness.options().users;
     let mut refused = 0;
     let mut sent = 0;
     let mut ticks = interval(TICK);
@@ -112,14 +111,14 @@ async fn write(
         }
         for _ in 0..each {
             let (number, index) = (sent / others(users), sent % others(users) + 1);
-            let to = accounts::jid(stage.options(), u32::try_from(index).unwrap_or_default());
+            let to = accounts::jid(harness.options(), u32::try_from(index).unwrap_or_default());
             let head = format!("<message to='{to}' type='chat'><body>");
             writer.output.extend_from_slice(head.as_bytes());
             let stamp = Stamp {
-                run: stage.run,
+                run: harness.run,
                 sender: 0,
                 number,
-                nanoseconds: stage.nanoseconds(Instant::now()),
+                nanoseconds: harness.nanoseconds(Instant::now()),
             };
             stamp.write(&mut writer.output);
             writer.output.extend_from_slice(b"</body></message>");
@@ -127,20 +126,20 @@ async fn write(
         }
         writer.flush().await?;
     }
-    // It stays until all has come.
-    while Instant::now() < window.patience {
-        if let Ok(filled) = timeout_at(window.patience, writer.fill()).await {
+    // Stay connected until the deadline, to collect acks and bounces.
+    while Instant::now() < window.deadline {
+        if let Ok(filled) = timeout_at(window.deadline, writer.fill()).await {
             filled?;
             refused += errors(writer)?;
         }
     }
-    Ok(Written {
+    Ok(WriterTotals {
         acknowledged: writer.acknowledged().into(),
         refused,
     })
 }
 
-/// How many messages have come back.
+/// Counts the bounced messages.
 fn errors(writer: &mut Session) -> Result<u64, BenchError> {
     let mut count = 0;
     writer.stanzas(|stanza| {
@@ -150,15 +149,15 @@ fn errors(writer: &mut Session) -> Result<u64, BenchError> {
     Ok(count)
 }
 
-/// How many there are besides the writer.
+/// The number of receivers.
 fn others(users: u32) -> u64 {
     u64::from(users).saturating_sub(1).max(1)
 }
 
-// === impl Written ===
+// === impl WriterTotals ===
 
-impl Written {
-    /// How many messages to this one the server has acknowledged: nobody was promised more.
+impl WriterTotals {
+    /// How many messages to this receiver the server acknowledged. Only those must arrive.
     fn promised(&self, index: u32, users: u32) -> u64 {
         let (rounds, rest) = (
             self.acknowledged / others(users),
@@ -168,18 +167,18 @@ impl Written {
     }
 }
 
-// === impl Traveller ===
+// === impl ResumingClient ===
 
-impl Traveller {
-    /// Reads what comes, wherever it has to go for that.
+impl ResumingClient {
+    /// Receives messages, and resumes on another node when the connection is lost.
     async fn run(mut self) -> Self {
         self.be_available().await;
-        while Instant::now() < self.window.patience {
-            // Some may have come along with the answer that the stream goes on.
+        while Instant::now() < self.window.deadline {
+            // Some may have arrived together with `<resumed/>`.
             let read = match self.read() {
                 Ok(()) => tokio::select! {
                     filled = self.session.fill() => filled,
-                    () = sleep_until(self.window.patience) => return self,
+                    () = sleep_until(self.window.deadline) => return self,
                 },
                 failed => failed,
             };
@@ -190,16 +189,16 @@ impl Traveller {
         self
     }
 
-    /// Says that it is there, and says it again where the server has not heard it (XEP-0198 §5).
+    /// Sends initial presence, and resends it if the server has not acknowledged it (XEP-0198 §5).
     async fn be_available(&mut self) {
         if self.session.acknowledged() == 0 {
-            // A connection that is lost shows when it is read.
+            // A lost connection is detected by the next read.
             drop(self.session.send("<presence/>").await);
         }
     }
 
     fn read(&mut self) -> Result<(), BenchError> {
-        let (run, ledger) = (self.stage.run, &mut self.ledger);
+        let (run, ledger) = (self.harness.run, &mut self.ledger);
         self.session.stanzas(|stanza| {
             if let Some(stamp) = Stamp::find(stanza, b"<body>", run) {
                 ledger.receive(stamp.number);
@@ -208,27 +207,27 @@ impl Traveller {
         })
     }
 
-    /// Goes on with its stream on another node; false if that refuses.
+    /// Resumes the stream on another node; false if that fails.
     async fn resume(&mut self) -> bool {
         let lost = Instant::now();
         let nodes = self.elsewhere.iter().cycle();
         let first = usize::try_from(self.index).unwrap_or_default() % self.elsewhere.len().max(1);
         for node in nodes.skip(first) {
-            if Instant::now() > self.window.patience {
+            if Instant::now() > self.window.deadline {
                 return false;
             }
-            let resumed = self.stage.login.resume(*node, self.index, &self.session);
+            let resumed = self.harness.login.resume(*node, self.index, &self.session);
             match resumed.await {
                 Ok(session) => {
                     self.session = session;
                     self.resumed.record(lost.elapsed());
                     self.count += 1;
-                    self.stage.progress.count(1);
+                    self.harness.progress.count(1);
                     self.be_available().await;
                     return true;
                 }
                 Err(BenchError::Unexpected(..)) => return false,
-                Err(_) => sleep(PAUSE).await,
+                Err(_) => sleep(RETRY_DELAY).await,
             }
         }
         false
@@ -241,7 +240,7 @@ mod tests {
 
     #[test]
     fn who_is_first_in_turn_was_promised_one_more() {
-        let written = Written {
+        let written = WriterTotals {
             acknowledged: 5,
             refused: 0,
         };

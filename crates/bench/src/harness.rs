@@ -1,4 +1,4 @@
-//! What all scenarios share: logging in, and measuring between two moments.
+//! The harness shared by all scenarios: logins and the measurement window.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,50 +10,50 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use crate::error::BenchError;
 use crate::latency::Latency;
 use crate::options::Options;
-use crate::process::Tree;
+use crate::process::ProcessTree;
 use crate::progress::Progress;
-use crate::report::Used;
+use crate::report::TimeUsed;
 use crate::session::{Login, Session};
 use crate::stamp;
 
-/// What a scenario has to work with.
+/// The state that every scenario uses.
 #[derive(Clone, Debug)]
-pub(crate) struct Stage {
+pub(crate) struct Harness {
     pub(crate) login: Arc<Login>,
     pub(crate) progress: Progress,
-    /// What tells stanzas of this run from those of others.
+    /// The run number, which distinguishes this run's stanzas from those of others.
     pub(crate) run: u32,
     /// Times in stanzas count from here.
     epoch: Instant,
-    server: Option<Tree>,
+    server: Option<ProcessTree>,
 }
 
-/// When it is measured.
+/// The measurement window.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Window {
     pub(crate) from: Instant,
     pub(crate) until: Instant,
-    /// When what has not come is lost.
-    pub(crate) patience: Instant,
+    /// Stanzas not received by this time count as lost.
+    pub(crate) deadline: Instant,
 }
 
-/// Paces what may not happen too often.
+/// An optional rate limit.
 #[derive(Debug)]
-struct Pace(Option<tokio::time::Interval>);
+struct RateLimit(Option<tokio::time::Interval>);
 
-/// The number of a run, which hardly any other has.
+/// A random run number.
 fn run() -> Result<u32, BenchError> {
     let mut bytes = [0; 4];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
     Ok(u32::from_be_bytes(bytes) % stamp::RUNS)
 }
 
-// === impl Stage ===
+// === impl Harness ===
 
-impl Stage {
+impl Harness {
     pub(crate) fn new(options: Options) -> Result<Self, BenchError> {
         Ok(Self {
-            server: options.pid.map(Tree::new),
+            server: options.pid.map(ProcessTree::new),
             login: Arc::new(Login::new(options)?),
             progress: Progress::default(),
             run: run()?,
@@ -75,29 +75,29 @@ impl Stage {
         Duration::from_nanos(self.nanoseconds(now).saturating_sub(nanoseconds))
     }
 
-    /// Logs these accounts in; the sessions come in the same order, and what each login took.
+    /// Logs these accounts in. Returns the sessions in the same order, and the login latencies.
     pub(crate) async fn log_in(
         &self,
         accounts: impl Iterator<Item = u32>,
     ) -> Result<(Vec<Session>, Latency), BenchError> {
         let parallel = usize::try_from(self.options().parallel).unwrap_or(1);
         let permits = Arc::new(Semaphore::new(parallel));
-        let mut pace = Pace::new(self.options().login_rate);
+        let mut pace = RateLimit::new(self.options().login_rate);
         let mut logins = JoinSet::new();
         let mut sessions = Vec::new();
         let mut latency = Latency::new();
         for index in accounts {
             pace.wait().await;
-            let stage = self.clone();
+            let harness = self.clone();
             // It is never closed.
             let Ok(permit) = permits.clone().acquire_owned().await else {
                 break;
             };
             logins.spawn(async move {
                 let begun = Instant::now();
-                let session = stage.login.log_in(index).await?;
+                let session = harness.login.log_in(index).await?;
                 drop(permit);
-                stage.progress.count(1);
+                harness.progress.count(1);
                 Ok::<_, BenchError>((index, session, begun.elapsed()))
             });
             while let Some(done) = logins.try_join_next() {
@@ -116,21 +116,21 @@ impl Stage {
         Ok((sessions, latency))
     }
 
-    /// The window that begins now with its warm-up.
+    /// A window whose warm-up starts now.
     pub(crate) fn window(&self) -> Window {
         let options = self.options();
         let from = Instant::now() + Duration::from_secs(options.warm_up);
         let until = from + Duration::from_secs(options.seconds);
-        let patience = until + Duration::from_secs(options.settle);
+        let deadline = until + Duration::from_secs(options.settle);
         Window {
             from,
             until,
-            patience,
+            deadline,
         }
     }
 
-    /// Waits the window out, and says what was used in it.
-    pub(crate) async fn measure(&self, window: Window) -> Result<Used, BenchError> {
+    /// Waits until the window ends, and returns the time used in it.
+    pub(crate) async fn measure(&self, window: Window) -> Result<TimeUsed, BenchError> {
         sleep_until(window.from).await;
         let begun = self.mark()?;
         sleep_until(window.until).await;
@@ -141,17 +141,17 @@ impl Stage {
     pub(crate) fn mark(&self) -> Result<Mark, BenchError> {
         Ok(Mark {
             at: Instant::now(),
-            server: self.server.map(Tree::cpu).transpose()?,
-            generator: Tree::new(std::process::id()).cpu()?,
+            server: self.server.map(ProcessTree::cpu).transpose()?,
+            generator: ProcessTree::new(std::process::id()).cpu()?,
         })
     }
 
     /// Resident memory of the server.
     pub(crate) fn memory(&self) -> Result<u64, BenchError> {
-        self.server.map_or(Ok(0), Tree::memory)
+        self.server.map_or(Ok(0), ProcessTree::memory)
     }
 
-    /// Ends all sessions in order, as many at once as may log in at once.
+    /// Closes all sessions cleanly, `--parallel` at a time.
     pub(crate) async fn leave(&self, sessions: Vec<Session>) -> Result<(), BenchError> {
         let parallel = usize::try_from(self.options().parallel).unwrap_or(1);
         let mut leaving = JoinSet::new();
@@ -169,7 +169,7 @@ impl Stage {
     }
 }
 
-/// Where a measurement began.
+/// The start of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Mark {
     at: Instant,
@@ -180,11 +180,11 @@ pub(crate) struct Mark {
 // === impl Mark ===
 
 impl Mark {
-    /// What was used since.
-    pub(crate) fn used(self, stage: &Stage) -> Result<Used, BenchError> {
-        let now = stage.mark()?;
+    /// The time used since the mark.
+    pub(crate) fn used(self, harness: &Harness) -> Result<TimeUsed, BenchError> {
+        let now = harness.mark()?;
         let server = now.server.zip(self.server);
-        Ok(Used {
+        Ok(TimeUsed {
             time: now.at - self.at,
             server: server.map(|(now, then)| now.saturating_sub(then)),
             generator: now.generator.saturating_sub(self.generator),
@@ -200,9 +200,9 @@ impl Window {
     }
 }
 
-// === impl Pace ===
+// === impl RateLimit ===
 
-impl Pace {
+impl RateLimit {
     fn new(rate: Option<u32>) -> Self {
         Self(rate.map(|rate| {
             let mut interval = interval(Duration::from_secs(1) / rate.max(1));
