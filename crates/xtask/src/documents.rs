@@ -1,4 +1,4 @@
-//! Documents that the program writes itself: `docs/generated.toml` names them.
+//! Regenerates the documents listed in `docs/generated.toml`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,7 +10,7 @@ use crate::repository::{Repository, RepositoryError};
 /// The paths of the documents, and the commands that print them.
 const LIST: &str = "docs/generated.toml";
 
-/// Why the documents cannot be made.
+/// Why the documents cannot be generated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DocumentsError {
     #[error("{LIST} is absent")]
@@ -19,15 +19,15 @@ pub(crate) enum DocumentsError {
     List(#[from] toml::de::Error),
     #[error("cannot run cargo: {0}")]
     NoCargo(#[source] io::Error),
-    #[error("`{command}` failed; mend it first\n{output}")]
+    #[error("`{command}` failed; fix it first\n{output}")]
     Failed { command: String, output: String },
-    #[error("`{command}` printed what is not text")]
+    #[error("`{command}` printed invalid UTF-8")]
     NotText { command: String },
     #[error(transparent)]
     Repository(#[from] RepositoryError),
 }
 
-/// Writes every document that is not as the program would write it.
+/// Rewrites every generated document that is out of date.
 pub(crate) fn write(repository: &Repository) -> Result<Report, DocumentsError> {
     let list = repository.text(LIST)?.ok_or(DocumentsError::NoList)?;
     let list: BTreeMap<String, String> = toml::from_str(&list)?;
@@ -51,7 +51,7 @@ pub(crate) fn write(repository: &Repository) -> Result<Report, DocumentsError> {
     })
 }
 
-/// What `rookery` prints; cargo builds it first where needed.
+/// The output of a `rookery` command; cargo builds the binary first if needed.
 fn produce(command: &str) -> Result<String, DocumentsError> {
     let output = Command::new("cargo")
         .args(["run", "--quiet", "--package", "rookery-server", "--"])

@@ -1,8 +1,8 @@
-//! What a check hands back: where something is wrong, and what to do about it.
+//! The results of a check: problems with their location and remedy.
 
 use std::fmt;
 
-/// One thing that is wrong.
+/// One problem.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     /// A file of the repository, from its root.
@@ -16,14 +16,14 @@ pub(crate) struct Finding {
 /// The result of a check that could run.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// One line for the case that nothing was found.
+    /// The line to print if there are no findings.
     pub(crate) summary: String,
     /// Everything that was found; empty means that the check passed.
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Finding {
-    /// Something is wrong with a whole file.
+    /// A finding about a whole file.
     pub(crate) fn file(path: &str, message: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),
@@ -32,7 +32,7 @@ impl Finding {
         }
     }
 
-    /// Something is wrong in one line; `index` counts from 0, as `enumerate` does.
+    /// A finding about one line; `index` counts from 0, as `enumerate` does.
     pub(crate) fn line(path: &str, index: usize, message: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),

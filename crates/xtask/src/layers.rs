@@ -7,12 +7,12 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 use crate::finding::{Finding, Report};
 
-/// Where a crate stands in the table.
+/// A crate's layer in the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layer {
     /// Part of the product; a higher number may use a lower one.
     Level(u8),
-    /// For development: only development uses it, and it may use everything.
+    /// A development crate: it may use everything, and only tests and other development crates may use it.
     Development,
 }
 
@@ -88,7 +88,7 @@ fn read_table(metadata: &Metadata, findings: &mut Vec<Finding>) -> Result<Table,
                 .ok_or_else(|| LayersError::BadList(key.clone()))?;
             if table.insert(name.to_owned(), layer).is_some() {
                 findings.push(wrong(format!(
-                    "crate {name} stands in two layers; leave it in one"
+                    "crate {name} is in two layers; leave it in one"
                 )));
             }
         }

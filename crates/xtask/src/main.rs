@@ -24,10 +24,10 @@ usage: cargo xtask COMMAND
 
   layers         a crate depends only on crates of lower layers (table: Cargo.toml)
   tidy           size, names and first lines of sources; paths and words in documents
-  musts          every demand of a standard has a scene, a test or a reason
+  musts          every MUST of a standard has a scene, a test or a stated exemption
   docs           write the generated documents
-  instructions   what a stanza costs in instructions and allocations is what benches/instructions.toml says;
-                 --record REASON writes there what changed
+  instructions   compare instruction and allocation counts with benches/instructions.toml;
+                 --record REASON updates that file
   help           this text
 
 exit codes: 0 all is well, 1 something was found, 2 the check could not run";
@@ -63,7 +63,7 @@ fn in_repository<E: Error + 'static>(
     Ok(command(&Repository::open()?)?)
 }
 
-/// Prints what a command found, and says so in the exit code.
+/// Prints a command's findings, and returns the exit code.
 fn show(command: &str, outcome: Result<Report, Box<dyn Error>>) -> ExitCode {
     match outcome {
         Ok(report) if report.findings.is_empty() => {

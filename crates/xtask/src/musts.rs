@@ -1,27 +1,27 @@
-//! Every demand of a standard (MUST, MUST NOT) that binds a server has a scene, a test or a reason.
+//! Checks that every server requirement (MUST, MUST NOT) of a standard has a scene, a test or a stated exemption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{Finding, Report};
 use crate::repository::{Repository, RepositoryError};
 
-/// The table: one demand a line, columns separated by tabs.
+/// The table: one requirement per line, with tab-separated columns.
 const TABLE: &str = "docs/protocol/musts.tsv";
 /// The first line of the table.
 const HEADER: &str = "standard\tsection\tdemand\tevidence";
-/// Where the scenes lie, and their ending.
+/// The directory and file extension of scenes.
 const SCENES: (&str, &str) = ("tests/conformance/scenes/", ".scene");
 
-/// What evidence can point to.
+/// The scenes and tests that can serve as evidence.
 #[derive(Debug, Default)]
-struct Shown {
-    /// Names of scenes: paths below the folder of scenes, without the ending.
+struct KnownEvidence {
+    /// Scene names: paths below the scene directory, without the extension.
     scenes: BTreeSet<String>,
     /// Names of test functions, for each crate by the name of its folder.
     tests: BTreeMap<String, BTreeSet<String>>,
 }
 
-/// Reads the table and looks for everything it names.
+/// Reads the table, and checks that all the evidence it names exists.
 pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
     if !repository.holds(TABLE) {
         let message = format!("is absent; create it with the line {HEADER:?} and fill it");
@@ -42,8 +42,8 @@ pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
     Ok(Report { summary, findings })
 }
 
-fn look_for_evidence(repository: &Repository) -> Result<Shown, RepositoryError> {
-    let mut shown = Shown::default();
+fn look_for_evidence(repository: &Repository) -> Result<KnownEvidence, RepositoryError> {
+    let mut shown = KnownEvidence::default();
     let (folder, ending) = SCENES;
     let scene = |path: &str| {
         path.strip_prefix(folder)?
@@ -64,7 +64,7 @@ fn look_for_evidence(repository: &Repository) -> Result<Shown, RepositoryError> 
     Ok(shown)
 }
 
-/// The names of the functions that stand below an attribute such as `#[test]` or `#[tokio::test]`.
+/// The names of the functions with an attribute such as `#[test]` or `#[tokio::test]`.
 fn test_functions(text: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut is_test = false;
@@ -88,7 +88,7 @@ fn declared_function(line: &str) -> Option<&str> {
         .next()
 }
 
-fn check(table: &str, shown: &Shown) -> Vec<Finding> {
+fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut named = BTreeSet::new();
     let mut seen = BTreeSet::new();
@@ -105,7 +105,7 @@ fn check(table: &str, shown: &Shown) -> Vec<Finding> {
             Ok((demand, scenes)) => {
                 named.extend(scenes);
                 if !seen.insert(demand) {
-                    findings.push(Finding::line(TABLE, index, "this demand stands here twice"));
+                    findings.push(Finding::line(TABLE, index, "this demand is listed twice"));
                 }
             }
             Err(message) => findings.push(Finding::line(TABLE, index, message)),
@@ -125,10 +125,10 @@ fn check(table: &str, shown: &Shown) -> Vec<Finding> {
     findings
 }
 
-/// A row's demand (all but the evidence) and the scenes that it names.
+/// A row's requirement (all columns but the evidence) and the scenes that it names.
 type Row<'a> = ([&'a str; 3], Vec<&'a str>);
 
-fn check_row<'a>(line: &'a str, shown: &Shown) -> Result<Row<'a>, String> {
+fn check_row<'a>(line: &'a str, shown: &KnownEvidence) -> Result<Row<'a>, String> {
     let columns: Vec<&str> = line.split('\t').map(str::trim).collect();
     let [standard, section, demand, evidence] = columns.as_slice() else {
         return Err(format!(
@@ -147,12 +147,12 @@ fn check_row<'a>(line: &'a str, shown: &Shown) -> Result<Row<'a>, String> {
 }
 
 /// Checks evidence (one or more of `scene:` and `test:`, or `none:`); returns the scenes it names.
-fn check_evidence<'a>(evidence: &'a str, shown: &Shown) -> Result<Vec<&'a str>, String> {
+fn check_evidence<'a>(evidence: &'a str, shown: &KnownEvidence) -> Result<Vec<&'a str>, String> {
     if let Some(reason) = evidence.strip_prefix("none:") {
         let told = !reason.trim().is_empty();
         return told
             .then(Vec::new)
-            .ok_or_else(|| "none: needs a reason behind it".to_owned());
+            .ok_or_else(|| "none: must be followed by a reason".to_owned());
     }
     let mut scenes = Vec::new();
     for item in evidence.split_whitespace() {
@@ -174,7 +174,7 @@ fn check_evidence<'a>(evidence: &'a str, shown: &Shown) -> Result<Vec<&'a str>, 
 }
 
 /// Checks that a crate has a function: `crate::path::to::function`.
-fn check_test(path: &str, shown: &Shown) -> Result<(), String> {
+fn check_test(path: &str, shown: &KnownEvidence) -> Result<(), String> {
     let name = path
         .split("::")
         .next()
@@ -196,10 +196,10 @@ fn check_test(path: &str, shown: &Shown) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HEADER, Shown, check, test_functions};
+    use super::{HEADER, KnownEvidence, check, test_functions};
 
     fn found(rows: &str) -> Vec<String> {
-        let mut shown = Shown::default();
+        let mut shown = KnownEvidence::default();
         shown.scenes.insert("ping".to_owned());
         let tests = shown
             .tests
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn a_scene_that_no_row_names_is_found() {
-        let mut shown = Shown::default();
+        let mut shown = KnownEvidence::default();
         shown.scenes.insert("roster/push".to_owned());
         let found = check(HEADER, &shown);
         assert!(
@@ -271,8 +271,8 @@ mod tests {
 
     #[test]
     fn the_table_has_its_header() {
-        assert_eq!(check("", &Shown::default()).len(), 1);
-        assert_eq!(check("standard\tsection\n", &Shown::default()).len(), 1);
+        assert_eq!(check("", &KnownEvidence::default()).len(), 1);
+        assert_eq!(check("standard\tsection\n", &KnownEvidence::default()).len(), 1);
     }
 
     #[test]

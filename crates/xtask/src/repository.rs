@@ -1,4 +1,4 @@
-//! The files of the repository: what git tracks, and what it would track when added.
+//! The repository's files: tracked ones, and untracked ones that are not ignored.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ pub(crate) struct Repository {
     files: BTreeSet<String>,
 }
 
-/// Why the files of the repository cannot be looked at.
+/// Why the repository's files cannot be accessed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RepositoryError {
     #[error("cannot run git: {0}; install git")]
@@ -94,7 +94,7 @@ impl Repository {
         Ok(String::from_utf8(bytes).ok())
     }
 
-    /// Replaces a file, and makes its folder.
+    /// Writes a file, creating its directory if needed.
     pub(crate) fn replace(&self, path: &str, text: &str) -> Result<(), RepositoryError> {
         let target = self.root.join(path);
         let write = || {
@@ -109,7 +109,7 @@ impl Repository {
         })
     }
 
-    /// A repository in memory, for tests of what needs only the names of files.
+    /// An in-memory repository, for tests that need only file names.
     #[cfg(test)]
     pub(crate) fn of(files: &[&str]) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl Repository {
     }
 }
 
-/// What stands behind the last dot of a path.
+/// The extension of a path.
 pub(crate) fn ending(path: &str) -> Option<&str> {
     path.rsplit_once('.').map(|(_, ending)| ending)
 }

@@ -1,4 +1,4 @@
-//! The record: one line for each case, with the reason for what it costs.
+//! The baseline file: one line per case, with its cost and the reason for it.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -14,22 +14,22 @@ const HEADER: &str = "\
 # more; `cargo xtask instructions --record \"why\"` writes what changed by more than a tenth, with the reason.
 ";
 
-/// Instructions that a case may cost more whatever it costs: the C library copies and compares memory with other
-/// instructions on another processor, and a small case is soon a tenth dearer by that alone.
-const MACHINES_DIFFER_BY: u64 = 100;
+/// Minimum tolerance in instructions. The C library's memory routines differ between CPUs, which alone can add
+/// 10 % to a small case.
+const MIN_TOLERANCE: u64 = 100;
 
-/// What a case costs once.
+/// The cost of one iteration of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cost {
     pub(super) instructions: u64,
     pub(super) allocations: u64,
 }
 
-/// The record.
+/// The recorded costs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Baseline {
-    /// Of the machine that it was made on.
+    /// The architecture on which they were measured.
     pub(super) architecture: String,
     cases: BTreeMap<String, Entry>,
 }
@@ -47,7 +47,7 @@ struct Entry {
 impl Cost {
     /// Whether this is more than a tenth above the other, in instructions or in allocations.
     fn exceeds(self, other: Self) -> bool {
-        let noise = MACHINES_DIFFER_BY.max(other.instructions / 10);
+        let noise = MIN_TOLERANCE.max(other.instructions / 10);
         self.instructions > other.instructions + noise
             || self.allocations * 10 > other.allocations * 11
     }
@@ -56,7 +56,7 @@ impl Cost {
 // === impl Baseline ===
 
 impl Baseline {
-    /// Reads the record; an absent one is empty.
+    /// Reads the baseline; a missing file counts as empty.
     pub(super) fn read(repository: &Repository) -> Result<Self, InstructionsError> {
         if !repository.holds(BASELINE) {
             return Ok(Self {
@@ -68,7 +68,7 @@ impl Baseline {
         Ok(toml::from_str(&text)?)
     }
 
-    /// What a case cost.
+    /// The recorded cost of a case.
     pub(super) fn cost(&self, case: &str) -> Option<Cost> {
         self.cases.get(case).map(|entry| Cost {
             instructions: entry.instructions,
@@ -76,14 +76,14 @@ impl Baseline {
         })
     }
 
-    /// Cases that cost more than a tenth more, that are not recorded, or that are no more.
+    /// Reports cases that regressed by more than a tenth, are not recorded, or no longer exist.
     pub(super) fn compare(&self, costs: &BTreeMap<String, Cost>) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (case, cost) in costs {
             match self.cost(case) {
                 None => findings.push(wrong(format!("has no {case:?}; {RECORD}"))),
                 Some(before) if cost.exceeds(before) => findings.push(wrong(format!(
-                    "{case:?} costs {} instructions and {} allocations, recorded are {} and {}; mend that, or {RECORD}",
+                    "{case:?} costs {} instructions and {} allocations, recorded are {} and {}; fix that, or {RECORD}",
                     cost.instructions, cost.allocations, before.instructions, before.allocations
                 ))),
                 Some(_) => {}
@@ -102,7 +102,7 @@ impl Baseline {
         costs.iter().filter(improved).count()
     }
 
-    /// Enters what changed by more than a tenth, and says how many those are.
+    /// Records the cases that changed by more than a tenth, and returns their number.
     pub(super) fn update(&mut self, costs: &BTreeMap<String, Cost>, reason: &str) -> usize {
         std::env::consts::ARCH.clone_into(&mut self.architecture);
         self.cases.retain(|case, _| costs.contains_key(case));
@@ -124,7 +124,7 @@ impl Baseline {
         changed
     }
 
-    /// The record as it is written.
+    /// Serialises the baseline.
     pub(super) fn text(&self) -> String {
         let mut text = format!(
             "{HEADER}architecture = {:?}\n\n[cases]\n",
@@ -137,7 +137,7 @@ impl Baseline {
                 because,
             } = entry;
             let because = toml::Value::from(because.as_str());
-            // A string takes everything.
+            // Writing to a `String` cannot fail.
             writeln!(
                 text,
                 "{case:?} = {{ instructions = {instructions}, allocations = {allocations}, because = {because} }}"

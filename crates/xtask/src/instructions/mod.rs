@@ -1,7 +1,7 @@
-//! What a stanza costs, in instructions and allocations, beside what it cost when somebody last looked.
+//! Compares the cost of stanza handling, in instructions and allocations, with a recorded baseline.
 //!
-//! Counts repeat where times do not: valgrind counts each case of `benches/instructions` for two numbers of
-//! repetitions, and the difference is what the case costs without its preparation.
+//! Counts are reproducible, unlike times. Valgrind runs each case of `benches/instructions` with two iteration
+//! counts, and the difference is the cost without set-up.
 
 mod baseline;
 mod valgrind;
@@ -43,7 +43,7 @@ pub(crate) enum InstructionsError {
     Repository(#[from] RepositoryError),
 }
 
-/// Counts, and compares with the record. More than a tenth above it is a finding.
+/// Measures the costs, and reports those more than a tenth above the baseline.
 pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError> {
     let baseline = Baseline::read(repository)?;
     if baseline.architecture != std::env::consts::ARCH {
@@ -101,7 +101,7 @@ fn print_costs(costs: &BTreeMap<String, Cost>, baseline: &Baseline) {
     }
 }
 
-/// Builds the cases and counts all of them, as many at once as there are processors.
+/// Builds and measures all cases, one per CPU at a time.
 fn count() -> Result<BTreeMap<String, Cost>, InstructionsError> {
     let program = build()?;
     let listed = run(Command::new(&program), "rookery-instructions")?;
@@ -144,7 +144,7 @@ fn build() -> Result<PathBuf, InstructionsError> {
     Ok(target.join("release/rookery-instructions"))
 }
 
-/// Runs a program to its end, and gives what it printed.
+/// Runs a program and returns its standard output.
 fn run(mut command: Command, program: &'static str) -> Result<String, InstructionsError> {
     let output = command
         .output()
@@ -157,7 +157,7 @@ fn run(mut command: Command, program: &'static str) -> Result<String, Instructio
     }
 }
 
-/// A finding about the record.
+/// A finding about the baseline file.
 fn wrong(message: String) -> Finding {
     Finding::file(BASELINE, message)
 }

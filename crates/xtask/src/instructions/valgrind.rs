@@ -6,11 +6,11 @@ use std::process::Command;
 use super::InstructionsError;
 use super::baseline::Cost;
 
-/// How often a case is done in the two runs whose difference counts.
+/// The iteration counts of the two runs whose difference is measured.
 const FEW: u64 = 50;
 const MANY: u64 = 250;
 
-/// What a case costs once.
+/// The cost of one iteration of a case.
 pub(super) fn cost(program: &Path, case: &str) -> Result<Cost, InstructionsError> {
     Ok(Cost {
         instructions: once(program, case, instructions)?,
@@ -45,7 +45,7 @@ fn allocations(program: &Path, case: &str, times: u64) -> Result<u64, Instructio
     blocks.ok_or(InstructionsError::NoCount("allocations", text))
 }
 
-/// Runs a case under a tool, and gives what the tool reports.
+/// Runs a case under a valgrind tool, and returns the tool's report.
 fn watch(
     tool: &[&str],
     program: &Path,

@@ -1,14 +1,14 @@
-//! Documents name only files that exist: in backticks from the root, in links from the document.
+//! Checks that paths in documents exist: those in backticks relative to the root, links relative to the document.
 
 use crate::finding::Finding;
 use crate::repository::{Repository, ending};
 
-/// Endings by which a name in backticks is taken for a file of this repository.
+/// Extensions that mark a name in backticks as a file of this repository.
 const ENDINGS: [&str; 9] = [
     "rs", "md", "toml", "tsv", "doap", "scene", "sh", "py", "proto",
 ];
 
-/// What stands for a part of a path that the reader fills in.
+/// Placeholders that may appear in a path.
 const PLACEHOLDERS: [&str; 6] = ["<", "*", "{", "NNNN", "…", "..."];
 
 /// Whether the paths in this file are checked.
@@ -42,7 +42,7 @@ pub(super) fn check(repository: &Repository, path: &str, text: &str) -> Vec<Find
         }
         for target in links(line) {
             if resolve(path, target).is_none_or(|target| !repository.holds(&target)) {
-                let message = format!("the link to {target} leads nowhere; mend or remove it");
+                let message = format!("the link to {target} is broken; fix or remove it");
                 findings.push(Finding::line(path, index, message));
             }
         }

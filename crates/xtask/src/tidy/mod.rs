@@ -1,4 +1,4 @@
-//! Tidiness that the compiler does not see: one file of this folder for each kind of rule.
+//! Style checks that the compiler does not make, with one file per kind of rule.
 
 mod links;
 mod sources;
@@ -7,20 +7,20 @@ mod words;
 use crate::finding::{Finding, Report};
 use crate::repository::{Repository, RepositoryError, ending};
 
-/// Nothing that a person wrote is larger than this.
+/// Maximum size of a hand-written file.
 const MAX_FILE_BYTES: u64 = 1024 * 1024;
 
-/// What others have written, and is a part of the product as it is.
-const OTHERS: &str = "crates/web/page/";
+/// Vendored files that ship unchanged.
+const VENDORED: &str = "crates/web/page/";
 
-/// Looks at every file of the repository.
+/// Checks every file of the repository.
 pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
     let mut findings = Vec::new();
     let mut looked_at = 0;
     for path in repository.files() {
         looked_at += 1;
         let size = repository.size(path)?;
-        if size > MAX_FILE_BYTES && !path.starts_with(OTHERS) {
+        if size > MAX_FILE_BYTES && !path.starts_with(VENDORED) {
             findings.push(too_large(path, size));
             continue;
         }

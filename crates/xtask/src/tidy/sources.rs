@@ -1,4 +1,4 @@
-//! Rules for Rust sources: a first line that says what the file is, a size, a telling name.
+//! Rules for Rust sources: a module doc line, a size limit, and a descriptive name.
 
 use crate::finding::Finding;
 
@@ -37,7 +37,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
         findings.push(Finding::line(
             path,
             0,
-            "starts without `//! ` and what this file is",
+            "must start with a `//! ` line that describes the file",
         ));
     }
     for (index, line) in text.lines().enumerate() {

@@ -1,4 +1,4 @@
-//! Words that no text of the repository holds: promises to do it later, and talk about the workplace.
+//! Forbidden words: markers of postponed work, and references to the development environment.
 
 use crate::finding::Finding;
 
@@ -16,7 +16,7 @@ const WORKPLACE: [&str; 5] = [
     concat!("contra", "cts.md"),
 ];
 
-/// Files whose words are not ours.
+/// Third-party files, which are not checked.
 const FOREIGN: [&str; 2] = ["Cargo.lock", "LICENSE"];
 
 /// Checks every line of a text.
