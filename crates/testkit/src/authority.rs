@@ -1,4 +1,4 @@
-//! Certificates: an authority of the test's own, and what it signs.
+//! A certificate authority for tests.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType,
@@ -7,7 +7,7 @@ use rcgen::{
 
 use crate::transport::{Trust, TrustError};
 
-/// The name by which a certificate says an XMPP address (RFC 6120 §13.7.1.4): `id-on-xmppAddr`.
+/// The OID of an XMPP address in a certificate (RFC 6120 §13.7.1.4): `id-on-xmppAddr`.
 const XMPP_ADDRESS: [u64; 9] = [1, 3, 6, 1, 5, 5, 7, 8, 5];
 
 /// An authority that signs certificates.
@@ -28,7 +28,7 @@ pub struct Issued {
 // === impl Authority ===
 
 impl Authority {
-    /// Makes an authority of this name.
+    /// Creates an authority with this name.
     pub fn new(name: &str) -> Result<Self, rcgen::Error> {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
@@ -37,12 +37,12 @@ impl Authority {
         Ok(Self { issuer })
     }
 
-    /// Its own certificate in PEM: what clients trust.
+    /// The CA certificate in PEM, for clients to trust.
     pub fn pem(&self) -> String {
         self.issuer.pem()
     }
 
-    /// A client that trusts this authority and no other.
+    /// TLS client settings that trust only this authority.
     pub fn trust(&self, alpn: &[&str]) -> Result<Trust, TrustError> {
         Trust::pem(self.pem().as_bytes(), alpn)
     }
@@ -58,7 +58,7 @@ impl Authority {
         })
     }
 
-    /// A certificate for whoever has these XMPP addresses. One that is not `valid` has expired long ago.
+    /// A client certificate for these XMPP addresses. If not `valid`, it has expired long ago.
     pub fn issue_to(&self, addresses: &[String], valid: bool) -> Result<Issued, rcgen::Error> {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::default();

@@ -1,4 +1,4 @@
-//! What stands before several nodes: each connection reaches the next of them.
+//! A round-robin TCP load balancer in front of several nodes.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener as Socket};
@@ -9,8 +9,7 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// An address of loopback behind which there are several others, as long as this is there. It has a thread of its own: tests
-/// wait for clients on theirs.
+/// A load balancer on loopback that runs until dropped. It has its own thread, since tests block theirs on clients.
 #[derive(Debug)]
 pub(crate) struct Balancer {
     pub(crate) address: SocketAddr,
@@ -20,7 +19,7 @@ pub(crate) struct Balancer {
 // === impl Balancer ===
 
 impl Balancer {
-    /// Stands before these addresses.
+    /// Starts balancing across these addresses.
     pub(crate) fn start(behind: Vec<SocketAddr>) -> io::Result<Self> {
         let listener = Socket::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
@@ -55,7 +54,7 @@ async fn pass_on(listener: Socket, behind: Vec<SocketAddr>) -> io::Result<()> {
     Ok(())
 }
 
-/// An error of one side ends the other, too.
+/// Proxies one connection. An error on one side closes the other too.
 async fn join(mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
     let mut server = TcpStream::connect(address).await?;
     client.set_nodelay(true)?;

@@ -1,4 +1,4 @@
-//! A client that says exactly what it is told to say, and shows exactly what it is told.
+//! A raw XMPP client that sends exactly the given bytes, and exposes exactly what it receives.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::transport::{Transport, Trust};
 
-/// How long a client waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a client waits for expected input.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 const STREAM: &str = "http://etherx.jabber.org/streams";
 
 /// A client's connection.
@@ -30,7 +30,7 @@ pub struct Client {
     jid: Option<String>,
 }
 
-/// What the server sent.
+/// An event received from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Received {
     /// The header of its stream, as it was written.
@@ -43,24 +43,24 @@ pub enum Received {
     Closed,
 }
 
-/// Why a client could not go on.
+/// Why a client operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The connection broke.
     #[error("the connection broke: {0}")]
     Io(#[from] io::Error),
-    /// Nothing came in time.
+    /// Nothing was received in time.
     #[error("nothing came in time")]
     Silence,
     /// The server sent XML that is not allowed in a stream.
     #[error("the server sent bad XML: {0}")]
     Xml(#[from] XmlError),
-    /// Something else came than what was needed.
+    /// The server sent something unexpected.
     #[error("expected {expected}, received {received:?}")]
     Unexpected {
-        /// What was needed.
+        /// What was expected.
         expected: &'static str,
-        /// What came.
+        /// What was received.
         received: Box<Received>,
     },
 }
@@ -68,22 +68,21 @@ pub enum ClientError {
 // === impl Client ===
 
 impl Client {
-    /// Connects, and says nothing.
+    /// Connects without sending anything.
     pub async fn connect(address: SocketAddr) -> Result<Self, ClientError> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         Ok(Self::over(Transport::Plain(socket)))
     }
 
-    /// Connects with a receive buffer of about this size, and says nothing: what this client does not read
-    /// is soon felt by the server.
+    /// Connects with a receive buffer of about this size, so that the server soon sees backpressure. Sends nothing.
     pub async fn connect_narrow(address: SocketAddr, bytes: u32) -> Result<Self, ClientError> {
         let socket = TcpSocket::new_v4()?;
         socket.set_recv_buffer_size(bytes)?;
         Ok(Self::over(Transport::Plain(socket.connect(address).await?)))
     }
 
-    /// Connects from an address of this machine, as if it were somebody else, and says nothing.
+    /// Connects from another local address, to appear as a different client. Sends nothing.
     pub async fn connect_from(source: IpAddr, address: SocketAddr) -> Result<Self, ClientError> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::new(source, 0))?;
@@ -92,7 +91,7 @@ impl Client {
         Ok(Self::over(Transport::Plain(socket)))
     }
 
-    /// Connects with TLS from the first byte (XEP-0368), and says nothing in it.
+    /// Connects with direct TLS (XEP-0368), without opening a stream.
     pub async fn connect_tls(
         address: SocketAddr,
         trust: &Trust,
@@ -147,7 +146,7 @@ impl Client {
         Ok(())
     }
 
-    /// Ends the connection in the middle of whatever it is in.
+    /// Drops the connection abruptly.
     pub fn abort(self) {
         drop(self);
     }
@@ -158,12 +157,12 @@ impl Client {
         Ok(())
     }
 
-    /// What comes next, or `Silence`.
+    /// The next event, or `Silence` on timeout.
     pub async fn receive(&mut self) -> Result<Received, ClientError> {
-        self.receive_until(Instant::now() + PATIENCE).await
+        self.receive_until(Instant::now() + RECEIVE_TIMEOUT).await
     }
 
-    /// What comes next before `deadline`, or `Silence`.
+    /// The next event, or `Silence` at `deadline`.
     pub async fn receive_until(&mut self, deadline: Instant) -> Result<Received, ClientError> {
         loop {
             if let Some(received) = self.next_buffered()? {
@@ -217,13 +216,13 @@ impl Client {
         }
     }
 
-    /// Waits for the end of the connection. What comes before it is left behind.
+    /// Waits for the connection to close, discarding all input.
     pub async fn closed(&mut self) -> Result<(), ClientError> {
         while self.receive().await? != Received::Closed {}
         Ok(())
     }
 
-    /// Opens a stream to `host` and gives the features.
+    /// Opens a stream to `host` and returns the features.
     pub async fn open(&mut self, host: &str) -> Result<Element, ClientError> {
         self.restart();
         self.send(format!(
@@ -334,7 +333,7 @@ fn unexpected(expected: &'static str, received: Received) -> ClientError {
     }
 }
 
-/// An end of the connection, however rude.
+/// Whether the error means that the connection was closed or reset.
 fn is_end(error: &io::Error) -> bool {
     matches!(
         error.kind(),

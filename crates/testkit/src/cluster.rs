@@ -4,18 +4,18 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::balancer::Balancer;
-use crate::mover::Mover;
+use crate::mover::HomeMover;
 use crate::network::Network;
 use crate::redis::Redis;
 use crate::server::{Options, Server, free_address};
 
-/// Says how many nodes [`Server::start_any`] starts.
+/// The variable that sets how many nodes [`Server::start_any`] starts.
 const NODES: &str = "TEST_NODES";
 
-/// If this is set, those nodes have one more beside them that takes homes and gives them back all the time.
+/// If this variable is set, an extra node drains and undrains continuously, which keeps homes moving.
 const MOVES: &str = "TEST_MOVES";
 
-/// How many nodes a server of [`Server::start_any`] has: what `TEST_NODES` says, or 1.
+/// How many nodes [`Server::start_any`] starts: `TEST_NODES`, or 1.
 pub fn nodes() -> usize {
     let nodes = variable(NODES);
     nodes.and_then(|nodes| nodes.parse().ok()).unwrap_or(1)
@@ -28,13 +28,13 @@ pub fn moves() -> bool {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "whoever runs the tests says where"
+    reason = "tests are configured through the environment"
 )]
 fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// For a listener that nobody looks for.
+/// An ephemeral port, for a listener that no test connects to.
 const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The nodes of a cluster, and the store that they share.
@@ -42,20 +42,20 @@ const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0)
 pub struct Cluster {
     /// The nodes, in the order in which they joined.
     pub nodes: Vec<Server>,
-    /// What the next node is started with.
+    /// The options for the next node.
     pub options: Options,
     founder: Option<SocketAddr>,
     /// The store of the next node.
     pub redis: Redis,
-    /// What joins them, if not loopback.
+    /// The network between the nodes, if not loopback.
     pub network: Option<Network>,
 }
 
-/// What is behind the address of a server besides itself.
+/// The rest of the cluster behind a server's address.
 #[derive(Debug)]
-pub(crate) struct Others {
+pub(crate) struct OtherNodes {
     pub(crate) nodes: Vec<Server>,
-    _mover: Option<Mover>,
+    _mover: Option<HomeMover>,
     _redis: Redis,
     _balancers: [Balancer; 3],
 }
@@ -63,7 +63,7 @@ pub(crate) struct Others {
 // === impl Cluster ===
 
 impl Cluster {
-    /// Starts so many nodes, one after the other. All have these options; the accounts are made once.
+    /// Starts `nodes` nodes one after another, all with these options. The accounts are created once.
     ///
     /// # Errors
     /// When one of them does not start.
@@ -71,7 +71,7 @@ impl Cluster {
         Self::start_in(None, nodes, options).await
     }
 
-    /// Starts so many nodes that can be cut off from each other and from the store.
+    /// Starts `nodes` nodes that can be partitioned from each other and from the store.
     ///
     /// # Errors
     /// When one of them does not start.
@@ -134,8 +134,8 @@ impl Cluster {
         last.ok_or_else(|| io::Error::other("no node"))
     }
 
-    /// The nodes as one server: the first, with the others behind it.
-    fn behind_one_address(mut self, mover: Option<Mover>) -> io::Result<Server> {
+    /// Presents the cluster as one server: the first node, with load balancers for all.
+    fn behind_one_address(mut self, mover: Option<HomeMover>) -> io::Result<Server> {
         let balance = |address: fn(&Server) -> SocketAddr| {
             Balancer::start(self.nodes.iter().map(address).collect())
         };
@@ -144,7 +144,7 @@ impl Cluster {
         let http = balance(|node| node.http)?;
         let mut first = self.nodes.remove(0);
         (first.c2s, first.c2s_tls, first.http) = (c2s.address, c2s_tls.address, http.address);
-        first.others = Some(Others {
+        first.others = Some(OtherNodes {
             nodes: self.nodes,
             _mover: mover,
             _redis: self.redis,
@@ -155,8 +155,7 @@ impl Cluster {
 }
 
 impl Server {
-    /// Starts what clients take for one server: a process, or, if `TEST_NODES` says so, as many nodes behind one
-    /// address. Of those, each connection reaches the next.
+    /// Starts a single server, or `TEST_NODES` nodes behind a round-robin load balancer.
     ///
     /// # Errors
     /// When it does not start.
@@ -168,7 +167,7 @@ impl Server {
                 let mut mover = None;
                 if moves() {
                     cluster.grow().await?;
-                    mover = cluster.nodes.pop().map(Mover::start);
+                    mover = cluster.nodes.pop().map(HomeMover::start);
                 }
                 cluster.behind_one_address(mover)
             }

@@ -1,9 +1,9 @@
-//! A disk that can lose its power.
+//! A simulated disk that can lose power.
 //!
 //! A killed process leaves its unsynced writes in the kernel's cache, where the next process finds them.
-//! So a process runs under a small library (`synced.c`) that keeps a second copy of each file in one
-//! folder, which holds what was synced and nothing else. After the kill that copy takes the file's place;
-//! or a mixture, since a disk may have written any part of what it was not told to sync.
+//! So the process runs under a small library (`synced.c`) that keeps a second copy of each file with only
+//! the synced data. After the kill that copy replaces the file, or a mixture of both does, since a disk may
+//! have written any part of the unsynced data.
 
 use std::ffi::OsString;
 use std::fs;
@@ -14,17 +14,16 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-/// A disk writes this much of a file, or nothing.
+/// The unit of atomic writes.
 const SECTOR: usize = 512;
 
-/// A folder as a process sees it, and what would be left of its files without power: of those in it, and of
-/// those in the folders in it.
+/// A directory as a process sees it, and a synced copy of its files and those of its direct subdirectories.
 #[derive(Debug)]
 pub struct Disk {
     directory: TempDir,
     library: PathBuf,
-    /// What is wrong with it, as the library is told.
-    troubles: Vec<(String, String)>,
+    /// The injected faults, as environment variables for the library.
+    faults: Vec<(String, String)>,
 }
 
 /// Which unsynced writes survive.
@@ -34,7 +33,7 @@ pub enum Survivors {
     None,
     /// Any sector may.
     Any {
-        /// Decides which. Not 0.
+        /// The seed that selects the sectors. Must not be 0.
         seed: u64,
     },
 }
@@ -58,42 +57,42 @@ impl Disk {
             Ok(Self {
                 directory,
                 library,
-                troubles: Vec::new(),
+                faults: Vec::new(),
             })
         } else {
             Err(io::Error::other(format!("{source} does not compile")))
         }
     }
 
-    /// A disk that says that it has synced the files whose path contains this, and has not.
+    /// Makes the disk report success without syncing, for files whose path contains `path`.
     #[must_use]
     pub fn lying(mut self, path: &str) -> Self {
-        self.troubles
+        self.faults
             .push(("TEST_UNSYNCED".to_owned(), path.to_owned()));
         self
     }
 
-    /// A disk on which each sync takes at least so long, in whole milliseconds.
+    /// Makes each sync take at least this long, in whole milliseconds.
     #[must_use]
     pub fn slow(mut self, sync: Duration) -> Self {
         let milliseconds = sync.as_millis().to_string();
-        self.troubles.push(("TEST_SLOW".to_owned(), milliseconds));
+        self.faults.push(("TEST_SLOW".to_owned(), milliseconds));
         self
     }
 
-    /// From now on nothing can be written for want of room, or there is room again.
+    /// Makes writes fail because the disk is full, or lets them succeed again.
     pub fn set_full(&self, full: bool) -> io::Result<()> {
         self.refuse_writes(full.then_some(""))
     }
 
-    /// From now on nothing may be written, as after an error of a file system, or it may again.
+    /// Makes writes fail because the file system is read-only, or lets them succeed again.
     pub fn set_read_only(&self, read_only: bool) -> io::Result<()> {
         self.refuse_writes(read_only.then_some("read-only"))
     }
 
     fn refuse_writes(&self, reason: Option<&str>) -> io::Result<()> {
         if let Some(reason) = reason {
-            // At once, with what is in it.
+            // Create the file and its contents atomically.
             let new = self.full().with_extension("new");
             fs::write(&new, reason)?;
             return fs::rename(new, self.full());
@@ -117,7 +116,7 @@ impl Disk {
         self.directory.path().join("synced")
     }
 
-    /// What a process needs in its environment to write to this disk.
+    /// The environment variables that make a process use this disk.
     pub fn environment(&self) -> Vec<(String, String)> {
         let variables = [
             ("LD_PRELOAD", self.library.clone()),
@@ -126,14 +125,14 @@ impl Disk {
             ("TEST_FULL", self.full()),
         ];
         let variables = variables.map(|(name, path)| (name.to_owned(), path.display().to_string()));
-        variables.into_iter().chain(self.troubles.clone()).collect()
+        variables.into_iter().chain(self.faults.clone()).collect()
     }
 
-    /// Makes durable whatever is there. No process may write meanwhile.
+    /// Makes all current contents durable. No process may write meanwhile.
     pub fn sync(&self) -> io::Result<()> {
         fs::remove_dir_all(self.synced())?;
         fs::create_dir(self.synced())?;
-        // The index of the log is rebuilt at every start, and the lock is nothing without its process.
+        // The `-shm` index is rebuilt at every start, and a lock file is meaningless without its process.
         let kept = |name: &PathBuf| {
             let name = name.to_string_lossy();
             !name.ends_with("-shm") && !name.ends_with(".lock")
@@ -146,7 +145,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Power fails: what is left is what everybody sees from now on. The process must have been killed.
+    /// Simulates a power loss: only the surviving data remains. The process must have been killed.
     pub fn lose_power(&self, survivors: Survivors) -> io::Result<()> {
         let mut left = Vec::new();
         for name in names(&self.synced())? {
@@ -181,7 +180,7 @@ fn names(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(names)
 }
 
-/// The files of a folder alone.
+/// The files directly in a directory.
 fn names_of(directory: &Path) -> io::Result<Vec<OsString>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -196,7 +195,7 @@ fn names_of(directory: &Path) -> io::Result<Vec<OsString>> {
 // === impl Survivors ===
 
 impl Survivors {
-    /// What is left of a file that was seen so, and synced so.
+    /// The contents of a file after power loss, given its visible and its synced contents.
     fn of(self, seen: &[u8], synced: Vec<u8>) -> Vec<u8> {
         let Self::Any { mut seed } = self else {
             return synced;

@@ -1,6 +1,7 @@
 //! Data directories of earlier versions, as text that can be committed.
 //!
-//! A line has the path and the size of a file. The following lines have a hexadecimal offset and up to 64 bytes; zeros are left out.
+//! A line has the path and the size of a file. The following lines have a hexadecimal offset and up to 64 bytes;
+//! zeros are left out.
 
 use std::fmt::Write as _;
 use std::path::Path;

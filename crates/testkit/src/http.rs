@@ -1,4 +1,4 @@
-//! One request over HTTP and its answer, byte by byte.
+//! A raw HTTP client for single requests.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Such as 200.
     pub status: u16,
     /// The status line and the headers.
     pub head: String,
-    /// The body, without what the transfer added.
+    /// The body, without chunked encoding.
     pub body: Vec<u8>,
 }
 
@@ -34,7 +34,7 @@ impl Answer {
 /// Sends these bytes, and reads until the server closes the connection.
 ///
 /// # Errors
-/// The connection breaks, or what comes is no answer.
+/// The connection breaks, or the response is not HTTP.
 pub async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<Answer> {
     let mut socket = TcpStream::connect(address).await?;
     socket.write_all(request).await?;
@@ -43,10 +43,10 @@ pub async fn exchange(address: SocketAddr, request: &[u8]) -> io::Result<Answer>
     read(&answer)
 }
 
-/// Makes a request of a method, a path and further headers, each with its line end.
+/// Sends a request with this method, path and extra headers. Each header must end with CRLF.
 ///
 /// # Errors
-/// The connection breaks, or what comes is no answer.
+/// The connection breaks, or the response is not HTTP.
 pub async fn request(
     address: SocketAddr,
     (method, path): (&str, &str),
@@ -61,7 +61,7 @@ pub async fn request(
 }
 
 fn read(answer: &[u8]) -> io::Result<Answer> {
-    let none = || io::Error::other("no answer of HTTP");
+    let none = || io::Error::other("not an HTTP response");
     let end = answer.windows(4).position(|it| it == b"\r\n\r\n");
     let end = end.ok_or_else(none)?;
     let (head, body) = answer.split_at(end);
@@ -81,7 +81,7 @@ fn read(answer: &[u8]) -> io::Result<Answer> {
     })
 }
 
-/// The chunks of a body in one piece.
+/// Decodes a chunked body.
 fn joined(mut chunks: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {

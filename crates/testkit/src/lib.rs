@@ -1,8 +1,7 @@
-//! What tests need: a server process of its own for each test, and a client that says exactly what it is
-//! told to say.
+//! Test support: a separate server process for each test, and a raw XMPP client.
 //!
-//! The client is made of the parts of `rookery-xml` only; it shares no protocol logic with the server, so
-//! that a mistake in one does not hide the same mistake in the other.
+//! The client uses only `rookery-xml`. It shares no protocol logic with the server, so
+//! a bug in one cannot hide the same bug in the other.
 
 mod authority;
 mod balancer;

@@ -1,4 +1,4 @@
-//! A node that takes its share of all homes and gives it back, over and over: whatever is tested has to bear that.
+//! A node that drains and undrains repeatedly, so that tests run while homes are moving.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use crate::server::Server;
 
-/// Between two moves everything has its home for so long.
+/// The pause between two moves.
 const REST: Duration = Duration::from_millis(300);
 
 /// Drains a node and undrains it until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Mover {
+pub(crate) struct HomeMover {
     ends: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-// === impl Mover ===
+// === impl HomeMover ===
 
-impl Mover {
+impl HomeMover {
     #[expect(clippy::disallowed_methods, reason = "it runs commands, which block")]
     pub(crate) fn start(node: Server) -> Self {
         let ends = Arc::new(AtomicBool::new(false));
@@ -29,7 +29,7 @@ impl Mover {
                 if ended.load(Ordering::Relaxed) {
                     break;
                 }
-                // A node that cannot be asked now is asked again.
+                // A failed command is retried in the next cycle.
                 drop(node.command(&["node", command]));
                 std::thread::sleep(REST);
             }
@@ -41,7 +41,7 @@ impl Mover {
     }
 }
 
-impl Drop for Mover {
+impl Drop for HomeMover {
     fn drop(&mut self) {
         self.ends.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {

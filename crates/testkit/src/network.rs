@@ -1,5 +1,5 @@
-//! A network of a test's own (Linux): each node of a cluster has a network namespace, and can be cut off from the other nodes and
-//! from the store, while its clients still reach it. Nobody is told: packets are dropped.
+//! A private network for a test (Linux). Each node has a network namespace, and can be partitioned from the other
+//! nodes and the store while its clients still reach it. Packets are dropped silently.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +16,7 @@ const STORE: u8 = 253;
 /// A network. It is removed when it is dropped.
 #[derive(Debug)]
 pub struct Network {
-    /// What its namespaces and links begin with.
+    /// The prefix of its namespace and link names.
     name: String,
     /// Its part of 198.18.0.0/15, which is for tests (RFC 2544).
     part: [u8; 3],
@@ -29,7 +29,7 @@ impl Network {
     /// A network without nodes.
     ///
     /// # Errors
-    /// When the system does not let this process make one: it takes root.
+    /// When it cannot be created; this needs root.
     pub fn new() -> io::Result<Self> {
         let number = NETWORKS.fetch_add(1, Ordering::Relaxed);
         let [.., low] = id().to_le_bytes().map(|byte| byte ^ number);
@@ -58,7 +58,7 @@ impl Network {
         Ipv4Addr::new(a, b, c, last).into()
     }
 
-    /// Where the store is.
+    /// The store's address.
     pub(crate) fn store(&self) -> IpAddr {
         self.at(STORE)
     }
@@ -67,7 +67,7 @@ impl Network {
         format!("{}n{node}", self.name)
     }
 
-    /// Connects one more node: its address, and what its process has to be started by.
+    /// Adds a node. Returns its address, and the command prefix that runs a process in its namespace.
     pub(crate) fn connect(&mut self) -> io::Result<(IpAddr, Vec<String>)> {
         self.nodes += 1;
         let (node, hub) = (self.nodes, &self.name);
@@ -84,18 +84,18 @@ impl Network {
         Ok((address, under.into()))
     }
 
-    /// Cuts a node off from all others, counted from 0, and from the store as well if that is wished.
+    /// Partitions a node (counted from 0) from all others, and optionally from the store.
     ///
     /// # Errors
-    /// When the system does not do it.
+    /// When the `ip` command fails.
     pub fn cut_off(&self, node: usize, from_store: bool) -> io::Result<()> {
         self.block("add", node, from_store)
     }
 
-    /// The node is reached again.
+    /// Heals a node's partition.
     ///
     /// # Errors
-    /// When the system does not do it.
+    /// When the `ip` command fails.
     pub fn rejoin(&self, node: usize, from_store: bool) -> io::Result<()> {
         self.block("del", node, from_store)
     }
@@ -113,7 +113,7 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        // With a namespace go its links, and their other ends.
+        // Deleting a namespace also deletes its links and their peers.
         for node in 1..=self.nodes {
             drop(ip(&format!("netns del {}", self.namespace(node))));
         }

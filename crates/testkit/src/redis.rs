@@ -1,4 +1,4 @@
-//! A Redis of a test's own.
+//! A private Redis server for a test.
 
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
-/// The variable that names the program of the server, which may be any that speaks the protocol of Redis.
+/// The variable that names the server binary, which may be any Redis-compatible server.
 const PROGRAM: &str = "TEST_REDIS";
 
 /// A running Redis that keeps nothing on disk. It is killed when it is dropped.
@@ -21,7 +21,7 @@ pub struct Redis {
 // === impl Redis ===
 
 impl Redis {
-    /// The program of the server that tests run on: `TEST_REDIS`, or that of Debian.
+    /// The server binary: `TEST_REDIS`, or Debian's.
     pub fn program() -> PathBuf {
         let named = std::env::var_os(PROGRAM).map(PathBuf::from);
         named.unwrap_or_else(|| "/usr/bin/redis-server".into())
@@ -69,12 +69,12 @@ impl Redis {
         }
     }
 
-    /// A folder that goes with it.
+    /// A temporary directory that is removed with the server.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
-    /// The configuration of a server that keeps everything here, as TOML.
+    /// The TOML that makes Rookery use this Redis as its store.
     pub fn configuration(&self) -> String {
         let address = self.address;
         format!(

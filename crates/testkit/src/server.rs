@@ -1,4 +1,4 @@
-//! A server process of its own for each test.
+//! A separate server process for each test.
 
 use std::ffi::OsStr;
 use std::fmt::Write as _;
@@ -19,21 +19,21 @@ use tokio::time::Instant;
 
 use crate::authority::Issued;
 use crate::client::{Client, ClientError};
-use crate::cluster::Others;
+use crate::cluster::OtherNodes;
 use crate::transport::Trust;
 
-/// How long a server may take to come up or to go.
-const PATIENCE: Duration = Duration::from_secs(60);
-const TICK: Duration = Duration::from_millis(20);
+/// How long a server may take to start or stop.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What a test wants to be different from the defaults.
+/// A test's overrides of the default settings.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// Further configuration, as TOML after the tables that the test kit writes.
     pub extra: String,
-    /// Where components connect, if they can.
+    /// The component listener's address, if any.
     pub component: Option<SocketAddr>,
-    /// Where clients connect that speak HTTP with TLS, if they can.
+    /// The HTTPS listener's address, if any.
     pub https: Option<SocketAddr>,
     /// The folder with the development certificates of another server, to be shared.
     pub authority: Option<PathBuf>,
@@ -43,12 +43,11 @@ pub struct Options {
     pub address: Option<IpAddr>,
     /// Environment variables for the process.
     pub environment: Vec<(String, String)>,
-    /// Where its data lies, if not in a folder that is removed with the server.
+    /// Its `data_dir`; by default a temporary directory.
     pub data: Option<PathBuf>,
-    /// A command that the server is started by: it gets the command of the server as its last arguments,
-    /// and must become it (`exec`).
+    /// A wrapper command. It gets the server's command line as its last arguments, and must `exec` it.
     pub under: Vec<String>,
-    /// The server, if not that of this workspace; such as an earlier one.
+    /// The server binary, such as an earlier version; by default this workspace's.
     pub program: Option<PathBuf>,
 }
 
@@ -59,14 +58,14 @@ pub struct Server {
     directory: TempDir,
     data: PathBuf,
     options: Options,
-    pub(crate) others: Option<Others>,
+    pub(crate) others: Option<OtherNodes>,
     /// Where clients connect with STARTTLS.
     pub c2s: SocketAddr,
     /// Where clients connect with TLS.
     pub c2s_tls: SocketAddr,
-    /// Where clients connect that speak HTTP.
+    /// Where clients connect with HTTP.
     pub http: SocketAddr,
-    /// Where operators look.
+    /// The operations listener.
     pub ops: SocketAddr,
 }
 
@@ -135,7 +134,7 @@ impl Server {
         self.child.lock()
     }
 
-    /// Asks the process to leave in order (SIGTERM), and waits until it has.
+    /// Sends SIGTERM, and waits for the process to exit.
     pub async fn terminate(&mut self) -> io::Result<ExitStatus> {
         self.signal("TERM")?;
         self.exited().await
@@ -158,7 +157,7 @@ impl Server {
     }
 
     async fn ended(&self) -> io::Result<ExitStatus> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let ended = self.child().try_wait()?;
             if let Some(status) = ended {
@@ -166,11 +165,11 @@ impl Server {
             }
             if Instant::now() > deadline {
                 return Err(io::Error::other(format!(
-                    "the server does not end:\n{}",
+                    "the server does not exit:\n{}",
                     self.log()
                 )));
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -180,13 +179,13 @@ impl Server {
         self.ready().await
     }
 
-    /// The same, without waiting until it is ready.
+    /// Restarts the process without waiting until it is ready.
     pub fn launch(&mut self) -> io::Result<()> {
         *self.child() = spawn(self.directory.path(), &self.options)?;
         Ok(())
     }
 
-    /// The process leaves in order, and this program, or that of this workspace, goes on with its data.
+    /// Stops the process gracefully, and starts `program`, or this workspace's binary, on the same data.
     pub async fn replace(&self, program: Option<&Path>) -> io::Result<()> {
         self.signal("TERM")?;
         let status = self.ended().await?;
@@ -216,12 +215,12 @@ impl Server {
         &self.data
     }
 
-    /// Whom a client of this server trusts.
+    /// TLS client settings that trust this server.
     pub fn trust(&self, alpn: &[&str]) -> io::Result<Trust> {
         Trust::pem_file(&self.data.join("tls/ca.pem"), alpn).map_err(io::Error::other)
     }
 
-    /// Whom a client of this server trusts that shows it a certificate.
+    /// TLS client settings that trust this server and present a client certificate.
     pub fn trust_with(&self, own: &Issued) -> io::Result<Trust> {
         let pem = std::fs::read(self.data.join("tls/ca.pem"))?;
         Trust::pem_with(&pem, &[], own).map_err(io::Error::other)
@@ -250,13 +249,13 @@ impl Server {
         .await
     }
 
-    /// What the server has logged.
+    /// The server's log output.
     pub fn log(&self) -> String {
         let log = |node: &Self| std::fs::read_to_string(node.directory.path().join("log"));
         self.nodes().filter_map(|node| log(node).ok()).collect()
     }
 
-    /// This one, and those that clients cannot tell from it.
+    /// This node and all others behind the same address.
     fn nodes(&self) -> impl Iterator<Item = &Self> {
         let others = self.others.iter().flat_map(|others| &others.nodes);
         std::iter::once(self).chain(others)
@@ -280,8 +279,7 @@ impl Server {
         Ok((status, body.to_owned()))
     }
 
-    /// The value of a metric: of one series, by its name with labels as it is exposed; by a name without
-    /// labels, that of all its series together.
+    /// The value of one series, given its name with labels as exposed, or the sum of all series of a bare name.
     pub async fn metric(&self, name: &str) -> io::Result<Option<f64>> {
         let mut body = String::new();
         for node in self.nodes() {
@@ -298,7 +296,7 @@ impl Server {
 
     /// Waits until a metric has a value, and fails with the last one seen when it never has.
     pub async fn until_metric(&self, name: &str, value: f64) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let last = self.metric(name).await?;
             if last.is_some_and(|last| (last - value).abs() < f64::EPSILON) {
@@ -307,13 +305,13 @@ impl Server {
             if Instant::now() > deadline {
                 return Err(io::Error::other(format!("{name} is {last:?}, not {value}")));
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until the server says that it is ready.
+    /// Waits until `/readyz` succeeds.
     async fn ready(&self) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             if let Ok((200, _)) = self.get("/readyz").await {
                 return Ok(());
@@ -331,7 +329,7 @@ impl Server {
                     self.log()
                 )));
             }
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -344,7 +342,7 @@ impl Drop for Server {
     }
 }
 
-/// What the server is told, as TOML.
+/// The server's configuration, as TOML.
 fn configuration(
     data: &Path,
     tables: [(&str, SocketAddr); 5],
@@ -400,7 +398,7 @@ async fn import(
         .arg("--config")
         .arg(directory.join("rookery.toml"))
         .envs(environment.iter().map(|(name, value)| (name, value)));
-    // The test may have other clients meanwhile, which must not run out of time.
+    // Do not block the runtime: the test's other clients could time out.
     let output = tokio::task::spawn_blocking(move || command.output()).await??;
     if output.status.success() {
         return Ok(());
@@ -425,7 +423,7 @@ fn spawn(directory: &Path, options: &Options) -> io::Result<Child> {
         .arg("serve")
         .arg("--config")
         .arg(directory.join("rookery.toml"))
-        // Tests ask whether it is ready, and send nobody.
+        // Tests poll `/readyz`, but no load balancer needs a grace period.
         .env("ROOKERY_SHUTDOWN_GRACE_SECONDS", "0")
         .envs(
             options
@@ -439,7 +437,7 @@ fn spawn(directory: &Path, options: &Options) -> io::Result<Child> {
         .spawn()
 }
 
-/// The binary beside the test that runs: `target/<profile>/rookery`.
+/// The server binary next to the running test: `target/<profile>/rookery`.
 fn binary() -> io::Result<PathBuf> {
     let test = std::env::current_exe()?;
     let binary = test
@@ -457,12 +455,12 @@ fn toml_string(path: &Path) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-/// Where this process looks for a port next: on those that it has given away nobody may listen yet.
+/// The next port to try. Ports are not reused at once, since one already handed out may not be bound yet.
 static NEXT_PORT: LazyLock<AtomicU64> =
     LazyLock::new(|| AtomicU64::new(RandomState::new().hash_one(0)));
 
-/// An address of loopback that nobody listens on. Its port is outside of the range from which systems take the ports
-/// of outgoing connections: one of those could take it before the server does.
+/// A free loopback address. Its port is outside the ephemeral range, where an outgoing connection could take it
+/// before the server does.
 pub fn free_address() -> io::Result<SocketAddr> {
     let mut last = io::Error::from(io::ErrorKind::AddrInUse);
     for _ in 0..100 {

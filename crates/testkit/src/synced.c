@@ -2,8 +2,8 @@
  * holds what was synced and nothing else: what a loss of power would leave. Loaded with LD_PRELOAD.
  *
  * Writes are remembered as ranges; a sync copies the ranges that were written since the last one. A file
- * comes into being on the disk, or gets its new name, when it or its directory is synced; that it was
- * removed counts at once, and so does a new directory.
+ * is created or renamed in the copy when it or its directory is synced. Removing a file and
+ * creating a directory take effect at once.
  * The index of SQLite's log ("-shm") is mapped memory, rebuilt at every start, and left out.
  *
  * With TEST_UNSYNCED the disk lies: whatever is written to files whose path contains it is never synced.
@@ -33,12 +33,12 @@ struct range {
 };
 
 struct file {
-    /* From TEST_SEEN on. */
+    /* Relative to TEST_SEEN. */
     char name[2 * NAME_MAX + 2];
     int directory;
     struct range *dirty;
     size_t used, room;
-    /* The file whose name on the disk it still has to take over; 0: it has its own. */
+    /* The file that it replaces at the next sync of a rename; 0 if none. */
     int renamed;
 };
 
@@ -75,7 +75,7 @@ static void path_in(char *path, const char *variable, const char *name) {
 
 static void synced_path(char *path, const char *name) { path_in(path, "TEST_SYNCED", name); }
 
-/* The place among the directories of the first `length` bytes of a name. It comes into being on the disk, too. */
+/* The index of the directory named by the first `length` bytes of a name. Also creates it in the copy. */
 static int directory(const char *name, size_t length) {
     char path[PATH_MAX];
     check(length <= NAME_MAX, name);
@@ -91,13 +91,13 @@ static int directory(const char *name, size_t length) {
     abort();
 }
 
-/* Whether something is a directory, without opening it: the locks of a file go when it is closed again. */
+/* Whether something is a directory, without opening it: closing a file would drop its locks. */
 static int is_directory(const char *path) {
     struct stat status;
     return !stat(path, &status) && S_ISDIR(status.st_mode);
 }
 
-/* What a path is: 0, a directory, or the number of a file. A file that this process has never written is 0,
+/* Classifies a path: 0, a directory, or the number of a file. A file that this process has never written is 0,
  * unless it is about to be. */
 static int find(const char *path, int writes) {
     const char *seen = getenv("TEST_SEEN");
@@ -206,7 +206,7 @@ static void sync_file(struct file *file, int descriptor) {
         REAL(close)(source);
 }
 
-/* Every file in a directory is there after a loss of power, if only with nothing in it. */
+/* Makes every file in a directory survive a power loss, at least as an empty file. */
 static void sync_directory(int directory) {
     char path[PATH_MAX];
     for (int i = 0; i < FILES && files[i].name[0]; i++) {
@@ -224,13 +224,13 @@ static void sync_directory(int directory) {
     }
 }
 
-/* Whether the disk says that it has synced a file, and has not. */
+/* Whether syncs of this file are only pretended. */
 static int is_lied_to(const struct file *file) {
     const char *unsynced = getenv("TEST_UNSYNCED");
     return unsynced && strstr(file->name, unsynced);
 }
 
-/* Writing fails now: for want of room, or since nothing may be written. */
+/* Whether writes fail now, because the disk is full or read-only. */
 static int is_full(void) {
     const char *full = getenv("TEST_FULL");
     struct stat found;

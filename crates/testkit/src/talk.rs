@@ -1,4 +1,4 @@
-//! What clients do again and again.
+//! Convenience methods for common client actions.
 
 use rookery_xml::{Element, escape_text};
 
@@ -9,7 +9,7 @@ const CLIENT: &str = "jabber:client";
 // === impl Client ===
 
 impl Client {
-    /// The next element that matches. What comes before it is left behind.
+    /// The next element that matches. Earlier elements are discarded.
     pub async fn until(
         &mut self,
         mut matches: impl FnMut(&Element) -> bool,
@@ -22,7 +22,7 @@ impl Client {
         }
     }
 
-    /// Becomes available, and waits until the server shows it.
+    /// Sends initial presence, and waits for the server to echo it.
     pub async fn become_available(&mut self, priority: i8) -> Result<(), ClientError> {
         let presence = format!("<presence><priority>{priority}</priority></presence>");
         self.send(presence).await?;
@@ -46,9 +46,9 @@ impl Client {
         self.until(|it| it.is("message", CLIENT)).await
     }
 
-    /// Sends a request, and gives the answer. What comes before it is left behind.
+    /// Sends an IQ and returns the response. Earlier elements are discarded.
     ///
-    /// `id` is that of the request, and of the answer.
+    /// `id` must be the request's id.
     pub async fn ask(
         &mut self,
         id: &str,
@@ -59,7 +59,7 @@ impl Client {
             .await
     }
 
-    /// Asks an address whether it is there (XEP-0199), and gives the answer.
+    /// Pings an address (XEP-0199), and returns the response.
     pub async fn ping(&mut self, to: &str) -> Result<Element, ClientError> {
         let request =
             format!("<iq to='{to}' type='get' id='ping'><ping xmlns='urn:xmpp:ping'/></iq>");

@@ -1,4 +1,4 @@
-//! A client's bytes: TCP, and TLS that trusts one authority.
+//! A client's transport: TCP, or TLS that trusts one authority.
 
 use std::io;
 use std::path::Path;
@@ -16,7 +16,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::authority::Issued;
 
-/// Whom a client trusts.
+/// TLS client settings with a set of trusted CAs.
 #[derive(Clone)]
 pub struct Trust {
     connector: TlsConnector,
@@ -39,19 +39,19 @@ pub(crate) enum Transport {
 // === impl Trust ===
 
 impl Trust {
-    /// Trusts the authorities in a PEM file, and nobody else. `alpn` is what the client offers.
+    /// Trusts only the CAs in a PEM file. `alpn` lists the protocols that the client offers.
     pub fn pem_file(path: &Path, alpn: &[&str]) -> Result<Self, TrustError> {
         let pem = std::fs::read(path)
             .map_err(|error| TrustError(format!("{}: {error}", path.display())))?;
         Self::pem(&pem, alpn)
     }
 
-    /// Trusts the authorities in PEM, and nobody else. `alpn` is what the client offers.
+    /// Trusts only the CAs in `pem`. `alpn` lists the protocols that the client offers.
     pub fn pem(pem: &[u8], alpn: &[&str]) -> Result<Self, TrustError> {
         Self::of(pem, alpn, None)
     }
 
-    /// The same, for a client that shows this certificate to servers which ask for one.
+    /// Like `pem`, and presents the certificate `own` to servers that request one.
     pub fn pem_with(pem: &[u8], alpn: &[&str], own: &Issued) -> Result<Self, TrustError> {
         Self::of(pem, alpn, Some(own))
     }
@@ -117,7 +117,7 @@ impl Transport {
             .ok()
     }
 
-    /// What the server identified itself with.
+    /// The server's certificate, as DER.
     pub(crate) fn certificate(&self) -> Option<&[u8]> {
         let chain = self.tls()?.peer_certificates()?;
         chain.first().map(AsRef::as_ref)

@@ -1,4 +1,4 @@
-//! What lies between two nodes: a wire that can be cut, fall silent, or be slow.
+//! A TCP proxy between two nodes that can cut, stall or throttle connections.
 
 use std::io;
 use std::sync::Arc;
@@ -10,26 +10,26 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// As many bytes travel at once.
-const PIECE: usize = 16 << 10;
+/// Maximum bytes forwarded at once.
+const CHUNK_BYTES: usize = 16 << 10;
 
-/// A wire over loopback to one address, for as long as this is there. It needs the runtime of the test.
+/// A fault-injecting loopback proxy to one address. It runs on the test's runtime until dropped.
 #[derive(Debug)]
 pub struct Wire {
-    /// Where it begins: `host:port`.
+    /// Its listen address: `host:port`.
     pub address: Arc<str>,
-    state: watch::Sender<State>,
+    state: watch::Sender<Faults>,
     _connections: JoinSet<()>,
 }
 
-/// What was done to a wire.
+/// The injected faults.
 #[derive(Clone, Copy, Debug, Default)]
-struct State {
+struct Faults {
     /// How often all connections were broken.
     cuts: u32,
-    /// How often all connections fell silent.
+    /// How often all connections were stalled.
     silences: u32,
-    /// As many bytes of each connection pass in a second, each way. Without it: as many as come.
+    /// The limit in bytes per second for each connection and direction, if any.
     rate: Option<u32>,
     /// Whether new connections are held without an answer.
     is_blocked: bool,
@@ -57,7 +57,7 @@ impl Wire {
         self.state.send_modify(|state| state.cuts += 1);
     }
 
-    /// Nothing passes any more on the connections that there are, and neither end is told. New ones can be made.
+    /// Stalls the existing connections without closing them. New ones can be made.
     pub fn fall_silent(&self) {
         self.state.send_modify(|state| state.silences += 1);
     }
@@ -68,13 +68,13 @@ impl Wire {
             .send_modify(|state| state.is_blocked = is_blocked);
     }
 
-    /// So many bytes pass in a second from now on, on each connection and each way.
+    /// Limits each connection and direction to `rate` bytes per second.
     pub fn slow_down(&self, rate: u32) {
         self.state.send_modify(|state| state.rate = Some(rate));
     }
 }
 
-async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver<State>) {
+async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver<Faults>) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
         connections.spawn(join(near, Arc::clone(&address), state.clone()));
@@ -82,15 +82,15 @@ async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver
     }
 }
 
-/// Passes on what comes from either end, until one of them ends or the wire is cut.
-async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<State>) {
+/// Forwards in both directions until the connection ends or the wire is cut.
+async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Faults>) {
     let Ok(begin) = state.wait_for(|now| !now.is_blocked).await.map(|now| *now) else {
         return;
     };
     let Ok(far) = TcpStream::connect(&*address).await else {
         return;
     };
-    // Bytes that wait for others would be late for another reason than the wire.
+    // Nagle's algorithm would add delays that the test did not inject.
     if near.set_nodelay(true).and(far.set_nodelay(true)).is_err() {
         return;
     }
@@ -98,7 +98,7 @@ async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Sta
     let there = pass(from_near, to_far, state.clone(), begin.silences);
     let back = pass(from_far, to_near, state.clone(), begin.silences);
     tokio::select! {
-        // What one end still has to say is said when the other one has ended.
+        // After one side closes, the other can still send its remaining data.
         _ = async { tokio::try_join!(there, back) } => {}
         _ = state.wait_for(|now| now.cuts > begin.cuts) => {}
     }
@@ -107,13 +107,13 @@ async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Sta
 async fn pass(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut state: watch::Receiver<State>,
+    mut state: watch::Receiver<Faults>,
     silences: u32,
 ) -> io::Result<()> {
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; CHUNK_BYTES];
     loop {
         let read = from.read(&mut piece).await;
-        let State {
+        let Faults {
             rate,
             silences: now,
             ..
