@@ -38,7 +38,7 @@ struct file {
     int directory;
     struct range *dirty;
     size_t used, room;
-    /* The file that it replaces at the next sync of a rename; 0 if none. */
+    /* After an unsynced rename, the file whose copy it takes over; otherwise 0. */
     int renamed;
 };
 
