@@ -1,4 +1,4 @@
-//! Who may connect: the number of connections, in all and from one network, and the memory that is left.
+//! Admission control: limits connections in total and per network, and rejects them when memory is low.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -12,45 +12,45 @@ use rookery_lifecycle::{AddressLimiter, Network, Settings};
 use tokio::time::Instant;
 
 use crate::config::Limits;
-use crate::login_limit::LoginTurn;
+use crate::login_limit::LoginPermit;
 use crate::metrics::Rejection;
 
-/// How many networks are remembered that have opened connections of late.
-const NETWORKS: usize = 65_536;
+/// Maximum number of networks that the connection rate limiter tracks.
+const MAX_TRACKED_NETWORKS: usize = 65_536;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// Counts connections against the limits. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission {
-    shared: Arc<Shared>,
+    shared: Arc<AdmissionState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct AdmissionState {
     limits: Settings<Limits>,
     connections: AtomicUsize,
     short_of_memory: AtomicBool,
     draining: AtomicBool,
     // At most one entry for each connection.
-    networks: Mutex<HashMap<Network, Count>>,
+    networks: Mutex<HashMap<Network, NetworkCounts>>,
     opened: Mutex<AddressLimiter>,
 }
 
-/// The connections of one network.
+/// Connection counts of one network.
 #[derive(Debug, Default)]
-struct Count {
+struct NetworkCounts {
     all: usize,
     unauthenticated: usize,
 }
 
-/// A connection's place; given back on drop.
+/// Counts one connection against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
-    shared: Arc<Shared>,
-    // Counted with its network; absent while it is not.
+    shared: Arc<AdmissionState>,
+    // The network whose count includes this connection, if any.
     network: Option<Network>,
-    // Until it is authenticated.
-    turn: Option<LoginTurn>,
+    // Held until the client has authenticated.
+    turn: Option<LoginPermit>,
 }
 
 // === impl Admission ===
@@ -59,23 +59,23 @@ impl Admission {
     pub(crate) fn new(limits: Settings<Limits>) -> Self {
         let opened = limits.get().new_connections_per_address_and_minute;
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(AdmissionState {
                 limits,
                 connections: AtomicUsize::new(0),
                 short_of_memory: AtomicBool::new(false),
                 draining: AtomicBool::new(false),
                 networks: Mutex::default(),
-                opened: Mutex::new(AddressLimiter::new(opened, MINUTE, NETWORKS)),
+                opened: Mutex::new(AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS)),
             }),
         }
     }
 
-    /// How many connections there are.
+    /// Number of open connections.
     pub(crate) fn connections(&self) -> usize {
         self.shared.connections.load(Ordering::Relaxed)
     }
 
-    /// Whether neither connections nor logins are taken for want of memory.
+    /// Whether new connections and logins are rejected because memory is low.
     pub(crate) fn is_short_of_memory(&self) -> bool {
         self.shared.short_of_memory.load(Ordering::Relaxed)
     }
@@ -84,16 +84,16 @@ impl Admission {
         self.shared.short_of_memory.store(short, Ordering::Relaxed);
     }
 
-    /// Whether connections are for other nodes to take.
+    /// Sets whether new connections are rejected because the node is draining.
     pub(crate) fn set_draining(&self, draining: bool) {
         self.shared.draining.store(draining, Ordering::Relaxed);
     }
 
-    /// A place for a connection from `address`, or the reason why there is none.
+    /// Admits a connection from `address`, or returns the reason for rejecting it.
     pub(crate) fn admit(
         &self,
         address: IpAddr,
-        turn: LoginTurn,
+        turn: LoginPermit,
         now: Instant,
     ) -> Result<ConnectionPermit, Rejection> {
         let shared = &self.shared;
@@ -108,8 +108,8 @@ impl Admission {
             shared.connections.fetch_sub(1, Ordering::Relaxed);
             return Err(Rejection::MaxConnections);
         }
-        // From here on, dropping the place gives the connection back.
-        let mut place = ConnectionPermit {
+        // From here on, dropping the permit decrements the connection count.
+        let mut permit = ConnectionPermit {
             shared: Arc::clone(shared),
             network: None,
             turn: Some(turn),
@@ -120,15 +120,15 @@ impl Admission {
         }
         let network = Network::of(address);
         shared.enter(network, &limits)?;
-        place.network = Some(network);
-        Ok(place)
+        permit.network = Some(network);
+        Ok(permit)
     }
 }
 
-// === impl Shared ===
+// === impl AdmissionState ===
 
-impl Shared {
-    /// Counts a connection with its network, if that has not as many as it may have.
+impl AdmissionState {
+    /// Adds a connection to its network's count, unless the network has reached a limit.
     fn enter(&self, network: Network, limits: &Limits) -> Result<(), Rejection> {
         let mut networks = self.networks.lock();
         let count = networks.entry(network).or_default();
@@ -154,15 +154,14 @@ impl Shared {
 // === impl ConnectionPermit ===
 
 impl ConnectionPermit {
-    /// The client has authenticated: its network may open another connection, and another client has its
-    /// turn.
+    /// Releases the login permit and removes the connection from its network's unauthenticated count.
     pub(crate) fn authenticated(&mut self) {
         if self.turn.take().is_some() {
             self.change(|count| count.unauthenticated = count.unauthenticated.saturating_sub(1));
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Count)) {
+    fn change(&self, change: impl FnOnce(&mut NetworkCounts)) {
         let Some(network) = self.network else { return };
         if let Entry::Occupied(mut count) = self.shared.networks.lock().entry(network) {
             change(count.get_mut());
@@ -195,7 +194,7 @@ mod tests {
         Admission::new(Settings::new(limits))
     }
 
-    fn turn() -> LoginTurn {
+    fn turn() -> LoginPermit {
         let login_limit = LoginLimit::new(1, &Registry::new());
         login_limit.enter().now_or_never().unwrap()
     }
@@ -264,10 +263,10 @@ mod tests {
     #[test]
     fn a_place_is_given_back() {
         let admission = admission(|limits| limits.connections = 1);
-        let place = admit(&admission, "192.0.2.1").unwrap();
+        let permit = admit(&admission, "192.0.2.1").unwrap();
         let full = admit(&admission, "192.0.2.2");
         assert_eq!(full.unwrap_err(), Rejection::MaxConnections);
-        drop(place);
+        drop(permit);
         drop(admit(&admission, "192.0.2.1").unwrap());
         assert!(admission.shared.networks.lock().is_empty());
     }

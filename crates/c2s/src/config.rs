@@ -1,4 +1,4 @@
-//! `[listener.c2s]`, `[listener.c2s_tls]` and `[limits]`: where clients connect, and how many may.
+//! `[listener.c2s]`, `[listener.c2s_tls]` and `[limits]`: client listeners and connection limits.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -8,59 +8,57 @@ use rookery_stream::StartTls;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[listener.c2s]`: clients that begin in plain text and secure the stream with STARTTLS.
+/// `[listener.c2s]`: the listener for clients that connect in plain text and upgrade with STARTTLS.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StartTlsListener {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
-    /// `required`: a client must secure the stream before anything else. `optional`: it may, and cannot
-    /// send its password without. `off`: the stream is never secured here. The last two are refused on
-    /// addresses that are not loopback, for tests and for a proxy on the same machine that ends TLS.
+    /// `required`: clients must start TLS first. `optional`: clients may skip TLS, but then cannot use PLAIN.
+    /// `off`: TLS is not offered. The last two are allowed only on loopback addresses, for tests or for a
+    /// local proxy that terminates TLS.
     pub starttls: StartTls,
-    /// The proxies in front.
+    /// PROXY protocol settings, for load balancers in front of this listener.
     pub proxy_protocol: ProxyProtocol,
 }
 
-/// `[listener.c2s_tls]`: clients that begin with TLS (XEP-0368).
+/// `[listener.c2s_tls]`: the listener for clients that use direct TLS (XEP-0368).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct DirectTlsListener {
     /// Addresses to listen on. An empty list turns the listener off.
     pub address: Vec<SocketAddr>,
-    /// The proxies in front.
+    /// PROXY protocol settings, for load balancers in front of this listener.
     pub proxy_protocol: ProxyProtocol,
 }
 
-/// `[limits]`: how much there may be, on this node, from one address, on one connection. An address is an
-/// IPv4 address or an IPv6 /64 network.
+/// `[limits]`: limits per node, per address and per connection. An address is an IPv4 address or an IPv6 /64
+/// network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Limits {
-    /// The most client connections at one time; more are closed as soon as they are accepted.
+    /// Maximum number of client connections. Further ones are closed as soon as they are accepted.
     pub connections: usize,
-    /// The most connections at one time that have not authenticated yet, at least 16; more wait to be
-    /// accepted, so that in a storm of logins each is served in its turn.
+    /// Maximum number of unauthenticated connections; at least 16. Further ones wait to be accepted, so that a
+    /// login storm is served in order of arrival.
     #[schemars(extend("x-reload" = false))]
     pub logins_in_progress: usize,
-    /// The most bytes of memory that the server may occupy before it takes no more connections and
-    /// logins, and tells clients `resource-constraint`; who is logged in stays. 0 means nine tenths of what
-    /// the machine has, or its control group may have.
+    /// Memory use, in bytes, at which the server rejects new connections and logins with `resource-constraint`.
+    /// Existing sessions continue. 0 means 90 % of the machine's memory or of the cgroup's limit.
     pub memory_bytes: u64,
-    /// The most client connections from one address at one time; more are closed as soon as they are
-    /// accepted.
+    /// Maximum number of client connections from one address. Further ones are closed as soon as they are accepted.
     pub connections_per_address: usize,
-    /// The most connections from one IPv4 address or IPv6 /64 network that have not yet
-    /// authenticated; more are closed as soon as they are accepted.
+    /// Maximum number of unauthenticated connections from one IPv4 address or IPv6 /64 network. Further ones are
+    /// closed as soon as they are accepted.
     pub unauthenticated_per_address: usize,
-    /// The most connections that one address may open in a minute; more are closed as soon as they are
-    /// accepted. 0 turns this off: behind one address there may be a proxy or a whole company.
+    /// Maximum number of connections that one address may open per minute. Further ones are closed as soon as they
+    /// are accepted. 0 turns the limit off, which suits addresses shared by a proxy or a whole company.
     pub new_connections_per_address_and_minute: u32,
-    /// How many bytes a second are read from one client in the long run. What one client sends faster is
-    /// left in the network, which slows the client; two seconds' worth may come at once. 0 turns this off.
+    /// Sustained read rate per client, in bytes per second, with bursts of two seconds' worth. The server pauses
+    /// reading from a faster client, which slows it down. 0 turns the limit off.
     pub bytes_per_second: u32,
-    /// How many stanzas a second are read from one client in the long run, in the same way.
+    /// Sustained read rate per client, in stanzas per second. Works like `bytes_per_second`.
     pub stanzas_per_second: u32,
 }
 

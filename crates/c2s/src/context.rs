@@ -1,4 +1,4 @@
-//! What all connections share.
+//! State shared by all client connections.
 
 use std::sync::Arc;
 
@@ -17,31 +17,31 @@ use crate::login_limit::LoginLimit;
 use crate::metrics::Metrics;
 use crate::service::ClientService;
 
-/// What all connections of a node share. There is one of it, and everything in it is cheap to reach.
+/// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
-    /// The arbiters, in the order in which the homes count them.
+    /// The arbiters, in the order of the indexes that `homes` uses.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: Admission,
     pub(crate) login_limit: LoginLimit,
     pub(crate) authenticator: Authenticator,
     pub(crate) clock: Clock,
-    /// When the node stops.
+    /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,
     pub(crate) homes: Arc<dyn Homes>,
-    /// Whether this node may serve anybody.
+    /// The node's lease. Clients are served only while it holds.
     pub(crate) lease: Lease,
     pub(crate) metrics: Metrics,
-    /// How much those may do who are not logged in.
+    /// Limits the CPU time of unauthenticated connections.
     pub(crate) handshakes: HandshakeScheduler,
-    /// How much clients may do.
+    /// The current `[limits]` settings.
     pub(crate) limits: Settings<Limits>,
     pub(crate) service: Arc<ClientService>,
-    /// What sessions share.
+    /// State shared by all sessions.
     pub(crate) sessions: Arc<rookery_session::SessionContext>,
     pub(crate) session_metrics: Arc<rookery_session::Metrics>,
     pub(crate) stream: Settings<rookery_stream::Config>,
-    /// What the listener without TLS asks for.
+    /// STARTTLS policy of the plain-text listener.
     pub(crate) policy: StartTls,
     /// Makes TLS sessions after STARTTLS.
     pub(crate) starttls: Acceptor,
@@ -52,7 +52,7 @@ pub(crate) struct ConnectionContext {
 // === impl ConnectionContext ===
 
 impl ConnectionContext {
-    /// A stanza was answered with an error before it came to a session.
+    /// Counts an error reply to a stanza that did not reach a session.
     pub(crate) fn answered(&self, kind: Kind, condition: Condition) {
         self.session_metrics.shared.answered(kind, condition);
     }

@@ -1,13 +1,12 @@
-//! How much new connections may do before those who are logged in have their turn.
+//! Handshake scheduler: keeps new connections from starving authenticated ones of CPU time.
 //!
-//! A TLS handshake keeps a processor busy for as long as a hundred messages do, and in a storm of logins there
-//! are many of them at once. On each arbiter the connections that are not authenticated share an allowance. When
-//! it is used up they wait, in the order in which they came, until all connections of the arbiter that are
-//! ready have run and the sockets have been asked what arrived. So a stanza waits for one share of their
-//! work at most, however many new connections there are; and they go on, however busy the others are.
+//! A TLS handshake costs as much CPU time as a hundred messages, and a login storm brings many at once. On each
+//! arbiter, unauthenticated connections share an allowance. When it is used up, they wait in FIFO order until all
+//! ready connections have run and the sockets have been polled. So a stanza waits for at most one allowance of their
+//! work, however many new connections there are, and logins progress however busy the sessions are.
 //!
-//! Who has exchanged keys goes before who has not: when more come than can be served, the first ones are logged in
-//! before they lose patience, and the others have cost nothing. If all of them went on together, none would be.
+//! Connections that have finished the key exchange have priority. Under overload, the first clients log in before
+//! they time out, and the rest have cost nothing. If all progressed together, none would finish.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,70 +18,70 @@ use rookery_telemetry::{Counter, Registry};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
 
-/// What new connections may do in one pass over an arbiter's connections, in small reads: less than half a millisecond.
-const ALLOWANCE: u32 = 16;
-/// An exchange of keys in small reads.
-const KEY_EXCHANGE: u32 = 8;
+/// Work allowed to new connections per event loop pass, in small reads. Takes less than half a millisecond.
+const ALLOWANCE_PER_PASS: u32 = 16;
+/// Cost of a key exchange, in small reads.
+const KEY_EXCHANGE_COST: u32 = 8;
 
-/// The new connections of all arbiters.
+/// Schedules the reads of unauthenticated connections on all arbiters.
 #[derive(Debug)]
 pub(crate) struct HandshakeScheduler {
-    /// By arbiter.
-    shares: Vec<Arc<Share>>,
+    /// Indexed by arbiter.
+    shares: Vec<Arc<Allowance>>,
     waits: Counter,
 }
 
-/// One read of a new connection, by what it costs.
+/// Cost class of one read on an unauthenticated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// Keys are exchanged and signed.
+pub(crate) enum ReadCost {
+    /// A TLS key exchange and signature.
     KeyExchange,
-    /// A few elements are read and answered, or a handshake is finished.
+    /// A few stream elements, or the end of a TLS handshake.
     Small,
 }
 
-/// The turn of a new connection that has to wait for it.
-pub(crate) type Turn = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// Completes when a waiting connection may read.
+pub(crate) type ReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The allowance of the new connections on one arbiter.
 #[derive(Debug)]
-struct Share {
-    /// One new connection that is to exchange keys waits with those who have; the others wait for this, in their order.
-    door: Semaphore,
-    /// What is left of it in this pass.
+struct Allowance {
+    /// Lets only one key exchange at a time queue for `left`. The others wait here in FIFO order.
+    key_exchange_queue: Semaphore,
+    /// Allowance remaining in this pass.
     left: Semaphore,
-    /// What was used of it in this pass.
+    /// Allowance used in this pass.
     used: AtomicUsize,
-    /// A new pass is wanted, since nothing is left or too little.
+    /// Requests a new pass when the remaining allowance is too small.
     exhausted: Notify,
     is_exhausted: AtomicBool,
 }
 
-/// Gives new connections their allowance back, a pass after it was exhausted. It lives on the arbiter.
-struct Refill(Arc<Share>);
+/// Actor on each arbiter that refills the allowance one pass after it was exhausted.
+struct RefillActor(Arc<Allowance>);
 
 // === impl HandshakeScheduler ===
 
 impl HandshakeScheduler {
-    /// Starts one on each arbiter.
+    /// Starts a refill actor on each arbiter.
     pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &Registry) -> Self {
         let start = |arbiter: &ArbiterHandle| {
-            let share = Arc::new(Share::new());
-            let refill = Refill(Arc::clone(&share));
-            Refill::start_in_arbiter(arbiter, |_| refill);
+            let share = Arc::new(Allowance::new());
+            let refill = RefillActor(Arc::clone(&share));
+            RefillActor::start_in_arbiter(arbiter, |_| refill);
             share
         };
         Self {
             shares: arbiters.iter().map(start).collect(),
             waits: registry.counter(
                 "newcomer_waits_total",
-                "How often did a login wait, so that those who are logged in had their turn?",
+                "Times that a login waited so that authenticated connections could run.",
             ),
         }
     }
 
-    /// `None` when a new connection on this arbiter may go on at once; else it may when the turn has come.
-    pub(crate) fn wait(&self, arbiter: usize, step: Step) -> Option<Turn> {
+    /// Returns `None` if the connection may read now, or else the turn to wait for.
+    pub(crate) fn wait(&self, arbiter: usize, step: ReadCost) -> Option<ReadTurn> {
         let share = self.shares.get(arbiter)?;
         if share.admits(step) {
             return None;
@@ -101,32 +100,32 @@ impl Drop for HandshakeScheduler {
     }
 }
 
-// === impl Step ===
+// === impl ReadCost ===
 
-impl Step {
+impl ReadCost {
     fn cost(self) -> u32 {
         match self {
-            Self::KeyExchange => KEY_EXCHANGE,
+            Self::KeyExchange => KEY_EXCHANGE_COST,
             Self::Small => 1,
         }
     }
 }
 
-// === impl Share ===
+// === impl Allowance ===
 
-impl Share {
+impl Allowance {
     fn new() -> Self {
         Self {
-            door: Semaphore::new(1),
-            left: Semaphore::new(ALLOWANCE as usize),
+            key_exchange_queue: Semaphore::new(1),
+            left: Semaphore::new(ALLOWANCE_PER_PASS as usize),
             used: AtomicUsize::new(0),
             exhausted: Notify::new(),
             is_exhausted: AtomicBool::new(false),
         }
     }
 
-    fn admits(&self, step: Step) -> bool {
-        if step == Step::KeyExchange && self.door.available_permits() == 0 {
+    fn admits(&self, step: ReadCost) -> bool {
+        if step == ReadCost::KeyExchange && self.key_exchange_queue.available_permits() == 0 {
             return false;
         }
         let permit = self.left.try_acquire_many(step.cost());
@@ -136,12 +135,12 @@ impl Share {
         })
     }
 
-    /// Waits behind those who came before.
-    async fn turn(self: Arc<Self>, step: Step) {
-        // Neither is closed as long as there are connections.
-        let _door = match step {
-            Step::KeyExchange => self.door.acquire().await.ok(),
-            Step::Small => None,
+    /// Waits in FIFO order for enough allowance.
+    async fn turn(self: Arc<Self>, step: ReadCost) {
+        // Neither semaphore is closed while connections exist.
+        let _queued = match step {
+            ReadCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
+            ReadCost::Small => None,
         };
         self.exhaust();
         if let Ok(permit) = self.left.acquire_many(step.cost()).await {
@@ -149,7 +148,7 @@ impl Share {
         }
     }
 
-    /// As long as somebody waits, nothing is left: whoever has a turn then asks for the next pass.
+    /// Consumes allowance. While connections are waiting none remains, so this also requests the next pass.
     fn use_up(&self, permit: SemaphorePermit<'_>) {
         self.used.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();
@@ -164,11 +163,11 @@ impl Share {
         }
     }
 
-    /// Begins a new pass whenever one is wanted.
+    /// Refills the allowance each time it is exhausted.
     async fn refill(self: Arc<Self>) {
         while !self.left.is_closed() {
             self.exhausted.notified().await;
-            // Everybody who is ready runs before this goes on, and then the sockets are asked.
+            // Let all ready tasks run and the runtime poll the sockets first.
             yield_now().await;
             self.is_exhausted.store(false, Ordering::Relaxed);
             self.left.add_permits(self.used.swap(0, Ordering::Relaxed));
@@ -176,9 +175,9 @@ impl Share {
     }
 }
 
-// === impl Refill ===
+// === impl RefillActor ===
 
-impl Actor for Refill {
+impl Actor for RefillActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -198,7 +197,7 @@ mod tests {
 
     type Log = Rc<RefCell<String>>;
 
-    async fn pending_login(share: Arc<Share>, steps: Vec<Step>, name: char, log: Log) {
+    async fn pending_login(share: Arc<Allowance>, steps: Vec<ReadCost>, name: char, log: Log) {
         for step in steps {
             if !share.admits(step) {
                 Arc::clone(&share).turn(step).await;
@@ -207,17 +206,17 @@ mod tests {
         }
     }
 
-    /// One that is always ready.
-    async fn session(share: Arc<Share>, log: Log) {
+    /// Simulates a session that is always ready.
+    async fn session(share: Arc<Allowance>, log: Log) {
         while !share.left.is_closed() {
             log.borrow_mut().push('.');
             yield_now().await;
         }
     }
 
-    /// New connections that make these steps, beside a session: in which order they run.
-    async fn history(handshakes: Vec<Vec<Step>>) -> String {
-        let (share, log) = (Arc::new(Share::new()), Log::default());
+    /// Runs new connections with these steps next to one session, and returns the order in which they ran.
+    async fn history(handshakes: Vec<Vec<ReadCost>>) -> String {
+        let (share, log) = (Arc::new(Allowance::new()), Log::default());
         let arbiter = LocalSet::new();
         arbiter.spawn_local(Arc::clone(&share).refill());
         arbiter.spawn_local(session(Arc::clone(&share), Rc::clone(&log)));
@@ -236,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn after_two_handshakes_every_session_that_is_ready_runs() {
-        let history = history(vec![vec![Step::KeyExchange; 3]; 4]).await;
+        let history = history(vec![vec![ReadCost::KeyExchange; 3]; 4]).await;
         let handshakes = history.matches(char::is_alphabetic).count();
         assert_eq!(handshakes, 12, "{history}");
         let turns = history.split('.');
@@ -246,7 +245,7 @@ mod tests {
 
     #[tokio::test]
     async fn newcomers_have_their_turns_in_the_order_in_which_they_came() {
-        let history = history(vec![vec![Step::KeyExchange; 2]; 3]).await;
+        let history = history(vec![vec![ReadCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
         // The first one had its second turn before the others asked.
         assert_eq!(order, "aabcbc", "{history}");
@@ -254,13 +253,13 @@ mod tests {
 
     #[tokio::test]
     async fn who_has_exchanged_keys_is_served_before_who_has_not() {
-        let mut steps = vec![Step::KeyExchange];
-        steps.extend([Step::Small; 6]);
+        let mut steps = vec![ReadCost::KeyExchange];
+        steps.extend([ReadCost::Small; 6]);
         let history = history(vec![steps; 26]).await;
         let order = history.replace('.', "");
         let ends: Vec<_> = ('a'..='z').map(|name| order.rfind(name)).collect();
         assert!(ends.is_sorted(), "{history}");
-        // Few are on their way at any time.
+        // Only a few handshakes are in progress at any time.
         for (name, later) in ('a'..='z').zip('i'..='z') {
             assert!(order.rfind(name) < order.find(later), "{history}");
         }
@@ -268,19 +267,19 @@ mod tests {
 
     #[tokio::test]
     async fn small_steps_share_a_pass() {
-        let history = history(vec![vec![Step::Small; 20]; 4]).await;
+        let history = history(vec![vec![ReadCost::Small; 20]; 4]).await;
         let turns: Vec<_> = history.split('.').map(str::len).collect();
         assert_eq!(turns.iter().sum::<usize>(), 80, "{history}");
         let most = turns.iter().max().copied();
-        assert_eq!(most, Some(ALLOWANCE as usize), "{history}");
+        assert_eq!(most, Some(ALLOWANCE_PER_PASS as usize), "{history}");
     }
 
     #[tokio::test]
     async fn who_goes_while_it_waits_takes_nothing_along() {
-        let share = Arc::new(Share::new());
-        assert!(share.admits(Step::KeyExchange) && share.admits(Step::KeyExchange));
-        let mut gone = Box::pin(Arc::clone(&share).turn(Step::KeyExchange));
-        let waits = Box::pin(Arc::clone(&share).turn(Step::Small));
+        let share = Arc::new(Allowance::new());
+        assert!(share.admits(ReadCost::KeyExchange) && share.admits(ReadCost::KeyExchange));
+        let mut gone = Box::pin(Arc::clone(&share).turn(ReadCost::KeyExchange));
+        let waits = Box::pin(Arc::clone(&share).turn(ReadCost::Small));
         assert!(futures_util::poll!(&mut gone).is_pending());
         drop(gone);
         tokio::select! {

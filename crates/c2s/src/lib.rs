@@ -1,4 +1,4 @@
-//! The edge towards clients: listeners and connections over TCP and TLS.
+//! Client-to-server (c2s) listeners and connections over TCP and TLS.
 //!
 //! A listener accepts a socket and gives it to an arbiter, where a connection actor owns it. The stream on
 //! it is negotiated by `rookery-stream`, secured by `rookery-tls`, logged in by `rookery-auth`, and bound
@@ -10,13 +10,13 @@ mod admission;
 mod config;
 mod connection;
 mod context;
-mod facts;
+mod tls_facts;
 mod handshakes;
 mod listener;
 mod login_limit;
 mod metrics;
 mod outgoing;
-mod pace;
+mod throttle;
 mod security;
 mod service;
 mod socket;
@@ -45,12 +45,12 @@ pub use config::{DirectTlsListener, Limits, StartTlsListener};
 pub use metrics::{CloseReason, Listener, Metrics, Rejection};
 pub use rookery_lifecycle::ListenError;
 pub use rookery_lifecycle::proxy::{ProxyHeader, ProxyProtocol};
-pub use web_clients::{WebClients, WebPlace};
+pub use web_clients::{WebClients, WebPermit};
 
 /// The application protocol of client streams over TLS (XEP-0368 §3).
 const ALPN: &str = "xmpp-client";
 
-/// How the edge is set up.
+/// Settings of the client listeners, streams and sessions.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// `[listener.c2s]`
@@ -65,37 +65,37 @@ pub struct Config {
     pub stream: rookery_stream::Config,
 }
 
-/// What the edge works with.
+/// Dependencies of the client listeners.
 pub struct Services {
-    /// The arbiters, in the order in which the homes count them.
+    /// The arbiters, in the order of the indexes that `homes` uses.
     pub arbiters: Vec<ArbiterHandle>,
     /// Logs clients in.
     pub authenticator: Authenticator,
     /// The certificates.
     pub certificates: Arc<CertificateStore>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// What is announced.
+    /// The enabled features, which contribute stream features.
     pub features: Features,
-    /// Where sessions are bound.
+    /// The account homes, which bind sessions.
     pub homes: Arc<dyn Homes>,
-    /// Where sessions go that leave this node, if they can.
+    /// Transfers sessions between nodes, if that is available.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
-    /// The hosts.
+    /// The served hosts.
     pub hosts: Hosts,
-    /// Whether the node may serve anybody.
+    /// The node's lease. Clients are served only while it holds.
     pub lease: Lease,
-    /// The host that speaks to clients which name none.
+    /// The host to use when a stream header names none.
     pub default_host: String,
-    /// Where metrics are registered.
+    /// The metrics registry.
     pub registry: Registry,
-    /// Where connections are accepted.
+    /// The task scope that runs the accept loops.
     pub scope: TaskScope,
-    /// When to accept no more, and to let go who has no session.
+    /// Signals to stop accepting and to close connections that have no session.
     pub drain: DrainSignal,
 }
 
-/// Everything that clients need. Who connects waits until they are let in.
+/// Bound client listeners that do not accept yet. Connections wait in the backlog until [`let_in`](Self::let_in).
 #[derive(Debug)]
 pub struct Clients {
     context: Arc<context::ConnectionContext>,
@@ -104,14 +104,14 @@ pub struct Clients {
     scope: TaskScope,
 }
 
-/// Where clients can connect, and how many are.
+/// Handle to the running client listeners.
 #[derive(Clone, Debug)]
 pub struct Listening {
-    /// With STARTTLS.
+    /// Bound addresses of the STARTTLS listener.
     pub starttls: Vec<SocketAddr>,
-    /// With TLS from the start.
+    /// Bound addresses of the direct TLS listener.
     pub direct: Vec<SocketAddr>,
-    /// Who is believed to be a proxy, at the first and at the second.
+    /// PROXY protocol settings of the STARTTLS and the direct TLS listener.
     proxies: [Settings<ProxyProtocol>; 2],
     context: Arc<context::ConnectionContext>,
     sessions: rookery_session::NodeSessions,
@@ -119,8 +119,8 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// From now on these settings hold: limits at once, those of streams for connections that come. Where is listened, what is
-    /// asked for there, and how many may log in at one time stay as they were.
+    /// Applies reloaded settings: limits at once, stream settings to new connections. Listen addresses, the STARTTLS
+    /// policy and `logins_in_progress` do not change.
     pub fn configure(&self, config: Config) {
         let [starttls, direct] = &self.proxies;
         starttls.set(config.starttls.proxy_protocol);
@@ -131,36 +131,36 @@ impl Listening {
         self.context.sessions.configure(config.session);
     }
 
-    /// The way in for clients that come by HTTP.
+    /// Returns the entry point for WebSocket and BOSH clients.
     pub fn web(&self) -> WebClients {
         self.web.clone()
     }
 
-    /// The sessions of the clients, for those who move them.
+    /// Returns this node's sessions, for session transfer between nodes.
     pub fn local_sessions(&self) -> Arc<dyn LocalSessions> {
         Arc::new(self.sessions.clone())
     }
 
-    /// How many connections are open now.
+    /// Number of open connections.
     pub fn connections(&self) -> usize {
         self.context.admission.connections()
     }
 
-    /// Whether to take no more connections and logins for want of memory, from now on.
+    /// Sets whether new connections and logins are rejected because memory is low.
     pub fn set_short_of_memory(&self, short: bool) {
         self.context.admission.set_short_of_memory(short);
     }
 
-    /// Whether to leave new connections to other nodes, from now on.
+    /// Sets whether new connections are rejected because the node is draining.
     pub fn set_draining(&self, draining: bool) {
         self.context.admission.set_draining(draining);
     }
 }
 
-/// Prepares everything that clients need, and listens for them.
+/// Builds the shared connection state and binds the client listeners.
 ///
 /// # Errors
-/// The first address that cannot be listened on.
+/// Fails on the first address that cannot be bound.
 pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError> {
     let Services {
         authenticator,
@@ -223,7 +223,7 @@ pub fn listen(config: Config, services: Services) -> Result<Clients, ListenError
 }
 
 impl Clients {
-    /// The sessions of the clients, for those who move them.
+    /// Returns this node's sessions, for session transfer between nodes.
     pub fn local_sessions(&self) -> Arc<dyn LocalSessions> {
         Arc::new(self.sessions())
     }
@@ -232,10 +232,10 @@ impl Clients {
         rookery_session::NodeSessions::new(Arc::clone(&self.context.sessions))
     }
 
-    /// Lets clients in until the drain begins.
+    /// Starts accepting clients, until the drain begins.
     ///
     /// # Errors
-    /// When the node is being stopped.
+    /// Fails if the node is stopping.
     pub fn let_in(self) -> Result<Listening, ScopeClosed> {
         let sessions = self.sessions();
         let proxies = [&self.starttls, &self.direct].map(|(_, proxies)| proxies.clone());

@@ -20,9 +20,9 @@ use rookery_telemetry::Label as _;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::admission::ConnectionPermit;
-use crate::connection::{self, Accepted};
+use crate::connection::{self, AcceptedConnection};
 use crate::context::ConnectionContext;
-use crate::login_limit::LoginTurn;
+use crate::login_limit::LoginPermit;
 use crate::metrics::{Listener, Rejection};
 use crate::{socket, transport};
 
@@ -31,16 +31,16 @@ const ACCEPTING: Accepting = Accepting {
     keepalive: Duration::from_secs(120),
 };
 
-/// One address that clients come in by.
-struct Door {
+/// The accept loop of one listen address.
+struct AcceptLoop {
     kind: Listener,
     proxies: Settings<ProxyProtocol>,
     context: Arc<ConnectionContext>,
-    /// The number of the connection that comes next.
+    /// Round-robin counter that picks the next arbiter.
     next: AtomicUsize,
 }
 
-/// Listens on `addresses`: every one is bound, or none is used. Who connects waits until the doors [`open`].
+/// Binds all of `addresses`, or none if one fails. Connections wait in the backlog until [`open`] is called.
 pub(crate) fn bind(
     addresses: &[SocketAddr],
     scope: &TaskScope,
@@ -49,7 +49,7 @@ pub(crate) fn bind(
     ACCEPTING.bind(addresses)
 }
 
-/// Accepts connections until the drain begins: where.
+/// Spawns accept loops that run until the drain begins. Returns the bound addresses.
 pub(crate) fn open(
     kind: Listener,
     listeners: Vec<TcpListener>,
@@ -61,13 +61,13 @@ pub(crate) fn open(
     for listener in listeners {
         let address = listener.local_addr();
         local.extend(address);
-        let door = Door {
+        let accept_loop = AcceptLoop {
             kind,
             proxies: proxies.clone(),
             context: Arc::clone(context),
             next: AtomicUsize::new(0),
         };
-        scope.spawn("listener", door.keep(listener, context.drain.clone()))?;
+        scope.spawn("listener", accept_loop.run(listener, context.drain.clone()))?;
     }
     context
         .metrics
@@ -77,17 +77,17 @@ pub(crate) fn open(
     Ok(local)
 }
 
-// === impl Door ===
+// === impl AcceptLoop ===
 
-impl Door {
+impl AcceptLoop {
     /// Accepts connections until the drain begins.
-    async fn keep(self, listener: TcpListener, mut drain: DrainSignal) {
-        let mut unheard = FuturesUnordered::new();
+    async fn run(self, listener: TcpListener, mut drain: DrainSignal) {
+        let mut pending_headers = FuturesUnordered::new();
         loop {
             let outcome = tokio::select! {
                 outcome = listener.accept() => outcome,
-                Some((heard, turn)) = unheard.next() => {
-                    self.heard(heard, turn);
+                Some((proxied, turn)) = pending_headers.next() => {
+                    self.admit_proxied(proxied, turn);
                     continue;
                 }
                 () = drain.draining() => break,
@@ -96,8 +96,8 @@ impl Door {
             let turn = loop {
                 tokio::select! {
                     turn = &mut entering => break Some(turn),
-                    // Those who are silent have turns, and lose them.
-                    Some((heard, turn)) = unheard.next() => self.heard(heard, turn),
+                    // Connections waiting for a PROXY header hold login permits. Poll them so that they time out.
+                    Some((proxied, turn)) = pending_headers.next() => self.admit_proxied(proxied, turn),
                     () = drain.draining() => break None,
                 }
             };
@@ -106,9 +106,9 @@ impl Door {
                 Some((socket, peer)) if !self.proxies.get().trusts(peer) => {
                     self.admit(socket, peer, turn);
                 }
-                Some((socket, proxy)) if unheard.len() < proxy::MAX_PENDING => {
-                    let hearing = proxy::accept(socket, proxy, self.proxies.get().header);
-                    unheard.push(hearing.map(|heard| (heard, turn)));
+                Some((socket, proxy)) if pending_headers.len() < proxy::MAX_PENDING => {
+                    let read_header = proxy::accept(socket, proxy, self.proxies.get().header);
+                    pending_headers.push(read_header.map(|proxied| (proxied, turn)));
                 }
                 Some(_) => self.reject(Rejection::ProxyHeader),
                 None => {}
@@ -117,32 +117,32 @@ impl Door {
         self.context.metrics.up.of(self.kind).set(0);
     }
 
-    /// A proxy has said whom it speaks for, or has not.
-    fn heard(&self, Proxied { proxy, outcome }: Proxied, turn: LoginTurn) {
+    /// Admits a proxied connection, or rejects it if no valid PROXY header arrived.
+    fn admit_proxied(&self, Proxied { proxy, outcome }: Proxied, turn: LoginPermit) {
         match outcome {
             Ok((socket, client)) => self.admit(socket, client, turn),
             Err(error) => {
-                tracing::warn!(%proxy, %error, "a proxy does not say whom it speaks for");
+                tracing::warn!(%proxy, %error, "connection rejected: the proxy sent no valid PROXY protocol header");
                 self.reject(Rejection::ProxyHeader);
             }
         }
     }
 
-    fn admit(&self, socket: TcpStream, peer: SocketAddr, turn: LoginTurn) {
+    fn admit(&self, socket: TcpStream, peer: SocketAddr, turn: LoginPermit) {
         let now = self.context.clock.now();
         let admitted = self.context.admission.admit(peer.ip(), turn, now);
         let handed_over = match admitted {
-            Ok(place) => {
+            Ok(permit) => {
                 self.context.metrics.accepted.of(self.kind).increment();
-                self.hand_over(socket, peer, place)
+                self.hand_over(socket, peer, permit)
             }
             Err(reason) => {
                 self.reject(reason);
-                self.turn_away(socket)
+                self.send_rejection(socket)
             }
         };
         if let Err(error) = handed_over {
-            tracing::debug!(%peer, %error, "the connection broke while it was accepted");
+            tracing::debug!(%peer, %error, "connection failed during accept");
         }
     }
 
@@ -154,9 +154,8 @@ impl Door {
             .increment();
     }
 
-    /// Tells a client that there is no place (RFC 6120 §4.9.3.17), as far as that can be said at once and
-    /// without TLS.
-    fn turn_away(&self, socket: TcpStream) -> io::Result<()> {
+    /// Sends `resource-constraint` to a rejected client (RFC 6120 §4.9.3.17), if that is possible without TLS.
+    fn send_rejection(&self, socket: TcpStream) -> io::Result<()> {
         if self.kind != Listener::C2s {
             return Ok(());
         }
@@ -166,42 +165,42 @@ impl Door {
         );
         let (security, now) = (Security::StartTls(StartTls::Off), self.context.clock.now());
         let mut negotiation = Negotiation::new(config, service, security, now.into_std());
-        let (mut effects, mut last_words) = (Vec::new(), Vec::new());
+        let (mut effects, mut stream_error) = (Vec::new(), Vec::new());
         let error = StreamError::new(StreamCondition::ResourceConstraint);
         negotiation.handle(Input::Shutdown(error), now.into_std(), &mut effects);
         for effect in effects {
             if let Effect::Send(bytes) = effect {
-                last_words.extend_from_slice(&bytes);
+                stream_error.extend_from_slice(&bytes);
             }
         }
-        // It is the first that is written to the socket: all of it fits.
-        socket.into_std()?.write_all(&last_words)
+        // This is the first write to the socket, so it fits into the send buffer.
+        socket.into_std()?.write_all(&stream_error)
     }
 
-    /// Gives the socket to the next arbiter in turn; the connection moves on to the home of its account
-    /// when it has authenticated.
+    /// Passes the socket to the next arbiter, round-robin. The connection migrates to its account's home after
+    /// authentication.
     fn hand_over(
         &self,
         socket: TcpStream,
         peer: SocketAddr,
-        place: ConnectionPermit,
+        permit: ConnectionPermit,
     ) -> io::Result<()> {
         let socket = socket.into_std()?;
         let arbiters = &self.context.arbiters;
         let arbiter = self.next.fetch_add(1, Ordering::Relaxed) % arbiters.len().max(1);
-        let accepted = Accepted {
+        let accepted = AcceptedConnection {
             listener: self.kind,
             transport: transport::Detached::new(socket::Detached::Tcp(socket)),
             is_https: false,
             peer,
-            place,
+            permit,
         };
         let for_connection = Arc::clone(&self.context);
         let Some(target) = arbiters.get(arbiter) else {
             return Ok(());
         };
         if !target.spawn_fn(move || connection::accept(accepted, for_connection, arbiter)) {
-            return Err(io::Error::other("the arbiter has ended"));
+            return Err(io::Error::other("the worker thread has stopped"));
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
-//! How many logins are worked on at one time. Whoever comes when there are as many waits to be accepted: in
-//! a storm each is served in its turn, instead of all of them too late.
+//! Limit on concurrent logins. Further connections wait to be accepted, so that a login storm is served in order
+//! instead of every login timing out.
 
 use std::sync::Arc;
 
 use rookery_telemetry::{Counter, Gauge, Registry};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Lets so many in. Cheap to clone.
+/// Semaphore that limits concurrent logins. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct LoginLimit {
     turns: Arc<Semaphore>,
@@ -14,9 +14,9 @@ pub(crate) struct LoginLimit {
     waits: Counter,
 }
 
-/// A login in progress: from the accepted connection until it is authenticated, or gone.
+/// Permit for one login, held from accept until the connection authenticates or closes.
 #[derive(Debug)]
-pub(crate) struct LoginTurn {
+pub(crate) struct LoginPermit {
     in_progress: Gauge,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -29,32 +29,32 @@ impl LoginLimit {
             turns: Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS))),
             in_progress: registry.gauge(
                 "logins_in_progress",
-                "How many connections are not authenticated yet?",
+                "Connections that have not authenticated yet.",
             ),
             waits: registry.counter(
                 "login_waits_total",
-                "How often did a connection wait, since as many were logging in as may?",
+                "Times that a connection waited because the limit on concurrent logins was reached.",
             ),
         }
     }
 
-    /// Waits for a turn.
-    pub(crate) async fn enter(&self) -> LoginTurn {
+    /// Waits for a login permit.
+    pub(crate) async fn enter(&self) -> LoginPermit {
         let turns = Arc::clone(&self.turns);
         if turns.available_permits() == 0 {
             self.waits.increment();
         }
         let permit = turns.acquire_owned().await;
         self.in_progress.add(1);
-        LoginTurn {
+        LoginPermit {
             in_progress: self.in_progress.clone(),
-            // Nobody closes it, so there is one.
+            // The semaphore is never closed, so this is always `Some`.
             _permit: permit.ok(),
         }
     }
 }
 
-impl Drop for LoginTurn {
+impl Drop for LoginPermit {
     fn drop(&mut self) {
         self.in_progress.add(-1);
     }

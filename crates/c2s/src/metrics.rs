@@ -1,4 +1,4 @@
-//! What is counted about connections.
+//! Metrics of client connections.
 
 use rookery_auth::Profile;
 use rookery_telemetry::{
@@ -29,23 +29,23 @@ label! {
     pub enum CloseReason("reason") {
         /// The client closed its stream, or its side of the connection.
         Client = "client",
-        /// The client sent what the stream does not allow.
+        /// The client violated the stream protocol.
         StreamError = "stream_error",
         /// TLS failed.
         Tls = "tls",
-        /// The client did nothing in time.
+        /// The client timed out.
         Timeout = "timeout",
         /// The connection broke.
         TcpReset = "tcp_reset",
         /// The client did not read what was sent to it.
         SlowConsumer = "slow_consumer",
-        /// Another session took the resource, or the account is gone.
+        /// Another session took the resource, or the account was removed.
         Policy = "policy",
-        /// The node stops.
+        /// The node is shutting down.
         Shutdown = "shutdown",
-        /// The node hears nothing of the others, which may have taken over.
+        /// The node lost contact with the cluster, and other nodes may have taken over.
         CutOff = "cut_off",
-        /// A mistake of the server.
+        /// An internal server error.
         Internal = "internal",
     }
 }
@@ -53,7 +53,7 @@ label! {
 label! {
     /// Why a connection was not accepted.
     pub enum Rejection("reason") {
-        /// There are as many connections as there may be.
+        /// The node has reached its connection limit.
         MaxConnections = "max_connections",
         /// One address has too many connections.
         AddressConnections = "address_connections",
@@ -63,9 +63,9 @@ label! {
         AddressRate = "address_rate",
         /// The node is short of memory.
         Memory = "memory",
-        /// The node hands over what it has to others.
+        /// The node is draining.
         Draining = "draining",
-        /// A trusted proxy did not say whom it speaks for.
+        /// A trusted proxy sent no valid PROXY protocol header.
         ProxyHeader = "proxy_header",
     }
 }
@@ -77,7 +77,7 @@ pub struct Metrics {
     pub connections: GaugeFamily<Listener>,
     /// Accepted connections.
     pub accepted: CounterFamily<Listener>,
-    /// How many connections there may be.
+    /// The connection limit.
     pub capacity: Gauge,
     /// Sessions by how they are secured.
     pub(crate) sessions: SecuredSessions,
@@ -93,16 +93,16 @@ pub struct Metrics {
     pub handshakes: CounterFamily2<Listener, HandshakeResult>,
     /// How long TLS handshakes take.
     pub handshake_seconds: HistogramFamily<Listener>,
-    /// From the accepted connection to the bound resource.
+    /// Time from accepting a connection to binding its resource.
     pub login_seconds: HistogramFamily<Profile>,
-    /// From a read to the hand-over of its stanzas.
+    /// Time from a read until its stanzas are passed to the session.
     pub processing_seconds: Histogram,
 }
 
 // === impl Metrics ===
 
 impl Metrics {
-    /// As many connections there may be.
+    /// Updates the gauge of the connection limit.
     pub(crate) fn measure_capacity(&self, limits: &Limits) {
         let connections = i64::try_from(limits.connections);
         self.capacity.set(connections.unwrap_or(i64::MAX));
@@ -111,30 +111,36 @@ impl Metrics {
     /// Registers the metrics.
     pub fn register(registry: &Registry) -> Self {
         Self {
-            connections: registry.gauges("connections", "How many sockets are open, where?"),
+            connections: registry.gauges("connections", "Open client connections, by listener."),
             accepted: registry
-                .counters("connections_accepted_total", "How fast do clients connect?"),
+                .counters("connections_accepted_total", "Accepted client connections."),
             capacity: registry.gauge(
                 "connection_capacity",
-                "How many connections may there be at one time?",
+                "Maximum number of client connections.",
             ),
             sessions: SecuredSessions::register(registry),
             stream_errors: StreamErrors::register(registry),
-            closed: registry.counters2("connections_closed_total", "Who ended connections?"),
-            rejected: registry.counters2("connections_rejected_total", "Is load being shed?"),
-            up: registry.gauges("listener_up", "Is each listener bound?"),
-            handshakes: registry.counters2("tls_handshakes_total", "How do TLS handshakes end?"),
+            closed: registry.counters2(
+                "connections_closed_total",
+                "Closed client connections, by reason.",
+            ),
+            rejected: registry.counters2(
+                "connections_rejected_total",
+                "Rejected client connections, by reason.",
+            ),
+            up: registry.gauges("listener_up", "1 if the listener is bound, otherwise 0."),
+            handshakes: registry.counters2("tls_handshakes_total", "TLS handshakes, by result."),
             handshake_seconds: registry.histograms(
                 "tls_handshake_duration_seconds",
-                "How long do TLS handshakes take?",
+                "Duration of TLS handshakes.",
             ),
             login_seconds: registry.histograms(
                 "login_duration_seconds",
-                "How long from connecting to being bound?",
+                "Time from accepting a connection to binding its resource.",
             ),
             processing_seconds: registry.histogram(
                 "read_processing_duration_seconds",
-                "How long does one read take until its stanzas are handed over?",
+                "Time from a socket read until its stanzas are passed to the session.",
             ),
         }
     }

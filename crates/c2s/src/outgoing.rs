@@ -1,4 +1,4 @@
-//! What a connection has yet to send, in order, and what becomes of it when the connection ends.
+//! Output queue of a connection, which tracks the stanzas that were not delivered.
 
 use std::collections::VecDeque;
 
@@ -6,57 +6,57 @@ use bytes::Bytes;
 use rookery_delivery::Delivery;
 use rookery_stanza::{RowId, Stanza};
 
-/// Plain text is passed to the transport in pieces of about this size: one TLS record.
-const PIECE: usize = 16 * 1024;
+/// Approximate size of the plaintext chunks passed to the transport: one TLS record.
+const CHUNK_BYTES: usize = 16 * 1024;
 
-/// About how many stanzas are one piece at most, unless they are very short.
-const AT_ONCE: usize = 64;
+/// Estimated maximum number of stanzas in a chunk, for preallocation.
+const STANZAS_PER_CHUNK: usize = 64;
 
-/// The queue of one connection. The session's budget bounds the stanzas in it; of what the stream itself says
-/// there is little as long as no more is read from a client that leaves it unread.
+/// Output queue of one connection. The session's budget bounds the stanzas in it. Stream-level output stays small,
+/// because the server stops reading from a client that does not read.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing {
-    queue: VecDeque<Item>,
-    // Bytes of all that is in it.
+pub(crate) struct OutputQueue {
+    queue: VecDeque<OutputItem>,
+    // Total size of `queue`.
     queued_bytes: usize,
-    // Bytes that the transport has, but the socket may not have taken.
+    // Bytes passed to the transport that the socket may not have accepted yet.
     passed_bytes: usize,
-    // Deliveries among them.
+    // The deliveries among those bytes.
     in_transport: Vec<Delivery>,
     // Deliveries that will not be passed to the transport any more.
     aside: Vec<Delivery>,
 }
 
-/// One thing to send.
+/// An entry of the output queue.
 #[derive(Debug)]
-pub(crate) enum Item {
-    /// Of the stream itself: headers, features, errors, keepalives; or of its management.
+pub(crate) enum OutputItem {
+    /// Stream-level output: headers, features, errors, keepalives and stream management.
     Raw(Bytes),
-    /// A stanza that goes back when it cannot be sent.
+    /// A stanza that is returned to the session if it cannot be sent.
     Delivery(Delivery),
     /// A stanza that the session keeps until the client acknowledges it (XEP-0198).
     Kept(Stanza),
 }
 
-/// What the socket has taken since it was last asked.
+/// Output that the socket has accepted since the last flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flushed {
     /// Bytes of stanzas to give back to the budget.
     pub(crate) bytes: usize,
-    /// The rows of the account's log among them, in order.
+    /// Ids of the message log rows that were written, in order.
     pub(crate) rows: Vec<RowId>,
 }
 
-// === impl Outgoing ===
+// === impl OutputQueue ===
 
-impl Outgoing {
-    /// Queues bytes of the stream itself.
+impl OutputQueue {
+    /// Queues stream-level output.
     pub(crate) fn push_raw(&mut self, bytes: Bytes) {
-        self.push([Item::Raw(bytes)]);
+        self.push([OutputItem::Raw(bytes)]);
     }
 
-    /// Queues what comes next.
-    pub(crate) fn push(&mut self, items: impl IntoIterator<Item = Item>) {
+    /// Appends items to the queue.
+    pub(crate) fn push(&mut self, items: impl IntoIterator<Item = OutputItem>) {
         let items = items.into_iter();
         self.queue.reserve(items.size_hint().0);
         for item in items {
@@ -69,25 +69,25 @@ impl Outgoing {
         self.queue.is_empty()
     }
 
-    /// How many bytes the socket has not taken.
+    /// Number of bytes that the socket has not accepted yet.
     pub(crate) fn bytes(&self) -> usize {
         self.queued_bytes.saturating_add(self.passed_bytes)
     }
 
     /// Writes the next piece of the queue into `plaintext`.
-    pub(crate) fn next_piece(&mut self, plaintext: &mut Vec<u8>) {
-        plaintext.reserve(self.queued_bytes.min(PIECE));
-        self.in_transport.reserve(self.queue.len().min(AT_ONCE));
-        while plaintext.len() < PIECE {
+    pub(crate) fn next_chunk(&mut self, plaintext: &mut Vec<u8>) {
+        plaintext.reserve(self.queued_bytes.min(CHUNK_BYTES));
+        self.in_transport.reserve(self.queue.len().min(STANZAS_PER_CHUNK));
+        while plaintext.len() < CHUNK_BYTES {
             let Some(item) = self.queue.pop_front() else {
                 break;
             };
             self.queued_bytes -= item.size();
             self.passed_bytes += item.size();
             match item {
-                Item::Raw(bytes) => plaintext.extend_from_slice(&bytes),
-                Item::Kept(stanza) => stanza.write(plaintext),
-                Item::Delivery(delivery) => {
+                OutputItem::Raw(bytes) => plaintext.extend_from_slice(&bytes),
+                OutputItem::Kept(stanza) => stanza.write(plaintext),
+                OutputItem::Delivery(delivery) => {
                     delivery.stanza.write(plaintext);
                     self.in_transport.push(delivery);
                 }
@@ -98,7 +98,7 @@ impl Outgoing {
         }
     }
 
-    /// The socket has taken everything that was passed to the transport.
+    /// Records that the socket has accepted everything passed to the transport.
     pub(crate) fn flushed(&mut self) -> Flushed {
         self.passed_bytes = 0;
         let taken = std::mem::take(&mut self.in_transport);
@@ -109,19 +109,18 @@ impl Outgoing {
         }
     }
 
-    /// Drops the stanzas that have not been passed on, and keeps them for [`undelivered`](Self::undelivered): a client
-    /// that does not read is told of its end without them. What its session has said stays, such as how much of what the
-    /// client sent has arrived (XEP-0198 §4).
+    /// Moves the queued stanzas aside for [`undelivered`](Self::undelivered), so that they do not delay the stream
+    /// error to a slow client. Stream-level output, such as acknowledgements (XEP-0198 §4), stays queued.
     pub(crate) fn set_aside(&mut self) {
         let queue = std::mem::take(&mut self.queue).into_iter();
-        let (said, stanzas): (Vec<_>, Vec<_>) = queue.partition(|it| matches!(it, Item::Raw(_)));
-        self.queued_bytes = said.iter().map(Item::size).sum();
+        let (said, stanzas): (Vec<_>, Vec<_>) = queue.partition(|it| matches!(it, OutputItem::Raw(_)));
+        self.queued_bytes = said.iter().map(OutputItem::size).sum();
         self.queue = said.into();
         self.aside
-            .extend(stanzas.into_iter().filter_map(Item::delivery));
+            .extend(stanzas.into_iter().filter_map(OutputItem::delivery));
     }
 
-    /// What the client did not get, in order.
+    /// Removes and returns the stanzas that the client did not receive, in order.
     pub(crate) fn undelivered(&mut self) -> Vec<Delivery> {
         self.set_aside();
         let mut undelivered = std::mem::take(&mut self.in_transport);
@@ -130,9 +129,9 @@ impl Outgoing {
     }
 }
 
-// === impl Item ===
+// === impl OutputItem ===
 
-impl Item {
+impl OutputItem {
     fn size(&self) -> usize {
         match self {
             Self::Raw(bytes) => bytes.len(),
@@ -141,7 +140,7 @@ impl Item {
         }
     }
 
-    /// What goes back when it is not sent.
+    /// Returns the delivery to hand back to the session if this item is not sent.
     pub(crate) fn delivery(self) -> Option<Delivery> {
         match self {
             Self::Delivery(delivery) => Some(delivery),
@@ -157,9 +156,9 @@ mod tests {
 
     use super::*;
 
-    fn message(id: &str, row: Option<u64>) -> Item {
+    fn message(id: &str, row: Option<u64>) -> OutputItem {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
-        Item::Delivery(Delivery {
+        OutputItem::Delivery(Delivery {
             custody: row.map_or(Custody::Session, |row| Custody::Log(id_of(row))),
             ..Delivery::from(stanza)
         })
@@ -171,10 +170,10 @@ mod tests {
 
     #[test]
     fn what_the_socket_has_not_taken_is_returned_in_order() {
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutputQueue::default();
         let kept = Stanza::message(MessageType::Chat).with_id("kept");
-        outgoing.push([message("1", None), Item::Kept(kept)]);
-        outgoing.next_piece(&mut Vec::new());
+        outgoing.push([message("1", None), OutputItem::Kept(kept)]);
+        outgoing.next_chunk(&mut Vec::new());
         outgoing.push_raw(Bytes::from_static(b"<r/>"));
         outgoing.push(vec![message("2", None)]);
         let ids: Vec<_> = outgoing
@@ -187,9 +186,9 @@ mod tests {
 
     #[test]
     fn what_was_set_aside_stays_undelivered_when_the_rest_is_flushed() {
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutputQueue::default();
         outgoing.push(vec![message("1", None)]);
-        outgoing.next_piece(&mut Vec::new());
+        outgoing.next_chunk(&mut Vec::new());
         outgoing.push(vec![message("2", None)]);
         outgoing.set_aside();
         outgoing.flushed();
@@ -203,13 +202,13 @@ mod tests {
 
     #[test]
     fn what_the_socket_has_taken_is_confirmed_row_by_row() {
-        let mut outgoing = Outgoing::default();
+        let mut outgoing = OutputQueue::default();
         outgoing.push(vec![
             message("1", Some(7)),
             message("2", Some(8)),
             message("3", None),
         ]);
-        outgoing.next_piece(&mut Vec::new());
+        outgoing.next_chunk(&mut Vec::new());
         assert_eq!(outgoing.flushed().rows, [id_of(7), id_of(8)]);
         assert_eq!(outgoing.flushed(), Flushed::default());
         assert!(outgoing.undelivered().is_empty());
@@ -217,12 +216,12 @@ mod tests {
 
     #[test]
     fn pieces_end_near_the_size_of_a_record() {
-        let mut outgoing = Outgoing::default();
-        outgoing.push_raw(Bytes::from(vec![b' '; PIECE]));
+        let mut outgoing = OutputQueue::default();
+        outgoing.push_raw(Bytes::from(vec![b' '; CHUNK_BYTES]));
         outgoing.push(vec![message("1", None)]);
         let mut piece = Vec::new();
-        outgoing.next_piece(&mut piece);
-        assert_eq!(piece.len(), PIECE);
+        outgoing.next_chunk(&mut piece);
+        assert_eq!(piece.len(), CHUNK_BYTES);
         assert!(!outgoing.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! How the sessions of clients are secured, for those who want to know whom a stricter setting would shut out.
+//! Session counts by TLS version, mechanism and channel binding. They show whom a stricter setting would lock out.
 
 use rookery_auth::{ChannelBinding, MechanismLabel, Success};
 use rookery_telemetry::{Gauge, GaugeFamily3, Registry, label};
@@ -14,7 +14,7 @@ label! {
 }
 
 label! {
-    /// What binds a login to its TLS session (RFC 5802 §6).
+    /// The channel binding type of a login (RFC 5802 §6).
     pub(crate) enum Binding("channel_binding") {
         None = "none",
         TlsExporter = "tls-exporter",
@@ -22,16 +22,16 @@ label! {
     }
 }
 
-/// What stands for the version where HTTP brings the stream: a proxy may have ended TLS.
+/// Placeholder TLS version for streams over HTTPS, where a proxy may have terminated TLS.
 pub(crate) const HTTPS: &str = "https";
 
 /// Sessions by how they are secured.
 #[derive(Clone, Debug)]
 pub(crate) struct SecuredSessions(GaugeFamily3<TlsVersion, MechanismLabel, Binding>);
 
-/// How a client has logged in.
+/// TLS version, mechanism and channel binding of a login.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Secured {
+pub(crate) struct LoginSecurity {
     tls: TlsVersion,
     mechanism: MechanismLabel,
     binding: Binding,
@@ -39,7 +39,7 @@ pub(crate) struct Secured {
 
 /// A session that is counted until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Counted(Gauge);
+pub(crate) struct SessionGauge(Gauge);
 
 // === impl SecuredSessions ===
 
@@ -47,22 +47,22 @@ impl SecuredSessions {
     pub(crate) fn register(registry: &Registry) -> Self {
         Self(registry.gauges3(
             "sessions_by_security",
-            "Who still uses an old TLS, PLAIN, or no channel binding?",
+            "Sessions by TLS version, SASL mechanism and channel binding.",
         ))
     }
 
     /// Counts one session.
-    pub(crate) fn count(&self, how: Secured) -> Counted {
+    pub(crate) fn count(&self, how: LoginSecurity) -> SessionGauge {
         let gauge = self.0.of(how.tls, how.mechanism, how.binding).clone();
         gauge.add(1);
-        Counted(gauge)
+        SessionGauge(gauge)
     }
 }
 
-// === impl Secured ===
+// === impl LoginSecurity ===
 
-impl Secured {
-    /// `tls_version` is that of the connection, if it is protected at all.
+impl LoginSecurity {
+    /// `tls_version` is `None` for an unencrypted connection.
     pub(crate) fn new(tls_version: Option<&str>, login: &Success) -> Self {
         Self {
             tls: match tls_version {
@@ -81,7 +81,7 @@ impl Secured {
     }
 }
 
-impl Drop for Counted {
+impl Drop for SessionGauge {
     fn drop(&mut self) {
         self.0.add(-1);
     }

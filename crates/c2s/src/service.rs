@@ -1,4 +1,4 @@
-//! What streams ask of the server: hosts, mechanisms, features, stream ids.
+//! Implements the stream's `Service` trait: hosts, mechanisms, features and stream ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,31 +11,31 @@ use rookery_extension::{Features, Host, Hosts};
 use rookery_stanza::ns;
 use rookery_stream::{Inline, Mechanisms, Offer, Service, Stage, TlsFacts, write_features};
 
-use crate::facts;
+use crate::tls_facts;
 
-/// The server, as the streams of its clients see it.
+/// Provides hosts, SASL offers and stream features to client streams.
 #[derive(Debug)]
 pub(crate) struct ClientService {
     pub(crate) hosts: Hosts,
     pub(crate) features: Features,
     default_host: String,
     authenticator: Authenticator,
-    /// By host.
-    announced: HashMap<String, Announced>,
-    /// What a session can begin with (XEP-0386).
+    /// Precomputed stream features, by host.
+    announced: HashMap<String, HostFeatures>,
+    /// Features that a client can enable inline with authentication (XEP-0386).
     inline: Inline,
 }
 
 /// The stream features of one host, which do not change while the node runs.
 #[derive(Debug, Default)]
-struct Announced {
+struct HostFeatures {
     in_clear: Bytes,
     secure: Bytes,
     binding: Bytes,
     /// For clients that have a resource already (XEP-0386).
     bound: Bytes,
     offer_in_clear: Arc<Offer>,
-    /// For clients without certificates, by the channel bindings that their TLS sessions have.
+    /// SASL offers for clients without certificates, keyed by the channel bindings of their TLS sessions.
     offers: Vec<(Vec<&'static str>, Arc<Offer>)>,
 }
 
@@ -65,7 +65,7 @@ impl ClientService {
         service
     }
 
-    fn announced(&self, host: &Host) -> Announced {
+    fn announced(&self, host: &Host) -> HostFeatures {
         use rookery_extension::Stage::{Authentication, Binding};
         let before_login = |secure| {
             let mut announced = self.features.stream_features(Authentication, host);
@@ -85,7 +85,7 @@ impl ClientService {
             let offer = self.offer_to(host.name(), Some(&protection));
             (names, Arc::new(offer))
         });
-        Announced {
+        HostFeatures {
             in_clear: before_login(false),
             secure: before_login(true),
             binding: write_features(&binding),
@@ -95,7 +95,7 @@ impl ClientService {
         }
     }
 
-    /// What is offered at `host` to those who are protected like this, or not at all.
+    /// Builds the SASL offer of `host`. `protection` is `None` without TLS.
     fn offer_to(&self, host: &str, protection: Option<&Protection>) -> Offer {
         let offer = self.authenticator.offer(host, protection);
         let names = offer.mechanisms().iter();
@@ -110,7 +110,7 @@ impl ClientService {
     }
 }
 
-/// What a session can begin with: what is installed of it, or built in.
+/// Lists the built-in and enabled features that a client can request inline (XEP-0386).
 fn inline(features: &Features, hosts: &Hosts, can_resume: bool) -> Inline {
     let announces = |namespace| {
         let mut specs = features.specs().iter();
@@ -130,7 +130,7 @@ fn inline(features: &Features, hosts: &Hosts, can_resume: bool) -> Inline {
     }
 }
 
-/// The channel bindings that a TLS session may have: any of them, in the order of their strength.
+/// Iterates over all subsets of the channel binding types, each ordered strongest first.
 fn bindings() -> impl Iterator<Item = Vec<ChannelBinding>> {
     let all = ChannelBinding::ALL;
     (0..1_u32 << all.len()).map(move |chosen| {
@@ -155,7 +155,7 @@ impl Service for ClientService {
         let announced = self.announced.get(host);
         let known = announced.and_then(|announced| match tls {
             None => Some(&announced.offer_in_clear),
-            // What a certificate allows depends on whom it names.
+            // With a client certificate, the offer depends on the identities in it.
             Some(tls) if !tls.client_addresses.is_empty() => None,
             Some(tls) => {
                 let mut offers = announced.offers.iter();
@@ -164,7 +164,7 @@ impl Service for ClientService {
             }
         });
         known.cloned().unwrap_or_else(|| {
-            let protection = tls.map(facts::for_offer);
+            let protection = tls.map(tls_facts::for_offer);
             Arc::new(self.offer_to(host, protection.as_ref()))
         })
     }
@@ -191,8 +191,8 @@ impl Service for ClientService {
     fn stream_id(&self) -> String {
         let mut random = [0; 16];
         if let Err(error) = getrandom::fill(&mut random) {
-            // Without it the id is not a secret, and nothing of ours relies on its being one.
-            tracing::error!(%error, "the system gives no randomness");
+            // The id is then predictable, but nothing in this server relies on it being secret.
+            tracing::error!(%error, "no random bytes available for a stream id");
         }
         URL_SAFE_NO_PAD.encode(random)
     }

@@ -1,4 +1,4 @@
-//! What carries the bytes of a connection: a socket, or a pipe whose other end HTTP has.
+//! The byte stream of a connection: a TCP socket, or an in-memory pipe to the HTTP listener.
 
 use std::io;
 use std::pin::Pin;
@@ -8,10 +8,10 @@ use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
-/// How much of a pipe is read to see whether there is something.
-const GLANCE: usize = 4096;
+/// Number of bytes read ahead from a pipe to test whether it is readable.
+const READ_AHEAD_BYTES: usize = 4096;
 
-/// In the event loop of one arbiter.
+/// A socket that is registered with an arbiter's event loop.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -20,13 +20,13 @@ pub(crate) enum Socket {
 
 #[derive(Debug)]
 pub(crate) struct Pipe {
-    /// What was read to see whether there is something.
+    /// Bytes that were read ahead to test readability.
     seen: Vec<u8>,
-    /// The rest.
+    /// The underlying stream.
     stream: DuplexStream,
 }
 
-/// Between two event loops.
+/// A socket that is not registered with any event loop.
 #[derive(Debug)]
 pub(crate) enum Detached {
     Tcp(std::net::TcpStream),
@@ -36,14 +36,14 @@ pub(crate) enum Detached {
 // === impl Socket ===
 
 impl Socket {
-    /// Ready when a read may find something.
+    /// Ready when the socket may be readable.
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
-            // An error is what the read finds.
+            // The following read reports any error.
             Self::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
             Self::Pipe(pipe) if !pipe.seen.is_empty() => Poll::Ready(()),
             Self::Pipe(pipe) => {
-                let mut bytes = [0; GLANCE];
+                let mut bytes = [0; READ_AHEAD_BYTES];
                 let mut buffer = ReadBuf::new(&mut bytes);
                 let read = Pin::new(&mut pipe.stream).poll_read(cx, &mut buffer);
                 pipe.seen.extend_from_slice(buffer.filled());
@@ -87,7 +87,7 @@ impl Socket {
         }
     }
 
-    /// Whether nothing comes behind what has arrived, as far as the system has told.
+    /// Whether the kernel has reported that the peer closed its side.
     pub(crate) fn is_closed_by_peer(&self) -> bool {
         let Self::Tcp(socket) = self else {
             return false;
@@ -96,7 +96,7 @@ impl Socket {
         matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
     }
 
-    /// Takes it out of this arbiter's event loop.
+    /// Deregisters the socket from this arbiter's event loop.
     pub(crate) fn detach(self) -> io::Result<Detached> {
         Ok(match self {
             Self::Tcp(socket) => Detached::Tcp(socket.into_std()?),
@@ -108,7 +108,7 @@ impl Socket {
 // === impl Detached ===
 
 impl Detached {
-    /// Puts it into this arbiter's event loop.
+    /// Registers the socket with this arbiter's event loop.
     pub(crate) fn attach(self) -> io::Result<Socket> {
         Ok(match self {
             Self::Tcp(socket) => Socket::Tcp(TcpStream::from_std(socket)?),

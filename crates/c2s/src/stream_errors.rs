@@ -96,7 +96,7 @@ impl Condition {
     }
 }
 
-/// A limit of a stream as it is counted.
+/// Maps a stream limit to its metric label.
 fn counted(limit: rookery_stream::Limit) -> Limit {
     use rookery_stream::Limit as Met;
     match limit {

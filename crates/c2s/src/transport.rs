@@ -1,4 +1,4 @@
-//! A connection's bytes: the socket, TLS around it once the stream is secured, and messages in it where HTTP has begun it.
+//! Transport of a connection: the socket, optional TLS, and optional WebSocket framing.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,12 +11,12 @@ use tokio::io::ReadBuf;
 
 use crate::socket::{self, Socket};
 
-/// How much one read takes at most.
-const READ: usize = 64 * 1024;
+/// Maximum number of bytes per read.
+const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
     // Lent to one read at a time, so that an idle connection keeps no buffer of its own.
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ].into_boxed_slice());
+    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BUFFER_BYTES].into_boxed_slice());
 }
 
 /// The socket of a connection, with its TLS session if it has one.
@@ -24,22 +24,22 @@ thread_local! {
 pub(crate) struct Transport<S = Socket> {
     socket: S,
     tls: Option<Box<TlsSession>>,
-    messages: Option<Box<Messages>>,
-    // What the socket has yet to take, from `sent` on.
+    messages: Option<Box<MessageFraming>>,
+    // Output for the socket. The first `sent` bytes are already written.
     wire: Vec<u8>,
     sent: usize,
 }
 
-/// A transport between two arbiters: its socket belongs to no event loop.
+/// A transport whose socket is not registered with any event loop, so that it can move between arbiters.
 pub(crate) type Detached = Transport<socket::Detached>;
 
-/// How the stream is put into messages.
+/// State of the message framing (WebSocket) around the stream.
 #[derive(Debug)]
-struct Messages {
+struct MessageFraming {
     subprotocol: Box<dyn Subprotocol>,
-    /// Something of them had come already with what began the connection.
+    /// Whether input that arrived with the HTTP upgrade may still be unprocessed.
     has_more: bool,
-    /// The client sends no more.
+    /// Whether the client has stopped sending.
     has_ended: bool,
 }
 
@@ -54,10 +54,10 @@ pub(crate) enum TransportError {
     Tls(#[from] TlsError),
 }
 
-/// What a read came to.
+/// Result of a successful read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Read {
-    /// Something arrived.
+pub(crate) enum ReadOutcome {
+    /// Data arrived.
     Some,
     /// The peer has closed its side.
     End,
@@ -66,7 +66,7 @@ pub(crate) enum Read {
 // === impl Detached ===
 
 impl Detached {
-    /// A connection that has just been accepted.
+    /// Wraps a newly accepted socket.
     pub(crate) fn new(socket: impl Into<socket::Detached>) -> Self {
         Self {
             socket: socket.into(),
@@ -77,13 +77,13 @@ impl Detached {
         }
     }
 
-    /// A connection that HTTP has begun, and secured if there is a TLS session.
+    /// Wraps a connection that was upgraded from HTTP, with its TLS session if it has one.
     pub(crate) fn upgraded(
         socket: std::net::TcpStream,
         tls: Option<TlsSession>,
         subprotocol: Box<dyn Subprotocol>,
     ) -> Self {
-        let messages = Messages {
+        let messages = MessageFraming {
             subprotocol,
             has_more: true,
             has_ended: false,
@@ -95,7 +95,7 @@ impl Detached {
         }
     }
 
-    /// Puts the socket into this arbiter's event loop.
+    /// Registers the socket with this arbiter's event loop.
     pub(crate) fn attach(self) -> io::Result<Transport> {
         self.with_socket(socket::Detached::attach)
     }
@@ -123,7 +123,7 @@ impl<S> Transport<S> {
 }
 
 impl Transport {
-    /// Secures the connection: from here on, everything is TLS. `host` is the one that the client has named, if it has.
+    /// Starts TLS. `host` is the domain from the stream header, if the client has sent one.
     pub(crate) fn secure(
         &mut self,
         acceptor: &Acceptor,
@@ -146,7 +146,7 @@ impl Transport {
         self.tls.as_deref()
     }
 
-    /// Ready when a read may find something.
+    /// Ready when input may be available.
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.messages.as_ref().is_some_and(|it| it.has_more) {
             return Poll::Ready(());
@@ -154,35 +154,35 @@ impl Transport {
         self.socket.poll_readable(cx)
     }
 
-    /// Whether the peer has closed its side before keys were exchanged: nobody is there to finish the handshake.
+    /// Whether the peer closed its side before the key exchange, so that the handshake cannot complete.
     pub(crate) fn has_given_up(&self) -> bool {
         self.awaits_key_exchange() && self.socket.is_closed_by_peer()
     }
 
-    /// Reads once, and appends what arrived of the stream, in plain text, to `plaintext`.
+    /// Reads once, and appends the decrypted and unframed stream bytes to `plaintext`.
     pub(crate) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
         plaintext: &mut BytesMut,
-    ) -> Poll<Result<Read, TransportError>> {
+    ) -> Poll<Result<ReadOutcome, TransportError>> {
         let Some(mut messages) = self.messages.take() else {
             return self.poll_plaintext(cx, plaintext);
         };
         let mut received = BytesMut::new();
         let read = if messages.has_ended {
-            Poll::Ready(Ok(Read::End))
+            Poll::Ready(Ok(ReadOutcome::End))
         } else if std::mem::take(&mut messages.has_more) {
-            Poll::Ready(Ok(Read::Some))
+            Poll::Ready(Ok(ReadOutcome::Some))
         } else {
             self.poll_plaintext(cx, &mut received)
         };
         let read = match read {
-            // Whoever closes may have said something before.
-            Poll::Ready(Ok(read)) if read == Read::Some || !received.is_empty() => {
+            // The peer may have sent data before closing.
+            Poll::Ready(Ok(read)) if read == ReadOutcome::Some || !received.is_empty() => {
                 let mut answer = BytesMut::new();
                 let subprotocol = &mut messages.subprotocol;
                 messages.has_ended = !subprotocol.receive(&received, plaintext, &mut answer);
-                let ended = if messages.has_ended { Read::End } else { read };
+                let ended = if messages.has_ended { ReadOutcome::End } else { read };
                 let answered = self.write(&answer).map_err(TransportError::from);
                 Poll::Ready(answered.map(|()| ended))
             }
@@ -197,31 +197,31 @@ impl Transport {
         &mut self,
         cx: &mut Context<'_>,
         plaintext: &mut BytesMut,
-    ) -> Poll<Result<Read, TransportError>> {
+    ) -> Poll<Result<ReadOutcome, TransportError>> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut buffer = ReadBuf::new(scratch);
             std::task::ready!(self.socket.poll_read(cx, &mut buffer))?;
             let arrived = buffer.filled();
             if arrived.is_empty() {
-                return Poll::Ready(Ok(Read::End));
+                return Poll::Ready(Ok(ReadOutcome::End));
             }
             let Some(tls) = &mut self.tls else {
                 plaintext.extend_from_slice(arrived);
-                return Poll::Ready(Ok(Read::Some));
+                return Poll::Ready(Ok(ReadOutcome::Some));
             };
             let received = tls.receive(arrived, plaintext);
             tls.take_urgent_output(&mut self.wire);
             received?;
             Poll::Ready(Ok(if tls.peer_closed() {
-                Read::End
+                ReadOutcome::End
             } else {
-                Read::Some
+                ReadOutcome::Some
             }))
         })
     }
 
-    /// Takes a piece of the stream to be sent. The caller sends no more than a little until
-    /// [`poll_flush`](Self::poll_flush) is ready.
+    /// Buffers a chunk of the stream for sending. The caller must keep this buffer small by waiting for
+    /// [`poll_flush`](Self::poll_flush).
     pub(crate) fn send(&mut self, plaintext: &[u8]) -> Result<(), TlsError> {
         let Some(messages) = &mut self.messages else {
             return self.write(plaintext);
@@ -231,7 +231,7 @@ impl Transport {
         self.write(&out)
     }
 
-    /// Encrypts what the socket is to send.
+    /// Appends bytes to the output buffer, encrypted if TLS is active.
     fn write(&mut self, plaintext: &[u8]) -> Result<(), TlsError> {
         match &mut self.tls {
             _ if plaintext.is_empty() => {}
@@ -244,12 +244,12 @@ impl Transport {
         Ok(())
     }
 
-    /// How many bytes the socket has yet to take.
+    /// Number of buffered bytes that are not yet written to the socket.
     pub(crate) fn unsent(&self) -> usize {
         self.wire.len().saturating_sub(self.sent)
     }
 
-    /// Writes until the socket has taken everything or takes no more.
+    /// Writes until the buffer is empty or the socket would block.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest @ [_, ..]) = self.wire.get(self.sent..) {
             let taken = std::task::ready!(self.socket.poll_write(cx, rest))?;
@@ -258,19 +258,19 @@ impl Transport {
             }
             self.sent += taken;
         }
-        // Nothing waits: an idle connection keeps no buffer.
+        // Free the buffer, so that an idle connection holds none.
         self.wire = Vec::new();
         self.sent = 0;
         Poll::Ready(Ok(()))
     }
 
-    /// Says that nothing more will be sent: `close_notify`, if there is TLS.
+    /// Queues the WebSocket close frame and the TLS `close_notify`, where they apply.
     pub(crate) fn close(&mut self) {
         if let Some(messages) = &mut self.messages {
             let mut out = BytesMut::new();
             messages.subprotocol.close(&mut out);
             if let Err(error) = self.write(&out) {
-                tracing::debug!(%error, "a connection ends without a word");
+                tracing::debug!(%error, "cannot send the WebSocket close frame");
             }
         }
         if let Some(tls) = &mut self.tls {
@@ -285,7 +285,7 @@ impl Transport {
         self.socket.poll_shutdown(cx)
     }
 
-    /// Takes the socket out of this arbiter's event loop.
+    /// Deregisters the socket from this arbiter's event loop.
     pub(crate) fn detach(self) -> io::Result<Detached> {
         self.with_socket(Socket::detach)
     }

@@ -1,4 +1,4 @@
-//! The way in for clients whose streams begin by HTTP: over WebSocket (RFC 7395) and BOSH (XEP-0124). Their streams are those of TCP.
+//! Entry point for WebSocket (RFC 7395) and BOSH (XEP-0124) clients. They use the same stream code as TCP clients.
 
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -9,30 +9,30 @@ use rookery_tls::TlsSession;
 use tokio::io::DuplexStream;
 
 use crate::admission::ConnectionPermit;
-use crate::connection::{self, Accepted};
+use crate::connection::{self, AcceptedConnection};
 use crate::context::ConnectionContext;
 use crate::metrics::{Listener, Rejection};
 use crate::transport::Detached;
 
-/// How many bytes wait between HTTP and a connection, in each direction.
-const BUFFER: usize = 64 * 1024;
+/// Capacity of the pipe between the HTTP listener and a connection, in bytes per direction.
+const PIPE_BYTES: usize = 64 * 1024;
 
-/// Lets clients in that come by HTTP. Cheap to clone.
+/// Admits WebSocket and BOSH clients. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WebClients {
     context: Arc<ConnectionContext>,
-    /// The number of the connection that comes next.
+    /// Round-robin counter that picks the next arbiter.
     next: Arc<AtomicUsize>,
 }
 
-/// A place for a client that comes by HTTP.
+/// Permit for one admitted WebSocket or BOSH client to open its connection.
 #[derive(Debug)]
-pub struct WebPlace {
+pub struct WebPermit {
     clients: WebClients,
     listener: Listener,
     peer: SocketAddr,
     is_https: bool,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
 }
 
 // === impl WebClients ===
@@ -45,7 +45,7 @@ impl WebClients {
         }
     }
 
-    /// Whether clients can come in this way.
+    /// Sets the `listener_up` metric of an HTTP transport.
     pub fn bound(&self, listener: Listener, is_bound: bool) {
         let up = self.context.metrics.up.of(listener);
         up.set(i64::from(is_bound));
@@ -56,46 +56,45 @@ impl WebClients {
         self.context.admission.is_short_of_memory()
     }
 
-    /// Finds a place for a client, whose stream is to be protected by HTTPS or comes from this machine.
+    /// Admits a client. The caller must ensure that it uses HTTPS or connects from this machine.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Returns the reason for rejecting the client.
     pub async fn admit(
         &self,
         listener: Listener,
         peer: SocketAddr,
         is_https: bool,
-    ) -> Result<WebPlace, Rejection> {
+    ) -> Result<WebPermit, Rejection> {
         let context = &self.context;
         let turn = context.login_limit.enter().await;
         let admitted = context
             .admission
             .admit(peer.ip(), turn, context.clock.now());
-        let place = admitted.inspect_err(|reason| {
+        let permit = admitted.inspect_err(|reason| {
             context.metrics.rejected.of(listener, *reason).increment();
         })?;
         context.metrics.accepted.of(listener).increment();
-        Ok(WebPlace {
+        Ok(WebPermit {
             clients: self.clone(),
             listener,
             peer,
             is_https,
-            place,
+            permit,
         })
     }
 }
 
-// === impl WebPlace ===
+// === impl WebPermit ===
 
-impl WebPlace {
-    /// Opens a connection whose bytes HTTP carries. None when the node has just ended.
+impl WebPermit {
+    /// Opens a connection over an in-memory pipe. Returns `None` if the node has just stopped.
     pub fn pipe(self) -> Option<DuplexStream> {
-        let (outside, inside) = tokio::io::duplex(BUFFER);
+        let (outside, inside) = tokio::io::duplex(PIPE_BYTES);
         self.start(Detached::new(inside)).then_some(outside)
     }
 
-    /// Goes on with a connection that HTTP has begun, and that is the client's own from now on. False when the node has just
-    /// ended.
+    /// Takes over a connection that was upgraded from HTTP. Returns `false` if the node has just stopped.
     pub fn upgrade(
         self,
         socket: TcpStream,
@@ -107,12 +106,12 @@ impl WebPlace {
 
     fn start(self, transport: Detached) -> bool {
         let WebClients { context, next } = self.clients;
-        let accepted = Accepted {
+        let accepted = AcceptedConnection {
             listener: self.listener,
             transport,
             is_https: self.is_https,
             peer: self.peer,
-            place: self.place,
+            permit: self.permit,
         };
         let arbiter = next.fetch_add(1, Ordering::Relaxed) % context.arbiters.len().max(1);
         let for_connection = Arc::clone(&context);

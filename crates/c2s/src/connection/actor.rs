@@ -1,4 +1,4 @@
-//! The actor around a connection.
+//! The actix actor that owns a connection.
 
 use std::sync::Arc;
 
@@ -7,46 +7,46 @@ use rookery_session::ToConnection;
 use rookery_stream::{Input, Negotiation, Security, StartTls, TlsFacts};
 
 use super::pump::Pump;
-use super::{About, Accepted, Connection, Counted, PendingLogin, Phase};
+use super::{ConnectionInfo, AcceptedConnection, Connection, ConnectionGauge, PendingLogin, Phase};
 use crate::context::ConnectionContext;
 use crate::metrics::{CloseReason, Listener};
-use crate::outgoing::{Item, Outgoing};
-use crate::pace::Pace;
+use crate::outgoing::{OutputItem, OutputQueue};
+use crate::throttle::ReadThrottle;
 
-/// How many messages of its session may wait in a connection's mailbox.
-const MAILBOX: usize = 4096;
+/// Maximum number of session messages queued for a connection.
+const MAILBOX_CAPACITY: usize = 4096;
 
-/// Owns a connection until that ends, or moves to another arbiter.
+/// Owns a connection until it closes or migrates to another arbiter.
 #[derive(Debug)]
 pub(super) struct ConnectionActor {
     pub(super) connection: Option<Box<Connection>>,
 }
 
-/// Starts a connection on this arbiter, which is number `arbiter`.
-pub(crate) fn accept(accepted: Accepted, context: Arc<ConnectionContext>, arbiter: usize) {
-    let Accepted {
+/// Starts a connection on the current arbiter, whose index is `arbiter`.
+pub(crate) fn accept(accepted: AcceptedConnection, context: Arc<ConnectionContext>, arbiter: usize) {
+    let AcceptedConnection {
         listener,
         transport,
         is_https,
         peer,
-        place,
+        permit,
     } = accepted;
     let accepted = context.clock.now();
     let mut transport = match transport.attach() {
         Ok(transport) => transport,
-        Err(error) => return tracing::warn!(%peer, %error, "the arbiter has no place"),
+        Err(error) => return tracing::warn!(%peer, %error, "cannot register the socket"),
     };
     let security = match listener {
         Listener::C2s => Security::StartTls(context.policy),
         Listener::C2sTls => Security::DirectTls,
         Listener::Websocket | Listener::Bosh if is_https => Security::DirectTls,
-        // RFC 7395 §3.9, XEP-0206: TLS is for HTTP to begin.
+        // RFC 7395 §3.9, XEP-0206: TLS belongs to the HTTP layer, so STARTTLS is not offered.
         Listener::Websocket | Listener::Bosh => Security::StartTls(StartTls::Off),
     };
     if listener == Listener::C2sTls
         && let Err(error) = transport.secure(&context.direct, None)
     {
-        return tracing::error!(%peer, %error, "no TLS session for a connection");
+        return tracing::error!(%peer, %error, "cannot create a TLS session");
     }
     let (config, service) = (context.stream.keep(), Arc::clone(&context.service));
     let now = accepted.into_std();
@@ -57,20 +57,20 @@ pub(crate) fn accept(accepted: Accepted, context: Arc<ConnectionContext>, arbite
         negotiation.handle(established, now, &mut Vec::new());
         pending_login.tls = Some(rookery_auth::TlsFacts::default());
     }
-    let counted = Counted::new(Arc::clone(&context), listener);
+    let counted = ConnectionGauge::new(Arc::clone(&context), listener);
     let connection = Connection {
         context,
         arbiter,
-        about: About::new(counted, peer, place, accepted),
+        info: ConnectionInfo::new(counted, peer, permit, accepted),
         transport,
         negotiation,
         pending_login: Some(Box::new(pending_login)),
         login: None,
         attached: None,
-        outgoing: Outgoing::default(),
+        outgoing: OutputQueue::default(),
         phase: Phase::Open,
-        is_departing: false,
-        pace: Pace::default(),
+        is_migrating: false,
+        throttle: ReadThrottle::default(),
         read: accepted,
         waker: None,
     };
@@ -93,7 +93,7 @@ impl Actor for ConnectionActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        ctx.set_mailbox_capacity(MAILBOX);
+        ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
         if let Some(connection) = &mut self.connection {
             let context = &connection.context;
             ctx.spawn(Pump::new(context.drain.clone(), &context.lease));
@@ -118,8 +118,8 @@ impl Handler<ToConnection> for ConnectionActor {
         match message {
             ToConnection::Bound(answer) => connection.bound(answer, ctx),
             ToConnection::Resumed(answer) => connection.resumed(answer, ctx),
-            ToConnection::Deliver(batch) => connection.deliver(batch, Item::Delivery),
-            ToConnection::Kept(batch) => connection.deliver(batch, |one| Item::Kept(one.stanza)),
+            ToConnection::Deliver(batch) => connection.deliver(batch, OutputItem::Delivery),
+            ToConnection::Kept(batch) => connection.deliver(batch, |one| OutputItem::Kept(one.stanza)),
             ToConnection::Reply(bytes) => connection.reply(bytes),
             ToConnection::Close(close) => connection.shut_down(close, ctx),
             ToConnection::Fail(error) => connection.fail(*error, ctx),

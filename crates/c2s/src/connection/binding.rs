@@ -6,36 +6,36 @@ use actix::{Addr, AsyncContext};
 use rookery_delivery::{BindRefused, BindTerms, Budget, Close, Credit, Delivery, Load, SessionId};
 use rookery_session::{Bound, Claim, ConnectionClosed, Link, SessionActor, Wanted};
 use rookery_stanza::{Condition, IqType, Kind, StanzaError};
-use rookery_stream::{BindWish, Input};
+use rookery_stream::{BindOptions, Input};
 use rookery_telemetry::span;
 
 use super::{Connection, Ctx};
 use crate::context::ConnectionContext;
-use crate::outgoing::Item;
-use crate::security::Counted;
+use crate::outgoing::OutputItem;
+use crate::security::SessionGauge;
 
-/// The session of a connection.
+/// The session that is attached to a connection.
 #[derive(Debug)]
-pub(super) struct Attached {
+pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
-    /// Which of the session's connections this is.
+    /// Identifies this connection among the session's successive connections.
     pub(super) link: Link,
     pub(super) budget: Arc<Budget>,
     pub(super) credit: Arc<Credit>,
-    /// Whether the client knows its resource.
+    /// Whether the client has been sent its bound resource.
     pub(super) bound: bool,
-    /// Its place among the sessions that are counted, once it is bound.
-    pub(super) counted: Option<Counted>,
-    /// Whether the session was told that nothing more is sent to the client.
+    /// Counts the session in the security metrics once it is bound.
+    pub(super) counted: Option<SessionGauge>,
+    /// Whether the session was notified that this connection sends nothing more to the client.
     pub(super) over: bool,
-    /// What is for a client that does not know its resource yet, or whose stream has ended.
-    pub(super) held: Vec<Item>,
+    /// Output held back before the resource is bound or after the stream has ended.
+    pub(super) held: Vec<OutputItem>,
 }
 
-// === impl Attached ===
+// === impl AttachedSession ===
 
-impl Attached {
-    /// What connects this connection with a session.
+impl AttachedSession {
+    /// Attaches `session` to this connection, with fresh credit.
     fn new(
         session: Addr<SessionActor>,
         link: Link,
@@ -68,20 +68,20 @@ impl Attached {
         Some(Self::new(session, link, budget, context))
     }
 
-    /// Nothing more is sent to the client: what it did not get goes back through the session. `finished` says
-    /// that its stream is over, and not only the connection.
+    /// Notifies the session that the connection has closed, and returns the undelivered stanzas to it. `finished`
+    /// means that the stream has ended too, not only the connection.
     pub(super) fn give_back(&mut self, mut undelivered: Vec<Delivery>, finished: bool) {
         self.over = true;
-        undelivered.extend(self.held.drain(..).filter_map(Item::delivery));
-        // A fresh clone of an address always has a place in the mailbox (actix grants each sender one),
-        // so that only a session that died of a panic refuses.
+        undelivered.extend(self.held.drain(..).filter_map(OutputItem::delivery));
+        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
+        // only if the session has panicked.
         let closed = ConnectionClosed {
             link: self.link,
             undelivered,
             finished,
         };
         if self.session.clone().try_send(closed).is_err() {
-            tracing::error!("the session of a connection is gone");
+            tracing::error!("cannot return undelivered stanzas: the session actor has stopped");
         }
     }
 }
@@ -89,8 +89,8 @@ impl Attached {
 // === impl Connection ===
 
 impl Connection {
-    /// Makes a session, which asks the home to be bound. Nothing is read until the home has answered.
-    pub(super) fn bind(&mut self, wish: BindWish, ctx: &mut Ctx) {
+    /// Starts a session, which asks the account's home to bind it. Reading pauses until the home replies.
+    pub(super) fn bind(&mut self, wish: BindOptions, ctx: &mut Ctx) {
         let Some(account) = self.negotiation.account().cloned() else {
             return;
         };
@@ -103,7 +103,7 @@ impl Connection {
         ));
         let (now, age) = (
             self.context.clock.unix_millis(),
-            self.about.accepted.elapsed(),
+            self.info.accepted.elapsed(),
         );
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
         let wanted = Wanted {
@@ -121,26 +121,26 @@ impl Connection {
             ctx.address().recipient(),
             Arc::clone(&self.context.sessions),
         );
-        let session = span::under(self.about.login_span.as_ref(), || {
+        let session = span::under(self.info.login_span.as_ref(), || {
             SessionActor::launch(session, wanted, connection, Arc::clone(&budget), sessions)
         });
         let link = Link::default();
-        self.attached = Some(Attached::new(session, link, budget, &self.context));
+        self.attached = Some(AttachedSession::new(session, link, budget, &self.context));
     }
 
-    /// The home has answered the session.
+    /// Handles the home's reply to the bind request.
     pub(super) fn bound(&mut self, answer: Result<Box<Bound>, BindRefused>, ctx: &mut Ctx) {
         match answer {
             Ok(bound) => {
                 let Bound { jid, outcomes } = *bound;
                 let stream = self.negotiation.stream_id();
-                tracing::debug!(stream, %jid, peer = %self.about.peer, "session bound");
-                let login = self.context.metrics.login_seconds.of(self.about.profile);
-                login.observe(self.about.accepted.elapsed());
-                self.tell(Input::Bound { jid, outcomes }, ctx);
+                tracing::debug!(stream, %jid, peer = %self.info.peer, "session bound");
+                let login = self.context.metrics.login_seconds.of(self.info.profile);
+                login.observe(self.info.accepted.elapsed());
+                self.handle_input(Input::Bound { jid, outcomes }, ctx);
                 self.release();
                 if self.context.drain.is_draining() {
-                    // The home may have told its sessions before it knew this one.
+                    // The home may have announced the shutdown to its sessions before this one was bound.
                     self.shut_down(Close::SystemShutdown, ctx);
                 }
             }
@@ -154,28 +154,28 @@ impl Connection {
     fn refuse_bind(&mut self, error: StanzaError, ctx: &mut Ctx) {
         self.context
             .answered(Kind::Iq(IqType::Set), error.condition);
-        self.tell(Input::BindRefused(error), ctx);
+        self.handle_input(Input::BindRefused(error), ctx);
     }
 
-    /// The client knows its resource: what was held for it follows.
+    /// Marks the session as bound and queues the output that was held back.
     pub(super) fn release(&mut self) {
         let Some(attached) = &mut self.attached else {
             return;
         };
         attached.bound = true;
-        self.about.login_span = None;
-        if let Some(login) = self.about.authenticated.take() {
+        self.info.login_span = None;
+        if let Some(login) = self.info.authenticated.take() {
             login.has_session();
         }
         attached.counted = self
-            .about
+            .info
             .secured
             .map(|how| self.context.metrics.sessions.count(how));
         self.outgoing.push(std::mem::take(&mut attached.held));
     }
 }
 
-/// A session id that was never given before and cannot be guessed.
+/// Generates a unique, unpredictable session id.
 fn random() -> Option<SessionId> {
     getrandom::u64().ok().map(SessionId)
 }

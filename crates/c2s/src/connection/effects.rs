@@ -1,4 +1,4 @@
-//! Carries out what a stream wants done.
+//! Executes the effects that the stream negotiation produces.
 
 use actix::ActorContext;
 use rookery_delivery::Load;
@@ -11,15 +11,15 @@ use rookery_tls::HandshakeResult;
 use super::{Connection, Ctx, Phase};
 use crate::metrics::CloseReason;
 
-/// What is for the session, in order.
+/// Stanzas and other elements for the session, in stream order.
 #[derive(Default)]
-struct Batch {
+struct SessionBatch {
     stanzas: Vec<Stanza>,
     asides: Vec<Aside>,
 }
 
-impl Batch {
-    /// A stanza, of about so many.
+impl SessionBatch {
+    /// Adds a stanza. `expected` estimates the size of the batch.
     fn stanza(&mut self, stanza: Stanza, expected: usize) {
         if self.stanzas.is_empty() {
             self.stanzas.reserve_exact(expected);
@@ -34,10 +34,10 @@ impl Batch {
 }
 
 impl Connection {
-    /// Carries out effects in their order; what is for the session travels as one batch.
-    pub(super) fn carry_out(&mut self, effects: Vec<Effect>, ctx: &mut Ctx) {
-        let mut batch = Batch::default();
-        // As many as there are effects, mostly.
+    /// Executes effects in order. Input for the session is sent as one batch.
+    pub(super) fn execute_effects(&mut self, effects: Vec<Effect>, ctx: &mut Ctx) {
+        let mut batch = SessionBatch::default();
+        // Usually every effect is a stanza.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -63,7 +63,7 @@ impl Connection {
                     }
                     self.closing(reason);
                     if self.phase != Phase::Closing(CloseReason::Shutdown) {
-                        self.let_session_go();
+                        self.detach_session();
                     }
                 }
                 Effect::Disconnect => self.disconnect(),
@@ -72,9 +72,9 @@ impl Connection {
         self.submit(batch, ctx);
     }
 
-    /// The answer to a stanza that could not be read. The session sends it, since it counts both.
+    /// Builds the error reply to an invalid stanza. The session sends it, because it counts both stanzas.
     fn refused(&self, fault: &StanzaFault) -> Said {
-        // To the client itself, whoever it says that it is (RFC 6120 §8.1.1.1).
+        // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
         stanza.from = None;
         let reply = stanza.error_reply(&fault.error);
@@ -85,19 +85,19 @@ impl Connection {
         Said::Fault(reply.map(Box::new))
     }
 
-    /// What was queued in clear goes out before TLS begins.
+    /// Starts TLS after passing the queued plaintext to the transport.
     fn start_tls(&mut self, ctx: &mut Ctx) {
-        self.pass_on();
+        self.send_chunk();
         let (acceptor, host) = (&self.context.starttls, self.negotiation.host());
         if let Err(error) = self.transport.secure(acceptor, host) {
-            tracing::error!(peer = %self.about.peer, %error, "no TLS session for a connection");
+            tracing::error!(peer = %self.info.peer, %error, "cannot create a TLS session");
             self.closing(CloseReason::Internal);
             ctx.stop();
         }
     }
 
-    fn submit(&mut self, batch: Batch, ctx: &mut Ctx) {
-        let Batch { stanzas, asides } = batch;
+    fn submit(&mut self, batch: SessionBatch, ctx: &mut Ctx) {
+        let SessionBatch { stanzas, asides } = batch;
         if stanzas.is_empty() && asides.is_empty() {
             return;
         }
@@ -117,16 +117,16 @@ impl Connection {
             permit: permit.traced(span),
         };
         if attached.session.try_send(from_client).is_err() {
-            // The credit bounds what waits in the session's mailbox far below its capacity, so only a
-            // session that died of a panic refuses: the client has to begin anew.
-            tracing::error!(peer = %self.about.peer, "the session is gone");
+            // Credit keeps the session's mailbox far below its capacity, so this fails only if the session has
+            // panicked. The client has to reconnect.
+            tracing::error!(peer = %self.info.peer, "closing the stream: the session actor has stopped");
             self.closing(CloseReason::Internal);
             let error = StreamError::new(StreamCondition::InternalServerError);
-            self.tell(Input::Shutdown(error), ctx);
+            self.handle_input(Input::Shutdown(error), ctx);
         }
     }
 
-    /// A trace of so many stanzas, if they are traced: it ends when they are settled.
+    /// Starts a trace span for a batch of stanzas, if it is traced. The span ends when they are settled.
     fn begin_route(&self, stanzas: usize) -> Option<Span> {
         if stanzas == 0 {
             return None;

@@ -1,9 +1,8 @@
-//! The end of a connection after its streams have ended (RFC 6120 §4.4): the last bytes, the end of TLS,
-//! the end of the socket.
+//! Graceful close after the streams have ended (RFC 6120 §4.4): flush, close TLS, close the socket.
 //!
-//! Who closes the stream ends TLS first, and waits for the other side's `close_notify` before the socket is
-//! closed. What the client still sends is read and left alone: a socket that is closed with something
-//! unread is reset, and takes with it what the client has not read yet.
+//! The side that closes the stream closes TLS first, and waits for the peer's `close_notify` before closing the
+//! socket. Further input is read and discarded, because closing a socket with unread data resets the connection,
+//! and the client would lose the data that it has not read yet.
 
 use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
@@ -14,35 +13,35 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::metrics::CloseReason;
-use crate::transport::Read;
+use crate::transport::ReadOutcome;
 
-/// How long the last bytes may take.
-const LAST_BYTES: Duration = Duration::from_secs(5);
-/// How long a client that has closed its stream has to end the connection before the server does.
-const COURTESY: Duration = Duration::from_millis(200);
-/// How long a client may take to end its side when the server has ended its own.
-const PATIENCE: Duration = Duration::from_secs(2);
-/// How many reads one wake-up makes before others have their turn.
-const READS: usize = 4;
+/// Timeout for writing the remaining output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the server waits for a client that closed its stream to close the connection first.
+const CLIENT_CLOSE_GRACE: Duration = Duration::from_millis(200);
+/// How long the server waits for the client to close its side after closing its own.
+const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum reads per wake-up before yielding to other connections.
+const MAX_READS_PER_POLL: usize = 4;
 
-/// How far a connection's end has come, and until when it may stay there.
+/// State of a graceful close, with the deadline of that state.
 #[derive(Debug, Default)]
 pub(super) enum GracefulClose {
-    /// It has not begun.
+    /// Not started.
     #[default]
     None,
-    /// The last bytes are written.
+    /// Writing the remaining output.
     Writing(Instant),
-    /// The client, who closed the stream, is to end the connection.
-    Yielding(Instant),
-    /// The server has ended its side; the client's end is awaited.
+    /// The client closed the stream; waiting for it to close the connection.
+    AwaitingClient(Instant),
+    /// The server has closed its side; waiting for the client to close its own.
     Ended(Instant),
 }
 
 // === impl GracefulClose ===
 
 impl GracefulClose {
-    /// Goes as far as it can; ready when the socket can be dropped.
+    /// Advances the close. Ready when the socket can be dropped.
     pub(super) fn poll(
         &mut self,
         connection: &mut Connection,
@@ -58,13 +57,13 @@ impl GracefulClose {
                 return Poll::Ready(());
             }
             if reason == CloseReason::Client {
-                *self = Self::Yielding(connection.context.clock.now() + COURTESY);
+                *self = Self::AwaitingClient(connection.context.clock.now() + CLIENT_CLOSE_GRACE);
             } else {
                 self.end(connection);
             }
         }
-        if let Self::Yielding(_) = self
-            && connection.poll_leave(cx).is_ready()
+        if let Self::AwaitingClient(_) = self
+            && connection.poll_discard_input(cx).is_ready()
         {
             self.end(connection);
         }
@@ -72,51 +71,51 @@ impl GracefulClose {
             if ready!(connection.transport.poll_shutdown(cx)).is_err() {
                 return Poll::Ready(());
             }
-            return connection.poll_leave(cx);
+            return connection.poll_discard_input(cx);
         }
         Poll::Pending
     }
 
-    /// When it goes on whatever the client does.
+    /// Returns the deadline of the current state, starting the close if necessary.
     pub(super) fn deadline(&mut self, connection: &Connection) -> Instant {
         match *self {
             Self::None => {
-                let deadline = connection.context.clock.now() + LAST_BYTES;
+                let deadline = connection.context.clock.now() + FLUSH_TIMEOUT;
                 *self = Self::Writing(deadline);
                 deadline
             }
-            Self::Writing(deadline) | Self::Yielding(deadline) | Self::Ended(deadline) => deadline,
+            Self::Writing(deadline) | Self::AwaitingClient(deadline) | Self::Ended(deadline) => deadline,
         }
     }
 
-    /// The deadline is over: whether there is nothing else to do but to drop the socket.
+    /// Whether the socket must be dropped once the deadline has passed.
     pub(super) fn is_late(&self) -> bool {
-        !matches!(self, Self::Yielding(_))
+        !matches!(self, Self::AwaitingClient(_))
     }
 
     /// Ends the server's side.
     pub(super) fn end(&mut self, connection: &mut Connection) {
         connection.transport.close();
-        *self = Self::Ended(connection.context.clock.now() + PATIENCE);
+        *self = Self::Ended(connection.context.clock.now() + PEER_CLOSE_TIMEOUT);
     }
 }
 
 // === impl Connection ===
 
 impl Connection {
-    /// Reads what the client still sends and leaves it alone; ready when the client has ended its side.
-    fn poll_leave(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
+    /// Reads and discards input. Ready when the client has closed its side.
+    fn poll_discard_input(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let mut ignored = BytesMut::new();
-        for _ in 0..READS {
+        for _ in 0..MAX_READS_PER_POLL {
             if self.transport.tls().is_some_and(TlsSession::peer_closed) {
                 return Poll::Ready(());
             }
             match ready!(self.transport.poll_read(cx, &mut ignored)) {
-                Ok(Read::Some) => ignored.clear(),
-                Ok(Read::End) | Err(_) => return Poll::Ready(()),
+                Ok(ReadOutcome::Some) => ignored.clear(),
+                Ok(ReadOutcome::End) | Err(_) => return Poll::Ready(()),
             }
         }
-        cx.waker().wake_by_ref(); // There may be more; others first.
+        cx.waker().wake_by_ref(); // More input may be ready; yield to other connections first.
         Poll::Pending
     }
 }

@@ -1,4 +1,4 @@
-//! SASL and TLS of a connection, between its stream and the authenticator.
+//! TLS handshake and SASL steps of a connection: connects the stream to the authenticator.
 
 use std::panic::AssertUnwindSafe;
 
@@ -9,19 +9,19 @@ use rookery_auth::{Login, Origin, Reply, Request, Step};
 use rookery_delivery::Limit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, Kind, StanzaError, StreamCondition, StreamError};
-use rookery_stream::{EarlyRequest, Input, SaslReply, SaslRequest};
+use rookery_stream::{PreAuthRequest, Input, SaslReply, SaslRequest};
 use rookery_tls::{HandshakeResult, TlsSession};
 use rookery_xml::Element;
 
 use super::actor::ConnectionActor;
 use super::{Connection, Ctx};
-use crate::facts::Established;
+use crate::tls_facts::EstablishedTls;
 use crate::metrics::{CloseReason, Listener};
-use crate::security::{HTTPS, Secured};
+use crate::security::{HTTPS, LoginSecurity};
 use crate::transport::TransportError;
 
 impl Connection {
-    /// A read belonged to a handshake, which may be done with it, or have failed.
+    /// Checks whether the last read completed or failed the TLS handshake, and records the result.
     pub(super) fn handshake(&mut self, error: Option<&TransportError>, ctx: &mut Ctx) {
         if let Some(error) = error {
             let result = match error {
@@ -46,27 +46,27 @@ impl Connection {
         self.context
             .metrics
             .handshake_seconds
-            .of(self.about.listener)
-            .observe(self.about.accepted.elapsed());
+            .of(self.info.listener)
+            .observe(self.info.accepted.elapsed());
         tracing::debug!(
-            peer = %self.about.peer,
+            peer = %self.info.peer,
             version = info.version,
             cipher = info.cipher,
             "TLS established"
         );
-        let established = Established::by(tls, info);
+        let established = EstablishedTls::by(tls, info);
         if let Some(pending_login) = &mut self.pending_login {
             pending_login.tls = Some(established.for_login);
         }
-        self.tell(Input::TlsEstablished(established.for_stream), ctx);
+        self.handle_input(Input::TlsEstablished(established.for_stream), ctx);
     }
 
     pub(super) fn count_handshake(&self, result: HandshakeResult) {
         let handshakes = &self.context.metrics.handshakes;
-        handshakes.of(self.about.listener, result).increment();
+        handshakes.of(self.info.listener, result).increment();
     }
 
-    /// Asks the authenticator. Nothing is read until it has answered.
+    /// Passes a SASL request to the authenticator. Reading pauses until it replies.
     pub(super) fn sasl(&mut self, request: SaslRequest, ctx: &mut Ctx) {
         let begins = matches!(request, SaslRequest::Start { .. });
         if begins && self.context.admission.is_short_of_memory() {
@@ -74,12 +74,12 @@ impl Connection {
             self.closing(CloseReason::Policy);
             let error = StreamError::new(StreamCondition::ResourceConstraint)
                 .with_text("the server is short of memory; try again later");
-            return self.tell(Input::Shutdown(error), ctx);
+            return self.handle_input(Input::Shutdown(error), ctx);
         }
         let login = self.login.take().unwrap_or_else(|| self.begin_login());
-        if begins && self.about.login_span.is_none() {
+        if begins && self.info.login_span.is_none() {
             let tracer = &self.context.session_metrics.shared.tracer;
-            self.about.login_span = tracer.begin("xmpp.login");
+            self.info.login_span = tracer.begin("xmpp.login");
         }
         let request = match request {
             SaslRequest::Start {
@@ -101,7 +101,7 @@ impl Connection {
             Step::Done(login, reply) if reply_wanted => self.replied(login, reply, ctx),
             Step::Done(login, _) => self.login = Some(login),
             Step::Pending(step) => {
-                let span = self.about.login_span.as_ref();
+                let span = self.info.login_span.as_ref();
                 let span = span.map(|span| span.child("auth.step"));
                 let replied =
                     |(login, reply): (Login, Reply), act: &mut ConnectionActor, ctx: &mut Ctx| {
@@ -116,9 +116,9 @@ impl Connection {
         }
     }
 
-    /// Answers a request of a client that has not authenticated. Nothing is read until then.
-    pub(super) fn before_login(&mut self, request: EarlyRequest, ctx: &mut Ctx) {
-        let EarlyRequest { is_set, payload } = request;
+    /// Handles an IQ request from an unauthenticated client. Reading pauses until it is answered.
+    pub(super) fn before_login(&mut self, request: PreAuthRequest, ctx: &mut Ctx) {
+        let PreAuthRequest { is_set, payload } = request;
         let method = if is_set { IqMethod::Set } else { IqMethod::Get };
         let (service, secure) = (&self.context.service, self.negotiation.tls().is_some());
         let host = service
@@ -127,7 +127,7 @@ impl Connection {
         let handled = host.and_then(|host| {
             let features = &service.features;
             let handler = features.before_login(payload.namespace(), host, secure)?;
-            Some(handler.handle(method, payload.clone(), host, self.about.peer))
+            Some(handler.handle(method, payload.clone(), host, self.info.peer))
         });
         let Some(answer) = handled else {
             let error = Condition::ServiceUnavailable.into();
@@ -157,15 +157,15 @@ impl Connection {
             };
             self.context.answered(Kind::Iq(kind), error.condition);
         }
-        self.tell(Input::Answered(answer), ctx);
+        self.handle_input(Input::Answered(answer), ctx);
     }
 
     fn begin_login(&self) -> Login {
         let host = self.negotiation.host().unwrap_or_default();
         let tls = self.pending_login.as_ref().and_then(|one| one.tls.clone());
         let origin = Origin {
-            address: self.about.peer.ip(),
-            transport: match self.about.listener {
+            address: self.info.peer.ip(),
+            transport: match self.info.listener {
                 Listener::C2s => rookery_auth::Transport::Tcp,
                 Listener::C2sTls => rookery_auth::Transport::Tls,
                 Listener::Websocket => rookery_auth::Transport::Websocket,
@@ -190,17 +190,17 @@ impl Connection {
                 SaslReply::TaskData(payload)
             }
             Reply::Success(success) => {
-                self.about.profile = login.profile();
+                self.info.profile = login.profile();
                 let authenticator = &self.context.authenticator;
                 let authenticated = authenticator.authenticated(&login, success.mechanism);
-                self.about.authenticated = Some(Box::new(authenticated));
-                self.about.place.authenticated();
-                if let Some(span) = &self.about.login_span {
+                self.info.authenticated = Some(Box::new(authenticated));
+                self.info.permit.authenticated();
+                if let Some(span) = &self.info.login_span {
                     span.of_account(success.account.as_str());
                 }
                 let version = self.transport.tls().map(TlsSession::version);
                 let version = version.or(self.negotiation.tls().map(|_| HTTPS));
-                self.about.secured = Some(Secured::new(version, &success));
+                self.info.secured = Some(LoginSecurity::new(version, &success));
                 SaslReply::Success {
                     data: success.data,
                     jid: success.account,
@@ -224,6 +224,6 @@ impl Connection {
                 }
             }
         };
-        self.tell(Input::Sasl(reply), ctx);
+        self.handle_input(Input::Sasl(reply), ctx);
     }
 }

@@ -1,24 +1,24 @@
 //! One client's connection: an actor that owns the socket and drives the stream on it.
 //!
-//! The actor lives on the arbiter that accepted it until its client has authenticated; then it moves,
-//! once, to the arbiter that is the home of the account, where its session lives too. All decisions about
-//! the stream are made by [`Negotiation`]; this folder moves bytes and carries out effects:
+//! The actor runs on the arbiter that accepted it until the client has authenticated. Then it migrates, once, to
+//! the arbiter of the account's home, where its session also runs. [`Negotiation`] makes all decisions about the
+//! stream; this module moves bytes and executes effects:
 //!
-//! - `actor`: the actor around it
-//! - `pump`: reads, writes, keeps time
-//! - `graceful_close`: the last bytes, and the end of TLS and the socket
-//! - `effects`: what a stream wants done
-//! - `login`: SASL
-//! - `binding`: the session
-//! - `resuming`: the session of another connection
-//! - `moving`: from one arbiter to another
+//! - `actor`: the actix actor
+//! - `pump`: reads, writes and timers
+//! - `graceful_close`: flushes, then closes TLS and the socket
+//! - `effects`: executes the stream's effects
+//! - `login`: TLS handshake and SASL
+//! - `binding`: resource binding and the attached session
+//! - `resuming`: stream resumption
+//! - `migration`: the move to another arbiter
 
 mod actor;
 mod binding;
 mod effects;
 mod graceful_close;
 mod login;
-mod moving;
+mod migration;
 mod pump;
 mod resuming;
 
@@ -38,108 +38,108 @@ use tokio::time::Instant;
 
 use crate::admission::ConnectionPermit;
 use crate::context::ConnectionContext;
-use crate::handshakes::Turn;
+use crate::handshakes::ReadTurn;
 use crate::metrics::{CloseReason, Listener};
-use crate::outgoing::{Item, Outgoing};
-use crate::pace::Pace;
-use crate::security::Secured;
+use crate::outgoing::{OutputItem, OutputQueue};
+use crate::throttle::ReadThrottle;
+use crate::security::LoginSecurity;
 use crate::transport::{Detached, Transport};
 use actor::ConnectionActor;
 pub(crate) use actor::accept;
-use binding::Attached;
+use binding::AttachedSession;
 
-/// The context that a connection's methods act in.
+/// The actix context of a connection actor.
 type Ctx = Context<ConnectionActor>;
 
-/// A connection as it was accepted.
+/// A newly accepted connection, not yet started on an arbiter.
 #[derive(Debug)]
-pub(crate) struct Accepted {
+pub(crate) struct AcceptedConnection {
     pub(crate) listener: Listener,
     pub(crate) transport: Detached,
-    /// HTTPS protects it.
+    /// Whether the connection arrived over HTTPS.
     pub(crate) is_https: bool,
     pub(crate) peer: SocketAddr,
-    pub(crate) place: ConnectionPermit,
+    pub(crate) permit: ConnectionPermit,
 }
 
 /// A client's connection.
 #[derive(Debug)]
 struct Connection {
     context: Arc<ConnectionContext>,
-    /// The number of the arbiter that it lives on.
+    /// Index of the arbiter that runs the connection.
     arbiter: usize,
-    about: About,
+    info: ConnectionInfo,
     transport: Transport,
     negotiation: Negotiation,
-    /// What there is beside, until the client has authenticated.
+    /// State that is needed only until the client has authenticated.
     pending_login: Option<Box<PendingLogin>>,
     login: Option<Login>,
-    attached: Option<Attached>,
-    outgoing: Outgoing,
+    attached: Option<AttachedSession>,
+    outgoing: OutputQueue,
     phase: Phase,
-    /// It is about to move to the arbiter where the home of its account is.
-    is_departing: bool,
-    pace: Pace,
-    /// When it was read from last.
+    /// Whether the connection is about to migrate to the arbiter of the account's home.
+    is_migrating: bool,
+    throttle: ReadThrottle,
+    /// Time of the last read.
     read: Instant,
     waker: Option<Waker>,
 }
 
-/// What is kept of a client that has not authenticated.
+/// State of a client that has not authenticated yet.
 #[derive(Default)]
 struct PendingLogin {
-    /// What the authenticator is told of TLS.
+    /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsFacts>,
-    /// What is waited for before more is read.
-    turn: Option<Turn>,
+    /// The handshake scheduler's turn that must complete before the next read.
+    turn: Option<ReadTurn>,
 }
 
-/// What stays the same for the life of a connection.
+/// Peer address, admission permit, and the data for a connection's metrics and tracing.
 #[derive(Debug)]
-struct About {
+struct ConnectionInfo {
     listener: Listener,
     peer: SocketAddr,
-    place: ConnectionPermit,
+    permit: ConnectionPermit,
     accepted: Instant,
-    counted: Counted,
-    /// How the client has logged in, once it has.
-    secured: Option<Secured>,
-    /// Its login, until it has a session.
+    counted: ConnectionGauge,
+    /// TLS version, mechanism and channel binding of the login, once it has succeeded.
+    secured: Option<LoginSecurity>,
+    /// Records the login's result in the metrics. Held until the session is bound.
     authenticated: Option<Box<Authenticated>>,
     profile: Profile,
-    /// Its login, until it has a session, if that is traced.
+    /// Trace span of the login, if it is traced. Held until the session is bound.
     login_span: Option<Span>,
 }
 
-/// An open connection as the metrics count it, wherever it may end: also between two arbiters.
+/// Counts an open connection, and records its close on drop, even if that happens during migration.
 #[derive(Debug)]
-struct Counted {
+struct ConnectionGauge {
     context: Arc<ConnectionContext>,
     listener: Listener,
-    /// Why it has ended, when it is dropped.
+    /// The close reason to record on drop.
     reason: CloseReason,
 }
 
-/// How far the connection's life has gone.
+/// Lifecycle phase of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The stream is open, or on its way to be.
+    /// The stream is open or being negotiated.
     Open,
-    /// The stream ends: nothing of the session is sent any more.
+    /// The stream is ending. No more output of the session is sent.
     Closing(CloseReason),
-    /// Both sides are through: what is left is flushed.
+    /// Both sides have finished. The remaining output is flushed.
     Disconnecting(CloseReason),
 }
 
-// === impl About ===
+// === impl ConnectionInfo ===
 
-impl About {
-    /// Nobody has logged in yet.
-    fn new(counted: Counted, peer: SocketAddr, place: ConnectionPermit, accepted: Instant) -> Self {
+impl ConnectionInfo {
+    /// Creates the metadata of an unauthenticated connection.
+    fn new(counted: ConnectionGauge, peer: SocketAddr, permit: ConnectionPermit, accepted: Instant) -> Self {
         Self {
             listener: counted.listener,
             peer,
-            place,
+            permit,
             accepted,
             counted,
             secured: None,
@@ -153,31 +153,31 @@ impl About {
 // === impl Connection ===
 
 impl Connection {
-    /// Tells the stream of something, and carries out what it wants.
-    fn tell(&mut self, input: Input, ctx: &mut Ctx) {
+    /// Passes an input to the stream negotiation and executes the resulting effects.
+    fn handle_input(&mut self, input: Input, ctx: &mut Ctx) {
         let mut effects = Vec::new();
         let now = self.context.clock.now();
         self.negotiation.handle(input, now.into_std(), &mut effects);
-        self.carry_out(effects, ctx);
+        self.execute_effects(effects, ctx);
         self.wake();
     }
 
-    /// Has the pump look at the connection again.
+    /// Schedules another poll of the pump.
     fn wake(&self) {
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
         }
     }
 
-    /// The connection ends, for the first reason that was given.
+    /// Marks the connection as closing. The first reason is kept.
     fn closing(&mut self, reason: CloseReason) {
         if self.phase == Phase::Open {
             self.phase = Phase::Closing(reason);
         }
     }
 
-    /// Takes what the session passes on for the client.
-    fn deliver(&mut self, batch: Vec<Delivery>, item: impl Fn(Delivery) -> Item) {
+    /// Queues stanzas from the session for the client.
+    fn deliver(&mut self, batch: Vec<Delivery>, item: impl Fn(Delivery) -> OutputItem) {
         let Some(attached) = &mut self.attached else {
             return;
         };
@@ -187,25 +187,25 @@ impl Connection {
         }
         let items = batch.into_iter().map(item);
         if attached.over {
-            attached.give_back(items.filter_map(Item::delivery).collect(), true);
+            attached.give_back(items.filter_map(OutputItem::delivery).collect(), true);
         } else if attached.bound && is_open {
             self.outgoing.push(items);
         } else {
-            // Until the client knows its resource, and after the end of its stream, stanzas wait.
+            // Hold stanzas back before the resource is bound and after the stream has ended.
             attached.held.extend(items);
         }
     }
 
-    /// Takes what the session itself says to the client.
+    /// Queues the session's own serialised reply to the client.
     fn reply(&mut self, bytes: Bytes) {
         match &mut self.attached {
-            Some(attached) if !attached.bound => attached.held.push(Item::Raw(bytes)),
+            Some(attached) if !attached.bound => attached.held.push(OutputItem::Raw(bytes)),
             Some(_) if self.phase == Phase::Open => self.outgoing.push_raw(bytes),
             _ => {}
         }
     }
 
-    /// Ends the stream on the server's account.
+    /// Ends the stream on the server's initiative.
     fn shut_down(&mut self, close: Close, ctx: &mut Ctx) {
         let (condition, reason) = match close {
             Close::Conflict => (StreamCondition::Conflict, CloseReason::Policy),
@@ -221,37 +221,37 @@ impl Connection {
         }
         self.closing(reason);
         if close == Close::NotAuthorized {
-            // The client that removed its account is told so before it has none (XEP-0077 §3.2).
-            self.pass_on();
+            // Send the reply to an account removal before the stream error (XEP-0077 §3.2).
+            self.send_chunk();
         }
         if close != Close::SystemShutdown {
-            // Somebody may wait for the session to end, such as the one that takes its resource, and this
-            // client may never read again: the session goes now, the connection in its own time.
-            self.let_session_go();
+            // Detach the session now and let the connection close later: another session may be waiting for this
+            // resource, and this client may never read again.
+            self.detach_session();
         }
-        self.tell(Input::Shutdown(error), ctx);
+        self.handle_input(Input::Shutdown(error), ctx);
     }
 
-    /// Ends the stream with this error, as the session wants.
+    /// Ends the stream with an error that the session requested.
     fn fail(&mut self, error: StreamError, ctx: &mut Ctx) {
         self.closing(CloseReason::StreamError);
-        // What the session has said before is still of use.
-        self.pass_on();
-        self.let_session_go();
-        self.tell(Input::Shutdown(error), ctx);
+        // Send the session's earlier output first.
+        self.send_chunk();
+        self.detach_session();
+        self.handle_input(Input::Shutdown(error), ctx);
     }
 
-    /// Ends the connection and leaves the stream as it is, so that it can be resumed (XEP-0198 §7).
+    /// Closes the connection without ending the stream, so that it can be resumed (XEP-0198 §7).
     fn abandon(&mut self, reason: CloseReason) {
         self.closing(reason);
-        self.let_session_go();
+        self.detach_session();
         self.broken(reason);
         self.wake();
     }
 
-    /// Parts with the session, and gives back what the client did not get. A session whose stream has not
-    /// ended may go on at another connection.
-    fn let_session_go(&mut self) {
+    /// Detaches the session and returns the undelivered stanzas to it. If the stream has not ended, another
+    /// connection can resume the session.
+    fn detach_session(&mut self) {
         if let Some(attached) = &mut self.attached
             && !attached.over
         {
@@ -260,19 +260,19 @@ impl Connection {
         }
     }
 
-    /// The connection is over.
+    /// Records the close reason and detaches the session.
     fn ended(mut self) {
         let reason = self.phase.reason().unwrap_or(CloseReason::Internal);
-        self.about.counted.reason = reason;
+        self.info.counted.reason = reason;
         let stream = self.negotiation.stream_id();
-        tracing::debug!(stream, peer = %self.about.peer, ?reason, "connection ended");
-        self.let_session_go();
+        tracing::debug!(stream, peer = %self.info.peer, ?reason, "connection ended");
+        self.detach_session();
     }
 }
 
-// === impl Counted ===
+// === impl ConnectionGauge ===
 
-impl Counted {
+impl ConnectionGauge {
     fn new(context: Arc<ConnectionContext>, listener: Listener) -> Self {
         context.metrics.connections.of(listener).add(1);
         Self {
@@ -283,7 +283,7 @@ impl Counted {
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGauge {
     fn drop(&mut self) {
         let metrics = &self.context.metrics;
         metrics.connections.of(self.listener).add(-1);

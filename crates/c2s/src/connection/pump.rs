@@ -1,7 +1,7 @@
-//! The pump of a connection: one future that reads, writes and keeps time, in batches.
+//! The I/O loop of a connection: one future that reads and writes in batches and runs the timers.
 //!
-//! actix polls an actor's mailbox before its futures: what the session delivers in a wake-up is written
-//! in the same wake-up, with one system call.
+//! actix polls an actor's mailbox before its futures, so all stanzas that the session delivers in one wake-up
+//! are written in that wake-up, with one system call.
 
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll, ready};
@@ -18,26 +18,26 @@ use rookery_stream::Input;
 use tokio::time::{Instant, Sleep};
 
 use super::actor::ConnectionActor;
-use super::binding::Attached;
+use super::binding::AttachedSession;
 use super::graceful_close::GracefulClose;
 use super::{Connection, Ctx, Phase};
-use crate::handshakes::Step;
+use crate::handshakes::ReadCost;
 use crate::metrics::CloseReason;
-use crate::pace::Rates;
-use crate::transport::{Read, TransportError};
+use crate::throttle::ReadRates;
+use crate::transport::{ReadOutcome, TransportError};
 
-/// How many reads one wake-up makes before others have their turn.
-const READS: usize = 4;
-/// Nothing is read while more than this waits to be written: the client shall read first.
-const WRITE_FIRST: usize = 256 * 1024;
+/// Maximum reads per wake-up before yielding to other connections.
+const MAX_READS_PER_POLL: usize = 4;
+/// Backpressure threshold: reading pauses while this many bytes are waiting to be written.
+const BACKPRESSURE_BYTES: usize = 256 * 1024;
 
 /// Drives one connection; ends when the connection ends or moves.
 pub(super) struct Pump {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
-    /// The end of the node, until there is a session: that is told by its home.
+    /// Completes when the node starts draining. Dropped once a session is bound, because its home notifies it.
     node_stops: Option<BoxFuture<'static, ()>>,
-    /// Wakes a connection on which nothing happens when the node may serve nobody any more.
+    /// Wakes an idle connection when the node loses its lease.
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
@@ -53,29 +53,29 @@ impl ActorFuture<ConnectionActor> for Pump {
         let Some(connection) = &mut actor.connection else {
             return Poll::Ready(());
         };
-        if connection.remember(cx) {
+        if connection.register_waker(cx) {
             self.watch_lease(&connection.context.lease, cx);
         }
         self.poll_node(connection, ctx, cx);
         self.poll_timer(connection, ctx, cx);
         connection.poll_read(ctx, cx);
         if !connection.context.lease.holds() {
-            // Another node may act for the client by now. Its stream stays as it is, so that it can be resumed.
+            // Another node may have taken over. Do not end the stream, so that it can be resumed.
             connection.closing(CloseReason::CutOff);
             ctx.stop();
             return Poll::Ready(());
         }
-        if connection.is_departing {
+        if connection.is_migrating {
             if let Some(connection) = actor.connection.take() {
-                connection.depart();
+                connection.migrate();
             }
             ctx.stop();
             return Poll::Ready(());
         }
-        let wrote_first = connection.writes_first();
+        let was_backpressured = connection.is_backpressured();
         connection.poll_write(ctx, cx);
-        if wrote_first && !connection.writes_first() {
-            // Nothing else tells that it may be read again: what there is to read was announced already.
+        if was_backpressured && !connection.is_backpressured() {
+            // Reading may continue. The socket has already reported readiness and will not wake the task again.
             cx.waker().wake_by_ref();
         }
         if let Phase::Disconnecting(reason) = connection.phase
@@ -103,7 +103,7 @@ impl Pump {
         }
     }
 
-    /// Has the connection woken when the lease is lost. It is looked at each time that the connection is.
+    /// Registers the waker for the loss of the lease. The lease itself is checked on every poll.
     fn watch_lease(&mut self, lease: &Lease, cx: &mut TaskContext<'_>) {
         while let Some(lost) = &mut self.lease_lost
             && lost.as_mut().poll(cx).is_ready()
@@ -115,7 +115,7 @@ impl Pump {
     fn poll_node(&mut self, connection: &mut Connection, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
         match &connection.attached {
             Some(attached) if attached.bound => self.node_stops = None,
-            // What is to be done is decided when the home has answered.
+            // A bind is in progress; its reply handler checks for a drain.
             Some(_) => {}
             None => {
                 if let Some(stops) = &mut self.node_stops
@@ -133,7 +133,7 @@ impl Pump {
             return Some(self.graceful_close.deadline(connection));
         }
         let stream = connection.negotiation.deadline().map(Instant::from_std);
-        let pause = connection.pace.paused_until();
+        let pause = connection.throttle.paused_until();
         stream.into_iter().chain(pause).min()
     }
 
@@ -145,8 +145,7 @@ impl Pump {
                 return;
             };
             let timer = match &mut self.timer {
-                // A timer that fires early finds a later deadline and is set again: that is cheaper
-                // than to move it with each stanza.
+                // Let the timer fire early and set it again then. That is cheaper than resetting it for each stanza.
                 Some(timer) if timer.deadline() <= deadline => timer,
                 timer => timer.insert(Box::pin(tokio::time::sleep_until(deadline))),
             };
@@ -158,8 +157,8 @@ impl Pump {
             if now < deadline {
                 continue;
             }
-            if connection.pace.resume(now) {
-                cx.waker().wake_by_ref(); // What there is to read was announced already.
+            if connection.throttle.resume(now) {
+                cx.waker().wake_by_ref(); // The socket has already reported readiness.
                 continue;
             }
             match connection.phase {
@@ -168,7 +167,7 @@ impl Pump {
                     self.graceful_close.end(connection);
                     cx.waker().wake_by_ref();
                 }
-                _ => connection.tell(Input::Tick, ctx),
+                _ => connection.handle_input(Input::Tick, ctx),
             }
         }
     }
@@ -177,8 +176,8 @@ impl Pump {
 // === impl Connection ===
 
 impl Connection {
-    /// Remembers how to wake this connection; whether that is new.
-    fn remember(&mut self, cx: &TaskContext<'_>) -> bool {
+    /// Stores the task's waker. Returns whether it has changed.
+    fn register_waker(&mut self, cx: &TaskContext<'_>) -> bool {
         let known = self.waker.as_ref();
         let is_new = !known.is_some_and(|waker| waker.will_wake(cx.waker()));
         if is_new {
@@ -187,12 +186,12 @@ impl Connection {
         is_new
     }
 
-    /// Reads while the socket has something, up to a fair share.
+    /// Reads available input, up to `MAX_READS_PER_POLL` times.
     fn poll_read(&mut self, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
         let mut plaintext = BytesMut::new();
-        for _ in 0..READS {
+        for _ in 0..MAX_READS_PER_POLL {
             if !self.may_read(cx) {
-                return self.give_turn_up();
+                return self.cancel_turn();
             }
             if self.negotiation.has_more() {
                 self.receive(&[], ctx);
@@ -219,22 +218,22 @@ impl Connection {
             self.receive(&plaintext, ctx);
             plaintext.clear();
             match read {
-                Ok(Read::Some) => {}
-                Ok(Read::End) => return self.broken(CloseReason::Client),
+                Ok(ReadOutcome::Some) => {}
+                Ok(ReadOutcome::End) => return self.broken(CloseReason::Client),
                 Err(TransportError::Tls(error)) => {
-                    tracing::debug!(peer = %self.about.peer, %error, "TLS failed");
+                    tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
                     return self.broken(CloseReason::Tls);
                 }
                 Err(TransportError::Socket(error)) => {
-                    tracing::debug!(peer = %self.about.peer, %error, "the connection broke");
+                    tracing::debug!(peer = %self.info.peer, %error, "socket read failed");
                     return self.broken(CloseReason::TcpReset);
                 }
             }
         }
-        cx.waker().wake_by_ref(); // There may be more; others first.
+        cx.waker().wake_by_ref(); // More input may be ready; yield to other connections first.
     }
 
-    /// Ready when the socket may be read from: a new connection waits for its turn when there is something.
+    /// Ready when the socket may be read. An unauthenticated connection with input first waits for its turn.
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let Some(pending_login) = &mut self.pending_login else {
             return Poll::Ready(());
@@ -242,9 +241,9 @@ impl Connection {
         if pending_login.turn.is_none() {
             ready!(self.transport.poll_readable(cx));
             let step = if self.transport.awaits_key_exchange() {
-                Step::KeyExchange
+                ReadCost::KeyExchange
             } else {
-                Step::Small
+                ReadCost::Small
             };
             pending_login.turn = self.context.handshakes.wait(self.arbiter, step);
         }
@@ -255,14 +254,14 @@ impl Connection {
         Poll::Ready(())
     }
 
-    /// Whether a new connection waits for its turn.
+    /// Whether the connection is queued in the handshake scheduler.
     fn is_waiting(&self) -> bool {
         let pending_login = self.pending_login.as_ref();
         pending_login.is_some_and(|pending_login| pending_login.turn.is_some())
     }
 
-    /// Who does not read holds up nobody who would.
-    fn give_turn_up(&mut self) {
+    /// Leaves the handshake scheduler's queue, so that a connection that is not reading blocks no others.
+    fn cancel_turn(&mut self) {
         if let Some(pending_login) = &mut self.pending_login {
             pending_login.turn = None;
         }
@@ -272,11 +271,11 @@ impl Connection {
         if !self.negotiation.wants_input() || matches!(self.phase, Phase::Disconnecting(_)) {
             return false;
         }
-        if self.pace.paused_until().is_some() {
+        if self.throttle.paused_until().is_some() {
             return false;
         }
-        let has_credit = |attached: &Attached| attached.credit.available(cx.waker());
-        let limiter = if self.writes_first() {
+        let has_credit = |attached: &AttachedSession| attached.credit.available(cx.waker());
+        let limiter = if self.is_backpressured() {
             Limiter::UnreadBytes
         } else if self.attached.as_ref().is_none_or(has_credit) {
             return true;
@@ -287,30 +286,30 @@ impl Connection {
         false
     }
 
-    /// Whether so much waits for the client that it shall read before it is listened to.
-    fn writes_first(&self) -> bool {
-        self.outgoing.bytes().max(self.transport.unsent()) >= WRITE_FIRST
+    /// Whether the unsent output has reached the backpressure threshold.
+    fn is_backpressured(&self) -> bool {
+        self.outgoing.bytes().max(self.transport.unsent()) >= BACKPRESSURE_BYTES
     }
 
-    /// Gives the stream what arrived, in plain text.
+    /// Passes decrypted input to the stream negotiation and applies the rate limits.
     pub(super) fn receive(&mut self, plaintext: &[u8], ctx: &mut Ctx) {
         let began = self.context.clock.now();
         self.read = began;
         let mut effects = Vec::new();
         self.negotiation
             .receive(plaintext, began.into_std(), &mut effects);
-        let rates = Rates::of(&self.context.limits.get());
+        let rates = ReadRates::of(&self.context.limits.get());
         let limit = self
-            .pace
+            .throttle
             .read(&rates, plaintext.len(), effects.len(), began);
         if let Some(limit) = limit {
             self.context.session_metrics.limited.of(limit).increment();
-            if self.pace.tell() {
+            if self.throttle.should_warn() {
                 let account = self.negotiation.account().map(ToString::to_string);
-                tracing::warn!(account, peer = %self.about.peer, ?limit, "a client sends more than it may, and is read slowly");
+                tracing::warn!(account, peer = %self.info.peer, ?limit, "client exceeds its rate limit; throttling reads");
             }
         }
-        self.carry_out(effects, ctx);
+        self.execute_effects(effects, ctx);
         if self.attached.is_some() {
             self.context
                 .metrics
@@ -319,46 +318,46 @@ impl Connection {
         }
     }
 
-    /// The transport is at its end: what it still has is flushed, and nothing is expected any more.
+    /// Starts disconnecting after the transport has closed or failed. Remaining output is still flushed.
     pub(super) fn broken(&mut self, reason: CloseReason) {
         self.closing(reason);
         self.phase = Phase::Disconnecting(self.phase.reason().unwrap_or(reason));
     }
 
-    /// Writes until the socket takes no more or nothing is left.
+    /// Writes until the socket would block or the queue is empty.
     fn poll_write(&mut self, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
         loop {
             match self.transport.poll_flush(cx) {
                 Poll::Pending => return,
                 Poll::Ready(Ok(())) => self.confirm(),
                 Poll::Ready(Err(error)) => {
-                    tracing::debug!(peer = %self.about.peer, %error, "the connection broke");
+                    tracing::debug!(peer = %self.info.peer, %error, "socket write failed");
                     self.broken(CloseReason::TcpReset);
                     return ctx.stop();
                 }
             }
-            if self.outgoing.is_empty() || !self.pass_on() {
+            if self.outgoing.is_empty() || !self.send_chunk() {
                 return;
             }
         }
     }
 
-    /// Passes the next piece of what waits to the transport; `false` when the transport refuses.
-    pub(super) fn pass_on(&mut self) -> bool {
+    /// Passes the next chunk of queued output to the transport. Returns `false` if the transport cannot take it.
+    pub(super) fn send_chunk(&mut self) -> bool {
         if self.transport.is_handshaking() {
             return false;
         }
         let mut piece = Vec::new();
-        self.outgoing.next_piece(&mut piece);
+        self.outgoing.next_chunk(&mut piece);
         if let Err(error) = self.transport.send(&piece) {
-            tracing::debug!(peer = %self.about.peer, %error, "TLS failed");
+            tracing::debug!(peer = %self.info.peer, %error, "TLS failed");
             self.broken(CloseReason::Tls);
             return false;
         }
         true
     }
 
-    /// The socket has taken everything that was passed on.
+    /// Releases budget and confirms delivered messages after the socket has accepted all pending output.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {
@@ -367,7 +366,7 @@ impl Connection {
         attached.budget.give_back(flushed.bytes);
         if !flushed.rows.is_empty() && attached.session.try_send(Written(flushed.rows)).is_err() {
             // The messages stay owed and are delivered again.
-            tracing::debug!(peer = %self.about.peer, "a confirmation found no session");
+            tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session");
         }
     }
 }

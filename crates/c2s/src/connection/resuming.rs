@@ -1,4 +1,4 @@
-//! A stream that goes on where another one ended (XEP-0198 §5): the session of a former connection.
+//! Stream resumption (XEP-0198 §5): takes over the session of an earlier connection.
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, Addr, AsyncContext};
@@ -9,12 +9,12 @@ use rookery_stream::Input;
 use rookery_xml::Element;
 
 use super::actor::ConnectionActor;
-use super::binding::Attached;
+use super::binding::AttachedSession;
 use super::{Connection, Ctx, Phase};
 use crate::metrics::CloseReason;
 
 impl Connection {
-    /// Asks the session for itself, if this client may. Nothing is read until it has answered.
+    /// Handles `<resume/>`. Reading pauses until the session replies.
     pub(super) fn resume(&mut self, request: &Element, ctx: &mut Ctx) {
         match Command::parse(request) {
             Ok(Some(Command::Resume(request))) => self.look_for(request, ctx),
@@ -22,7 +22,7 @@ impl Connection {
         }
     }
 
-    /// Looks for the session, here and on other nodes.
+    /// Locates the session, on this node or another, and requests the takeover.
     fn look_for(&mut self, request: Resume, ctx: &mut Ctx) {
         let asker = Asker {
             account: self.negotiation.account(),
@@ -58,8 +58,8 @@ impl Connection {
     }
 
     fn ask(&mut self, session: &Addr<SessionActor>, takeover: Takeover, ctx: &mut Ctx) {
-        // A fresh clone of an address always has a place in the mailbox (actix grants each sender one), so
-        // that only a session that has just ended refuses.
+        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send. This fails
+        // only if the session has just ended.
         if session.try_send(takeover).is_err() {
             self.not_resumed(Failed::new(Condition::ItemNotFound), ctx);
         }
@@ -67,15 +67,15 @@ impl Connection {
 
     fn not_resumed(&mut self, failed: Failed, ctx: &mut Ctx) {
         let reply = Reply::Failed(failed).to_element();
-        self.tell(Input::ResumeRefused(reply), ctx);
+        self.handle_input(Input::ResumeRefused(reply), ctx);
     }
 
-    /// The session has answered.
+    /// Handles the session's reply to the takeover.
     pub(super) fn resumed(&mut self, answer: Result<Box<Resumed>, NotResumed>, ctx: &mut Ctx) {
         match answer {
             Ok(resumed) => {
                 if self.phase != Phase::Open || self.negotiation.is_ending() {
-                    // Nobody takes it, and so it waits again.
+                    // Dropping the claim makes the session wait for resumption again.
                     return;
                 }
                 let Resumed {
@@ -85,17 +85,17 @@ impl Connection {
                     reply,
                 } = *resumed;
                 let stream = self.negotiation.stream_id();
-                tracing::debug!(stream, %jid, peer = %self.about.peer, "session resumed");
-                self.attached = Attached::resumed(claim, budget, &self.context);
-                self.tell(Input::Resumed { jid, reply }, ctx);
+                tracing::debug!(stream, %jid, peer = %self.info.peer, "session resumed");
+                self.attached = AttachedSession::resumed(claim, budget, &self.context);
+                self.handle_input(Input::Resumed { jid, reply }, ctx);
                 self.release();
             }
             Err(NotResumed::Failed(failed)) => self.not_resumed(failed, ctx),
-            // It has left in this moment.
+            // The session has just left this node. Locate it again.
             Err(NotResumed::Gone(request)) => self.look_for(*request, ctx),
             Err(NotResumed::Error(error)) => {
                 self.closing(CloseReason::StreamError);
-                self.tell(Input::Shutdown(*error), ctx);
+                self.handle_input(Input::Shutdown(*error), ctx);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! A running edge on loopback, with a stand-in for the homes, and a client of plain bytes.
+//! Test fixture: client listeners on loopback, fake account homes, and a raw byte client.
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
@@ -39,14 +39,14 @@ const BIND: &str = "<iq type='set' id='b'><bind xmlns='urn:ietf:params:xml:ns:xm
 
 /// How long a test waits for something that must happen.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Binds that may be answered, before a test holds them.
+/// Initial number of bind permits, until a test pauses binds.
 const BINDS: usize = 1_000;
 
 /// An account of the server, and its password.
 const JULIET: &str = "juliet";
 const PASSWORD: &str = "wherefore";
 
-/// What the homes were told.
+/// An event that the fake homes received.
 pub(crate) enum Event {
     Bound(Arc<dyn SessionPort>),
     Submitted(Vec<Stanza>),
@@ -63,7 +63,7 @@ struct FakeHomes {
     submitted: AtomicUsize,
     // One for each bind that may be answered.
     binds: Arc<Semaphore>,
-    /// What happens when a session is about to go.
+    /// The home's behaviour when a session is about to move.
     suspend: OnceLock<Suspend>,
 }
 
@@ -95,7 +95,7 @@ impl std::fmt::Debug for FakeHomes {
 
 impl FakeHomes {
     fn tell(&self, event: Event) {
-        // The test may have seen enough.
+        // The test may have finished already.
         drop(self.events.send(event));
     }
 }
@@ -172,7 +172,7 @@ impl Fixture {
         Self::start_among(None, change)
     }
 
-    /// A node among others.
+    /// Starts a node that is part of a cluster.
     pub(crate) fn start_among(
         session_transfer: Option<Arc<dyn SessionTransfer>>,
         change: impl FnOnce(&mut Config),
@@ -236,7 +236,7 @@ impl Fixture {
         (self.listening.local_sessions(), self.arbiter.clone())
     }
 
-    /// What the home does when a session is about to go.
+    /// Sets the home's behaviour when a session is about to move.
     pub(crate) fn on_suspend(&self, suspend: Suspend) {
         assert!(self.homes.suspend.set(suspend).is_ok());
     }
@@ -245,7 +245,7 @@ impl Fixture {
         Self::connect(self.listening.starttls[0])
     }
 
-    /// A client at the listener with direct TLS, which it does not speak.
+    /// A client that connects to the direct TLS listener without starting TLS.
     pub(crate) fn client_without_tls(&self) -> Client {
         Self::connect(self.listening.direct[0])
     }
@@ -273,7 +273,7 @@ impl Fixture {
         }
     }
 
-    /// What the home is told next of whether somebody looks at a client.
+    /// The next client state (active or inactive) that the home receives.
     pub(crate) fn client_state(&self) -> ClientState {
         self.wait_for(|event| match event {
             Event::Connected(state) => Some(state),
@@ -289,7 +289,7 @@ impl Fixture {
         })
     }
 
-    /// What waits with a session that has no connection, as its home is told.
+    /// The pending stanzas that a detached session reports to its home.
     pub(crate) fn detached(&self) -> Vec<Delivery> {
         self.wait_for(|event| match event {
             Event::Detached(waiting) => Some(waiting),
@@ -297,7 +297,7 @@ impl Fixture {
         })
     }
 
-    /// What was given back when a session ended.
+    /// The stanzas that a session returned when it ended.
     pub(crate) fn undelivered(&self) -> Vec<Delivery> {
         self.wait_for(|event| match event {
             Event::Unbound(undelivered) => Some(undelivered),
@@ -437,7 +437,7 @@ impl Client {
         self.socket.set_write_timeout(Some(timeout)).unwrap();
     }
 
-    /// Reads up to and including `end`; gives everything since the last time.
+    /// Reads up to and including `end`. Returns all input since the previous call.
     pub(crate) fn read_until(&mut self, end: &str) -> String {
         let mut searched = 0;
         loop {
@@ -468,7 +468,7 @@ impl Client {
         self.read_until(">");
     }
 
-    /// Authenticates as an account that there is, up to the features of the last stream.
+    /// Authenticates as an existing account, and reads up to the features of the restarted stream.
     pub(crate) fn authenticate_as_juliet(&mut self) {
         self.open();
         let hello = scram::hello(JULIET);
@@ -519,7 +519,7 @@ impl Client {
         socket.set_linger(Some(Duration::ZERO)).unwrap();
     }
 
-    /// Leaves everything behind that comes before the end of the connection.
+    /// Discards all input until the connection closes.
     pub(crate) fn read_to_end(mut self) -> std::io::Result<u64> {
         std::io::copy(&mut self.socket, &mut std::io::sink())
     }

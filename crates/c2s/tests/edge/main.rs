@@ -1,4 +1,4 @@
-//! The edge with real sockets: connections, sessions and a stand-in for the homes of accounts.
+//! Tests of connections and sessions over real sockets, with fake account homes.
 
 mod fixture;
 mod moving;
@@ -84,7 +84,7 @@ fn a_client_that_does_not_read_is_told_and_costs_no_more_than_its_budget() {
         .count();
     drop(client);
     let undelivered = fixture.undelivered().len();
-    // What the socket had not taken may come both ways; nothing is lost.
+    // A stanza that the socket had not accepted may be both delivered and returned; none is lost.
     assert!(
         undelivered <= taken && read + undelivered >= taken,
         "{read}, {undelivered} of {taken}"
@@ -98,7 +98,7 @@ fn a_session_whose_resource_is_taken_goes_at_once_and_is_told_conflict_s7_7_2_2(
     client.log_in();
     let port = fixture.port();
     port.close(Close::Conflict);
-    // The client does not close its side, and nobody has to wait for that.
+    // The client does not close its side, and the server must not wait for it.
     assert!(fixture.undelivered().is_empty());
     let rest = client.read_until("</stream:stream>");
     assert!(
@@ -176,7 +176,7 @@ fn nothing_is_read_from_a_client_that_leaves_the_answers_to_its_faults_unread() 
     let mut client = fixture.client();
     client.log_in();
     client.set_write_timeout(Duration::from_secs(1));
-    // A recipient that is none; each answer is far longer.
+    // An invalid recipient, so each error reply is much longer than the stanza.
     let faults = "<message to='@'/>".repeat(4_000);
     let mut sent = 0;
     while client.try_send(&faults) {
@@ -208,7 +208,7 @@ fn session_that_has_ended_leaves_to_its_home_what_comes_later_s10_1() {
     let port = fixture.port();
     client.send("</stream:stream>");
     assert!(fixture.undelivered().is_empty());
-    // Were it taken, it would come back behind what the home got in the meantime.
+    // If it had been accepted, it would be returned after the stanzas that the home received meanwhile.
     let refused = port.deliver(vec![chat("late", 1)]).unwrap_err();
     assert_eq!(refused.why, Refusal::Gone);
 }
@@ -415,7 +415,7 @@ fn limits_concern_the_clients_of_a_trusted_proxy_and_not_the_proxy() {
     let fixture = Fixture::start(behind_a_proxy);
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x02\x7f\0\0\x01\x10\0\x14\x66";
     let (mut one, mut two) = (fixture.client(), fixture.client());
-    // The stream follows in the same breath, and the header comes in pieces.
+    // The stream follows immediately, and the header arrives in pieces.
     one.send("PROXY TCP4 192.0.2.1 127.");
     one.send("0.0.1 4000 5222\r\n");
     one.open();

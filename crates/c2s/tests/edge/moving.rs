@@ -1,4 +1,4 @@
-//! Sessions that go from one node to another: two edges with real sockets, and a stand-in for what is between them.
+//! Tests of session transfer between two nodes, with real sockets and a fake cluster.
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -20,26 +20,25 @@ use rookery_stanza::BareJid;
 use crate::fixture::{Event, Fixture};
 use crate::stream_management::{ids, managed, message, owed, resume};
 
-/// What the home knows of the session.
+/// The home's view of the session.
 const KNOWN: &[u8] = b"known";
 
-/// What is between two nodes: the routing table, the way from one to the other, and the home of an account with one
-/// session.
+/// A fake cluster: the routing table, the link between the nodes, and the home of an account with one session.
 #[derive(Debug, Default)]
 struct Between {
     nodes: OnceLock<[(Arc<dyn LocalSessions>, ArbiterHandle); 2]>,
     home: Mutex<Home>,
     /// The table does not change.
     is_stuck: AtomicBool,
-    /// The nodes stop, and write their sessions down.
+    /// The nodes stop and save their sessions.
     is_saving: AtomicBool,
 }
 
-/// Hands over to where the session is, and keeps what comes while it is nowhere.
+/// Delivers stanzas to the session's node, and buffers them during a transfer.
 #[derive(Debug, Default)]
 struct Home {
     port: Option<Arc<dyn SessionPort>>,
-    /// One that is about to go.
+    /// A session that is about to move.
     former: Option<Arc<dyn SessionPort>>,
     waiting: Vec<Delivery>,
 }
@@ -67,7 +66,7 @@ impl Between {
         self.home.lock().deliver(delivery);
     }
 
-    /// Hands over nothing more.
+    /// Pauses delivery.
     fn suspend(&self) {
         let mut home = self.home.lock();
         let port = home.port.take().unwrap();
@@ -75,7 +74,7 @@ impl Between {
         home.former = Some(port);
     }
 
-    /// Hands over there from now on.
+    /// Delivers to the new location from now on.
     fn arrive(&self, port: Arc<dyn SessionPort>) {
         let mut home = self.home.lock();
         home.port = Some(port);
@@ -271,7 +270,7 @@ fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
     client.read_until("id='1'");
     let (local_sessions, _) = first.local_sessions();
     for (account, stream) in local_sessions.streams(Duration::ZERO) {
-        // It goes on whether anybody waits for it or not.
+        // The transfer continues even if the requester stops waiting.
         drop(local_sessions.give(&account, &stream, NodeId(1), MoveReason::GivenAway));
     }
     second.wait_for_metric("sm_detached_sessions", 1);
@@ -302,7 +301,7 @@ fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
     assert!(answer.contains("<resumed "), "{answer}");
 }
 
-/// A client that goes from node to node while messages come in.
+/// A client that moves between nodes while messages arrive.
 #[test]
 fn client_that_changes_nodes_again_and_again_gets_each_message_once_and_in_order() {
     const MOVES: usize = 60;

@@ -31,8 +31,7 @@ pub(crate) fn owed(id: &str, order: u64) -> Delivery {
     }
 }
 
-/// A client that is logged in and has enabled stream management, the port of its session, and what its stream is
-/// resumed by.
+/// Logs in and enables stream management. Returns the client, its session's port and the resumption id.
 pub(crate) fn managed(fixture: &Fixture) -> (Client, Arc<dyn SessionPort>, String) {
     let mut client = fixture.client();
     client.authenticate_as_juliet();
@@ -47,7 +46,7 @@ pub(crate) fn managed(fixture: &Fixture) -> (Client, Arc<dyn SessionPort>, Strin
     (client, port, id)
 }
 
-/// Another connection of the same account, which asks to resume; everything up to the end of the answer.
+/// Requests resumption on a new connection of the same account, and reads to the end of the reply.
 pub(crate) fn resume(fixture: &Fixture, id: &str, handled: u32) -> (Client, String) {
     let mut client = fixture.client();
     client.authenticate_as_juliet();

@@ -1,7 +1,6 @@
-//! A connection's move to the arbiter that is the home of its account: once, when it has authenticated.
+//! Migrates a connection, once it has authenticated, to the arbiter of its account's home.
 //!
-//! From then on the connection, its session and the home share a thread, and what they tell each other
-//! never crosses from one to another.
+//! From then on the connection, its session and the home share a thread, so their messages never cross threads.
 
 use std::sync::Arc;
 
@@ -9,27 +8,27 @@ use rookery_stanza::BareJid;
 use rookery_stream::Negotiation;
 
 use super::actor::ConnectionActor;
-use super::{About, Connection, Ctx, Phase};
+use super::{ConnectionInfo, Connection, Ctx, Phase};
 use crate::context::ConnectionContext;
-use crate::outgoing::Outgoing;
-use crate::pace::Pace;
+use crate::outgoing::OutputQueue;
+use crate::throttle::ReadThrottle;
 use crate::transport::Detached;
 
-/// A connection between two arbiters. It has authenticated and has no session yet.
+/// A connection in transit between two arbiters. It has authenticated and has no session yet.
 #[derive(Debug)]
-struct Moving {
+struct MigratingConnection {
     context: Arc<ConnectionContext>,
-    about: About,
+    info: ConnectionInfo,
     transport: Detached,
     negotiation: Negotiation,
-    outgoing: Outgoing,
-    pace: Pace,
+    outgoing: OutputQueue,
+    throttle: ReadThrottle,
 }
 
 // === impl Connection ===
 
 impl Connection {
-    /// The client has authenticated: the connection goes where the home of the account is.
+    /// Starts the migration after authentication, unless the account's home is on this arbiter.
     pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut Ctx) {
         self.pending_login = None;
         self.login = None;
@@ -37,78 +36,78 @@ impl Connection {
         if home == self.arbiter {
             self.receive(&[], ctx);
         } else {
-            self.is_departing = true;
+            self.is_migrating = true;
             self.wake();
         }
     }
 
-    /// The connection has begun to live on this arbiter, anew or after a move.
+    /// Processes buffered input when the actor starts after a migration.
     pub(super) fn arrived(&mut self, ctx: &mut Ctx) {
         if self.negotiation.account().is_some() {
             self.receive(&[], ctx);
         }
     }
 
-    /// Leaves this arbiter for another one.
-    pub(super) fn depart(self) {
+    /// Sends the connection to the arbiter of the account's home.
+    pub(super) fn migrate(self) {
         let account = self.negotiation.account();
         let target = account.map_or(self.arbiter, |account| self.context.homes.arbiter(account));
         let Self {
             context,
-            about,
+            info,
             transport,
             negotiation,
             outgoing,
-            pace,
+            throttle,
             ..
         } = self;
-        let peer = about.peer;
+        let peer = info.peer;
         let arbiters = Arc::clone(&context);
         let transport = match transport.detach() {
             Ok(transport) => transport,
-            Err(error) => return tracing::warn!(%peer, %error, "a connection could not move"),
+            Err(error) => return tracing::warn!(%peer, %error, "connection migration failed"),
         };
-        let moving = Moving {
+        let moving = MigratingConnection {
             context,
-            about,
+            info,
             transport,
             negotiation,
             outgoing,
-            pace,
+            throttle,
         };
         let sent = arbiters
             .arbiters
             .get(target)
             .is_some_and(|arbiter| arbiter.spawn_fn(move || moving.arrive(target)));
         if !sent {
-            tracing::warn!(%peer, target, "a connection could not move: the arbiter has ended");
+            tracing::warn!(%peer, target, "connection migration failed: the target thread has stopped");
         }
     }
 }
 
-// === impl Moving ===
+// === impl MigratingConnection ===
 
-impl Moving {
+impl MigratingConnection {
     fn arrive(self, arbiter: usize) {
         let Self {
             context,
-            about,
+            info,
             transport,
             negotiation,
             outgoing,
-            pace,
+            throttle,
         } = self;
         let transport = match transport.attach() {
             Ok(transport) => transport,
             Err(error) => {
-                return tracing::warn!(peer = %about.peer, %error, "a connection could not move");
+                return tracing::warn!(peer = %info.peer, %error, "connection migration failed");
             }
         };
         let read = context.clock.now();
         ConnectionActor::launch(Connection {
             context,
             arbiter,
-            about,
+            info,
             transport,
             negotiation,
             pending_login: None,
@@ -116,8 +115,8 @@ impl Moving {
             attached: None,
             outgoing,
             phase: Phase::Open,
-            is_departing: false,
-            pace,
+            is_migrating: false,
+            throttle,
             read,
             waker: None,
         });

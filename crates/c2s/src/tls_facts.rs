@@ -1,21 +1,21 @@
-//! What is known of a connection's TLS session, in the words of the stream and of the authenticator.
+//! Converts the details of a TLS session into the types of the stream and the authenticator.
 
 use rookery_auth::ChannelBinding;
 use rookery_stanza::BareJid;
 use rookery_tls::{TlsInfo, TlsSession};
 
-/// What a handshake has established. It is asked for once: to export keying material is no small matter.
-pub(crate) struct Established {
-    /// What the stream is told.
+/// Result of a TLS handshake. Computed once, because exporting keying material is expensive.
+pub(crate) struct EstablishedTls {
+    /// TLS details for the stream negotiation.
     pub(crate) for_stream: rookery_stream::TlsFacts,
-    /// What the authenticator is told when a login begins.
+    /// TLS details for the authenticator.
     pub(crate) for_login: rookery_auth::TlsFacts,
 }
 
-// === impl Established ===
+// === impl EstablishedTls ===
 
-impl Established {
-    /// Of a session whose handshake is complete, and agreed on this.
+impl EstablishedTls {
+    /// Collects the details of a session whose handshake is complete.
     pub(crate) fn by(tls: &TlsSession, info: TlsInfo) -> Self {
         let for_login = rookery_auth::TlsFacts {
             exporter: tls.export_channel_binding(),
@@ -34,8 +34,7 @@ impl Established {
     }
 }
 
-/// What matters of the stream's facts for the offer of mechanisms: which bindings there are, not their
-/// data.
+/// Extracts the TLS details that determine the SASL offer: channel binding types and certificate identities.
 pub(crate) fn for_offer(tls: &rookery_stream::TlsFacts) -> rookery_auth::Protection {
     rookery_auth::Protection {
         channel_bindings: tls

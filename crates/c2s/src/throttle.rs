@@ -1,4 +1,4 @@
-//! How fast one client is read from (RFC 6120 §13.12, rule 6).
+//! Read rate limit per client (RFC 6120 §13.12, rule 6).
 
 use rookery_lifecycle::{Rate, TokenBucket};
 use rookery_session::Limiter;
@@ -6,28 +6,27 @@ use tokio::time::Instant;
 
 use crate::config::Limits;
 
-/// The rates that hold for every client.
+/// The configured rate limits, which apply to every client.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rates {
+pub(crate) struct ReadRates {
     pub(crate) bytes: Option<Rate>,
     pub(crate) stanzas: Option<Rate>,
 }
 
-/// What one client has left of them, from the first time on that there is a rate. It costs a client that keeps to them two
-/// subtractions a read.
+/// Token buckets of one client, created when a rate first applies. Within the limits, a read costs two subtractions.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
-    /// Until when nothing more is read.
+pub(crate) struct ReadThrottle {
+    /// End of the current read pause.
     paused_until: Option<Instant>,
     bytes: Option<TokenBucket>,
     stanzas: Option<TokenBucket>,
-    /// Whether it was told that the client sends too much.
-    is_told: bool,
+    /// Whether the rate limit warning was already logged.
+    has_warned: bool,
 }
 
-// === impl Rates ===
+// === impl ReadRates ===
 
-impl Rates {
+impl ReadRates {
     /// The rates that the limits allow.
     pub(crate) fn of(limits: &Limits) -> Self {
         Self {
@@ -37,19 +36,18 @@ impl Rates {
     }
 }
 
-// === impl Pace ===
+// === impl ReadThrottle ===
 
-impl Pace {
-    /// Whether to tell now that the client sends too much: once.
-    pub(crate) fn tell(&mut self) -> bool {
-        !std::mem::replace(&mut self.is_told, true)
+impl ReadThrottle {
+    /// Returns `true` on the first call only, so that the warning is logged once.
+    pub(crate) fn should_warn(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_warned, true)
     }
 
-    /// Takes note of what was read. Where that was too much, nothing more is read for a while, and the limit is
-    /// named.
+    /// Charges a read to the buckets. If it exceeds a limit, starts a pause and returns that limit.
     pub(crate) fn read(
         &mut self,
-        rates: &Rates,
+        rates: &ReadRates,
         bytes: usize,
         stanzas: usize,
         now: Instant,
@@ -72,12 +70,12 @@ impl Pace {
         Some(limiter)
     }
 
-    /// Until when nothing more is read, if nothing is read now.
+    /// End of the current read pause, if any.
     pub(crate) fn paused_until(&self) -> Option<Instant> {
         self.paused_until
     }
 
-    /// Whether a pause was on and is over.
+    /// Clears an expired pause. Returns whether there was one.
     pub(crate) fn resume(&mut self, now: Instant) -> bool {
         let is_over = self.paused_until.is_some_and(|until| until <= now);
         if is_over {
@@ -95,34 +93,34 @@ mod tests {
 
     #[test]
     fn the_longer_pause_counts() {
-        let rates = Rates {
+        let rates = ReadRates {
             bytes: Rate::new(1_000, 2_000),
             stanzas: Rate::new(10, 20),
         };
         let now = Instant::now();
-        let mut pace = Pace::default();
-        assert_eq!(pace.read(&rates, 2_000, 20, now), None);
-        assert_eq!(pace.read(&rates, 1_000, 1, now), Some(Limiter::ReadBytes));
-        let pause = |pace: &Pace| (pace.paused_until().unwrap() - now).as_secs();
-        assert_eq!(pause(&pace), 1);
-        assert_eq!(pace.read(&rates, 0, 19, now), Some(Limiter::ReadStanzas));
-        assert_eq!(pause(&pace), 2);
-        assert!(!pace.resume(now));
-        assert!(pace.resume(now + Duration::from_secs(3)));
+        let mut throttle = ReadThrottle::default();
+        assert_eq!(throttle.read(&rates, 2_000, 20, now), None);
+        assert_eq!(throttle.read(&rates, 1_000, 1, now), Some(Limiter::ReadBytes));
+        let pause = |throttle: &ReadThrottle| (throttle.paused_until().unwrap() - now).as_secs();
+        assert_eq!(pause(&throttle), 1);
+        assert_eq!(throttle.read(&rates, 0, 19, now), Some(Limiter::ReadStanzas));
+        assert_eq!(pause(&throttle), 2);
+        assert!(!throttle.resume(now));
+        assert!(throttle.resume(now + Duration::from_secs(3)));
         assert!(
-            !pace.resume(now + Duration::from_secs(4)),
+            !throttle.resume(now + Duration::from_secs(4)),
             "it is over once"
         );
     }
 
     #[test]
     fn without_rates_nobody_waits() {
-        let rates = Rates {
+        let rates = ReadRates {
             bytes: None,
             stanzas: None,
         };
-        let mut pace = Pace::default();
-        let wait = pace.read(&rates, usize::MAX, usize::MAX, Instant::now());
+        let mut throttle = ReadThrottle::default();
+        let wait = throttle.read(&rates, usize::MAX, usize::MAX, Instant::now());
         assert!(wait.is_none());
     }
 }
