@@ -1,4 +1,4 @@
-//! From the bytes of a read to stanzas: what a bound client's chat messages cost.
+//! Benchmarks of turning a bound client's input bytes into chat stanzas.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_stream::{
-    Config, Effect, Frame, Framing, Grants, Inline, Input, Mechanisms, Negotiation, Offer,
+    Config, Effect, Frame, Framing, LoginGrants, Inline, Input, Mechanisms, Negotiation, Offer,
     SaslReply, Security, Service, Stage, StartTls, TlsFacts,
 };
 use rookery_xml::StreamNamespaces;
@@ -69,7 +69,7 @@ fn bound(clock: &Clock) -> Negotiation {
         Input::Sasl(SaslReply::Success {
             data: None,
             jid,
-            grants: Grants::default(),
+            grants: LoginGrants::default(),
         }),
         now,
         &mut effects,
@@ -109,7 +109,7 @@ fn messages(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The part of it that finds and copies frames.
+/// Measures only finding and copying frames.
 fn frames(criterion: &mut Criterion) {
     let mut framing = Framing::new(&Config::default().limits(true));
     framing.push(HELLO.as_bytes());
@@ -122,7 +122,7 @@ fn frames(criterion: &mut Criterion) {
     });
 }
 
-/// The part of it that reads a stanza.
+/// Measures only parsing a stanza.
 fn stanzas(criterion: &mut Criterion) {
     let limits = Config::default().limits(true);
     let namespaces = StreamNamespaces::with_default("jabber:client");

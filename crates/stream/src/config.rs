@@ -7,10 +7,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// RFC 6120 §13.12, rule 4: no server may accept less than this.
-const SMALLEST_STANZA_LIMIT: usize = 10_000;
+const MIN_STANZA_LIMIT: usize = 10_000;
 
-/// No timeout is longer than a day, in seconds.
-const LONGEST_WAIT: u64 = 86_400;
+/// Upper bound for all timeouts: one day, in seconds.
+const MAX_TIMEOUT_SECONDS: u64 = 86_400;
 
 /// `[stream]`: limits and timeouts of each client stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -22,31 +22,31 @@ pub struct Config {
     pub max_stanza_bytes: usize,
     /// The largest element that is accepted before authentication, in bytes; at least 10000.
     pub max_stanza_bytes_before_auth: usize,
-    /// All that a client may send before it is authenticated, in bytes. Whenever a request to make an account was
-    /// answered, it counts anew.
+    /// Total bytes that a client may send before authentication. The count restarts after each answered
+    /// registration request.
     pub max_bytes_before_auth: usize,
-    /// How deep the elements of a stanza may be nested.
+    /// Maximum nesting depth of the elements in a stanza.
     pub max_depth: usize,
-    /// How many attributes one element may have, namespace declarations among them.
+    /// Maximum number of attributes on one element, including namespace declarations.
     pub max_attributes: usize,
-    /// How many namespaces may be declared at one place of a stanza.
+    /// Maximum number of namespace declarations in scope at any point of a stanza.
     pub max_namespaces: usize,
     /// The longest name of an element or attribute, in bytes.
     pub max_name_bytes: usize,
-    /// How long a client may take from its connection to a bound resource, in seconds.
+    /// Time that a client has from connecting to binding a resource, in seconds.
     pub negotiation_timeout_seconds: u64,
     /// How long the server waits for the client to close its side of a stream, in seconds.
     pub close_timeout_seconds: u64,
-    /// After how many seconds without a byte from the client the server sends a space, which finds dead
+    /// Seconds without input from the client after which the server sends a whitespace keepalive, to detect dead
     /// connections. 0 turns this off.
     pub keepalive_seconds: u64,
-    /// How often a client may try again after it failed to authenticate: 2 to 5.
+    /// Number of retries after a failed authentication: 2 to 5.
     pub sasl_retries: u32,
-    /// How often a client may try again after a resource was refused: 5 to 10.
+    /// Number of retries after a failed resource binding: 5 to 10.
     pub bind_retries: u32,
 }
 
-/// Whether a listener that begins without TLS asks for it.
+/// STARTTLS policy of a plain-text listener.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StartTls {
@@ -55,17 +55,17 @@ pub enum StartTls {
     Required,
     /// Clients may start TLS; without it they cannot use the mechanism PLAIN.
     Optional,
-    /// TLS is not offered. For tests, and behind a proxy that speaks TLS.
+    /// TLS is not offered. For tests, or behind a proxy that terminates TLS.
     Off,
 }
 
-/// A value that is not allowed.
+/// A setting whose value is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
 pub struct ConfigError {
-    /// The key.
+    /// The name of the setting.
     pub key: &'static str,
-    /// What is allowed.
+    /// The allowed range.
     pub allowed: &'static str,
 }
 
@@ -76,7 +76,7 @@ impl Default for Config {
         let limits = Limits::default();
         Self {
             max_stanza_bytes: limits.max_stanza_bytes,
-            max_stanza_bytes_before_auth: SMALLEST_STANZA_LIMIT,
+            max_stanza_bytes_before_auth: MIN_STANZA_LIMIT,
             max_bytes_before_auth: 64 * 1024,
             max_depth: limits.max_depth,
             max_attributes: limits.max_attributes,
@@ -92,7 +92,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what types cannot: the bounds that RFC 6120 sets.
+    /// Checks the ranges of the settings, including those that RFC 6120 prescribes.
     ///
     /// # Errors
     /// The first value that is out of bounds.
@@ -104,7 +104,7 @@ impl Config {
                 Err(ConfigError { key, allowed })
             }
         };
-        let smallest = SMALLEST_STANZA_LIMIT;
+        let smallest = MIN_STANZA_LIMIT;
         check(
             self.max_stanza_bytes >= smallest,
             "max_stanza_bytes",
@@ -126,18 +126,18 @@ impl Config {
         check(self.max_name_bytes >= 64, "max_name_bytes", "at least 64")?;
         let negotiation = self.negotiation_timeout_seconds;
         check(
-            (1..=LONGEST_WAIT).contains(&negotiation),
+            (1..=MAX_TIMEOUT_SECONDS).contains(&negotiation),
             "negotiation_timeout_seconds",
             "1 to 86400",
         )?;
         let close = self.close_timeout_seconds;
         check(
-            (1..=LONGEST_WAIT).contains(&close),
+            (1..=MAX_TIMEOUT_SECONDS).contains(&close),
             "close_timeout_seconds",
             "1 to 86400",
         )?;
         check(
-            self.keepalive_seconds <= LONGEST_WAIT,
+            self.keepalive_seconds <= MAX_TIMEOUT_SECONDS,
             "keepalive_seconds",
             "0 to 86400",
         )?;
@@ -154,7 +154,7 @@ impl Config {
         )
     }
 
-    /// What XML is accepted from a client.
+    /// Returns the XML limits for an authenticated or unauthenticated client.
     pub fn limits(&self, authenticated: bool) -> Limits {
         Limits {
             max_stanza_bytes: if authenticated {

@@ -1,4 +1,4 @@
-//! What a stream wants done.
+//! Effects: the actions that a stream negotiation asks its owner to perform.
 
 use std::fmt;
 
@@ -8,15 +8,15 @@ use rookery_xml::Element;
 
 use crate::limit::Limit;
 
-/// One thing to do. Effects are carried out in their order.
+/// An action for the owner of the connection. Effects must be executed in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write these bytes. Writes that follow each other belong into one packet where possible.
+    /// Write these bytes. Consecutive writes should share a packet where possible.
     Send(Bytes),
-    /// Once everything before this is written, begin a TLS handshake as the server; what the peer sends
-    /// from now on is for TLS. A client that names no host to TLS means
-    /// [`Negotiation::host`](crate::Negotiation::host) (§5.4.3.1, rule 4). Report with
-    /// [`Input::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, only close the connection
+    /// Write all earlier output, then start a TLS handshake as the server. All further input is TLS.
+    ///
+    /// If the client sends no SNI, use [`Negotiation::host`](crate::Negotiation::host) (§5.4.3.1, rule 4). Report with
+    /// [`Input::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, just close the connection
     /// (RFC 6120 §5.4.3.2).
     StartTls,
     /// Ask the authenticator, and report with [`Input::Sasl`](crate::Input::Sasl). Nothing is read in
@@ -25,14 +25,13 @@ pub enum Effect {
     /// Answer this IQ request of a client that has not authenticated, of a namespace that
     /// [`Service::answers_before_login`](crate::Service::answers_before_login) named, and report with
     /// [`Input::Answered`](crate::Input::Answered). Nothing is read in the meantime.
-    BeforeLogin(EarlyRequest),
-    /// The peer has proved to be this account. Now is the time to move the connection to another thread;
-    /// reading goes on with the next [`receive`](crate::Negotiation::receive), which may be of no bytes
-    /// and must come.
+    BeforeLogin(PreAuthRequest),
+    /// The peer has authenticated as this account. The connection may now move to another thread. The owner must call
+    /// [`receive`](crate::Negotiation::receive), with no bytes if necessary, to continue.
     Authenticated(BareJid),
     /// Bind a resource (RFC 6120 §7, XEP-0386), and report with [`Input::Bound`](crate::Input::Bound) or
     /// [`Input::BindRefused`](crate::Input::BindRefused). Nothing is read in the meantime.
-    Bind(BindWish),
+    Bind(BindOptions),
     /// Resume another stream of the account, as this `<resume/>` asks (XEP-0198 §5), and report with
     /// [`Input::Resumed`](crate::Input::Resumed) or [`Input::ResumeRefused`](crate::Input::ResumeRefused).
     /// Nothing is read in the meantime.
@@ -40,95 +39,93 @@ pub enum Effect {
     /// A stanza of the bound client. Its `from` is what the client wrote; its language is that of the
     /// stream where it has none of its own (RFC 6120 §4.7.4).
     Stanza(Stanza),
-    /// An element of the bound client that is no stanza, for its session: of stream management (XEP-0198) or
-    /// about the client's state (XEP-0352).
+    /// A non-stanza element for the bound client's session: stream management (XEP-0198) or client state (XEP-0352).
     Nonza(Element),
-    /// A stanza that has to be answered with an error; the stream goes on.
+    /// An invalid stanza that needs an error reply. The stream stays open.
     StanzaFault(Box<StanzaFault>),
-    /// The stream ends. What is on its way to the peer may still be written before the next effect is
-    /// carried out, and nothing of one's own after it.
+    /// The stream is ending. The owner may write pending output before executing the next effect, but must write none
+    /// of its own after that.
     Closing(Ending),
-    /// Both sides are through: end TLS with a `close_notify` (RFC 6120 §4.4), and close the connection.
+    /// Both sides have finished: send the TLS `close_notify` (RFC 6120 §4.4) and close the connection.
     Disconnect,
 }
 
-/// An IQ request before authentication. It may hold a password, and is not shown.
+/// An IQ request before authentication. `Debug` hides the payload, which may contain a password.
 #[derive(Clone, PartialEq, Eq)]
-pub struct EarlyRequest {
-    /// Whether something is to be changed (`set`), and not only asked (`get`).
+pub struct PreAuthRequest {
+    /// Whether the IQ type is `set` rather than `get`.
     pub is_set: bool,
     /// The payload.
     pub payload: Element,
 }
 
-/// What the authenticator shall do.
+/// A request to the authenticator.
 #[derive(Clone, PartialEq, Eq)]
 pub enum SaslRequest {
-    /// Begin a new exchange; an exchange under way is discarded (RFC 6120 §6.4.2).
+    /// Start a new exchange and discard any exchange in progress (RFC 6120 §6.4.2).
     Start {
         /// One of the mechanisms that were offered.
         mechanism: String,
-        /// The initial response; `Some` of nothing is not `None` (RFC 6120 §6.4.2).
+        /// The initial response. An empty response differs from `None` (RFC 6120 §6.4.2).
         initial: Option<Vec<u8>>,
-        /// What the client says along with it by XEP-0388; `None` where it authenticates by RFC 6120.
-        wishes: Option<Box<Wishes>>,
+        /// The SASL2 options (XEP-0388), or `None` for RFC 6120 authentication.
+        wishes: Option<Box<Sasl2Options>>,
     },
-    /// Go on with the client's response (RFC 6120 §6.4.3).
+    /// Continue with the client's response (RFC 6120 §6.4.3).
     Response(Vec<u8>),
-    /// The client gave up (RFC 6120 §6.4.4). No report is wanted.
+    /// The client aborted (RFC 6120 §6.4.4). No reply is expected.
     Abort,
     /// Begin this task (XEP-0388 §"Continue").
     Next(String),
-    /// Go on with the task: the payload of `<task-data/>`.
+    /// Continue the task with the payload of `<task-data/>`.
     TaskData(Option<Element>),
 }
 
 /// The resource that a client asks for (RFC 6120 §7, XEP-0386).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BindWish {
+pub struct BindOptions {
     /// The resource, not yet prepared; `None` lets the server choose.
     pub resource: Option<String>,
-    /// Which client of the account it is, if that is known: its earlier sessions end.
+    /// The client's id within the account, if known. Earlier sessions of the same client are ended.
     pub client: Option<ClientId>,
-    /// What it wants along with its resource; `None` where it binds by RFC 6120.
+    /// The Bind 2 options, or `None` for RFC 6120 binding.
     pub bind2: Option<Bind2>,
 }
 
-/// What a client wants along with its resource (XEP-0386 §"Performing the bind").
+/// Session features that a client enables inline with Bind 2 (XEP-0386 §"Performing the bind").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bind2 {
-    /// Copies of messages of the account's other sessions (XEP-0280).
+    /// Whether to enable message carbons (XEP-0280).
     pub carbons: bool,
     /// The `<enable/>` of stream management (XEP-0198), to be carried out once the resource is bound.
     pub enable: Option<Element>,
 }
 
-/// What a client says of itself, and wishes of the authenticator, along with its authentication (XEP-0388
-/// §"Initiation").
+/// Client details and inline requests from a SASL2 `<authenticate/>` (XEP-0388 §"Initiation").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wishes {
-    /// Who the header of the stream said it is, which has to be true.
+pub struct Sasl2Options {
+    /// The `from` of the stream header. It must match the authenticated account.
     pub from: Option<BareJid>,
-    /// Its unchanging name, a UUID in lower case, which nobody else may learn.
+    /// The stable user agent id, a lower-case UUID. It must not be disclosed to others.
     pub agent: Option<String>,
     /// The name of the software.
     pub software: Option<String>,
     /// The name of the device.
     pub device: Option<String>,
-    /// The mechanism that it wants a token for (XEP-0484 §"Client performs initial authentication").
+    /// The mechanism for which the client requests a token (XEP-0484 §"Client performs initial authentication").
     pub token: Option<String>,
-    /// That it authenticates with a token.
+    /// Present if the client authenticates with a token.
     pub fast: Option<TokenUse>,
-    /// The upgrade tasks that it is ready for, in its order (XEP-0480 §"Client requesting SASL upgrades").
+    /// The upgrade tasks that the client supports, in its order (XEP-0480 §"Client requesting SASL upgrades").
     pub upgrades: Vec<String>,
 }
 
 /// How a client uses a token (XEP-0484 §"Client authenticates using FAST").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TokenUse {
-    /// How many attempts it has made with it, if it counts.
+    /// The replay counter, if the client sends one.
     pub count: Option<u64>,
-    /// Whether the token shall not be good for anything afterwards.
+    /// Whether to invalidate the token after this login.
     pub invalidate: bool,
 }
 
@@ -147,11 +144,11 @@ pub enum Ending {
     Requested,
     /// STARTTLS was refused (RFC 6120 §5.4.2.2).
     StartTlsRefused,
-    /// There is no TLS, and nothing can be said without it (RFC 6120 §5.4.3.2).
+    /// The TLS handshake did not complete, so no stream error can be sent (RFC 6120 §5.4.3.2).
     NoTls,
 }
 
-impl fmt::Debug for EarlyRequest {
+impl fmt::Debug for PreAuthRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let method = if self.is_set { "Set" } else { "Get" };
         write!(f, "{method}({:?})", self.payload.namespace())

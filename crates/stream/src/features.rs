@@ -9,12 +9,12 @@ use rookery_xml::Element;
 use crate::config::Config;
 use crate::service::{Inline, Mechanisms};
 
-/// What features begin with, on a stream whose header bound the prefix `stream`.
+/// Start tag of the features, for a stream whose header bound the prefix `stream`.
 pub(crate) const START: &[u8] = b"<stream:features>";
-/// What they end with.
+/// End tag of the features.
 pub(crate) const END: &[u8] = b"</stream:features>";
 
-/// Features as they stand between the tags of `<stream:features/>` on the streams of clients.
+/// Serialises features as the content of `<stream:features/>` on a client stream.
 pub fn write_features(features: &[Element]) -> Bytes {
     let mut out = Vec::new();
     for feature in features {
@@ -55,9 +55,8 @@ pub(crate) fn mechanisms(offer: &Mechanisms) -> Vec<Element> {
     features
 }
 
-/// XEP-0388, with what can be had in one step: a resource (XEP-0386), another stream (XEP-0198), a token
-/// (XEP-0484). Without a
-/// mechanism there is no such feature.
+/// SASL2 (XEP-0388) with its inline features: Bind 2 (XEP-0386), resumption (XEP-0198) and FAST (XEP-0484).
+/// Returns `None` if no mechanism is offered.
 pub(crate) fn authentication(offer: &Mechanisms, inline: &Inline) -> Option<Element> {
     if offer.names.is_empty() {
         return None;

@@ -1,4 +1,4 @@
-//! From the bytes of a connection to the frames of a stream (RFC 6120 §4.1).
+//! Splits the bytes of a connection into the frames of a stream (RFC 6120 §4.1).
 
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_xml::{Limits, Scanner, Skipper, XmlError};
@@ -42,17 +42,17 @@ struct Skipping {
     skipped_bytes: usize,
 }
 
-/// Cuts what the network delivers into frames.
+/// Splits received bytes into frames.
 ///
-/// A frame is a copy of its own, so that a stanza that is kept somewhere keeps no read buffer alive. Only
-/// the beginning of an incomplete frame stays here; without one no memory is held.
+/// Each frame is copied, so that a retained stanza does not keep a read buffer alive. Only an incomplete frame is
+/// buffered; otherwise no memory is held.
 #[derive(Debug)]
 pub struct Framing {
     scanner: Scanner,
     buffer: BytesMut,
-    /// Bytes handed out as frames since the count began. It saturates, and is narrow because every connection has one.
+    /// Bytes returned as frames since the last reset. A saturating `u32`, to keep each connection small.
     taken: u32,
-    /// XML was refused, and with it all that follows.
+    /// Whether an XML error has occurred. All later input is dropped.
     broken: bool,
     skipping: Option<Box<Skipping>>,
 }
@@ -71,7 +71,7 @@ impl Framing {
         }
     }
 
-    /// Adds what the network delivered. After an error everything is dropped.
+    /// Appends received bytes. After an error they are dropped.
     pub fn push(&mut self, bytes: &[u8]) {
         if !self.broken {
             self.buffer.extend_from_slice(bytes);
@@ -150,22 +150,22 @@ impl Framing {
         self.scanner = Scanner::new(limits);
     }
 
-    /// Applies other limits from here on, without a new stream: the peer has proved who it is.
+    /// Changes the limits without a stream restart, for use after the peer has authenticated.
     pub fn set_limits(&mut self, limits: &Limits) {
         self.scanner.set_limits(limits);
     }
 
-    /// The limits that hold at present.
+    /// The current limits.
     pub fn limits(&self) -> &Limits {
         self.scanner.limits()
     }
 
-    /// Bytes that wait for the rest of their frame, or to be asked for.
+    /// Number of buffered bytes that have not been returned as frames.
     pub fn buffered(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Drops white space that waits to be asked for.
+    /// Drops leading white space from the buffer.
     pub fn skip_whitespace(&mut self) {
         let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
         self.buffer
@@ -177,7 +177,7 @@ impl Framing {
         self.taken as usize
     }
 
-    /// Forgets how much was taken.
+    /// Resets the count of [`taken`](Self::taken).
     pub fn count_anew(&mut self) {
         self.taken = 0;
     }

@@ -7,36 +7,36 @@ use rookery_xml::{Header, StreamNamespaces, escape_attribute};
 
 /// The language of all texts that the server writes (RFC 6120 §4.7.4).
 const LANGUAGE: &str = "en";
-/// No language tag that is taken for one is longer (RFC 5646 §4.4.1).
-const LONGEST_LANGUAGE: usize = 35;
+/// Maximum accepted length of a language tag (RFC 5646 §4.4.1).
+const MAX_LANGUAGE_BYTES: usize = 35;
 
-/// What a client's header says, as far as it can be understood.
+/// The parsed stream header of a client.
 #[derive(Debug)]
-pub(crate) struct Greeting {
+pub(crate) struct ClientHeader {
     /// The host that the client asks for, prepared.
-    pub(crate) to: Addressed,
-    /// Who the client says it is; `None` also where it says something that is no address.
+    pub(crate) to: HeaderTo,
+    /// The `from` attribute. `None` if it is absent or not a valid JID.
     pub(crate) from: Option<Jid>,
     /// The language of its stanzas.
     pub(crate) lang: Option<Arc<str>>,
-    /// The version of XMPP that it speaks.
+    /// The client's XMPP version.
     pub(crate) version: Version,
-    /// What its header declared.
+    /// The namespaces that the header declares.
     pub(crate) namespaces: StreamNamespaces,
 }
 
 /// The `to` of a header (RFC 6120 §4.7.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Addressed {
-    /// Absent: RFC 3920 allowed that, and §4.7.2 wants it to be tolerated.
-    Nobody,
+pub(crate) enum HeaderTo {
+    /// Absent. RFC 3920 allowed that, and §4.7.2 asks servers to tolerate it.
+    Absent,
     /// A domainpart.
     Host(String),
-    /// Something that cannot be the name of a host.
+    /// Not a valid domainpart.
     Malformed,
 }
 
-/// A version of XMPP (RFC 6120 §4.7.5): numbers, compared as such. No version is 0.9 by rule 4.
+/// An XMPP version, compared numerically (RFC 6120 §4.7.5). An absent version means 0.9 (rule 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
     /// No attribute.
@@ -47,14 +47,14 @@ pub(crate) enum Version {
     Malformed,
 }
 
-// === impl Greeting ===
+// === impl ClientHeader ===
 
-impl Greeting {
-    /// Understands a header, with the first thing that is wrong with it.
+impl ClientHeader {
+    /// Parses a header, and also returns the first error in it.
     pub(crate) fn read(header: Header) -> (Self, Option<StreamError>) {
         let from = header.attribute("from");
         let greeting = Self {
-            to: Addressed::read(header.attribute("to")),
+            to: HeaderTo::read(header.attribute("to")),
             from: from.and_then(|from| Jid::parse(from).ok()),
             lang: header.attribute_ns("lang", ns::XML).and_then(language),
             version: Version::read(header.attribute("version")),
@@ -73,8 +73,8 @@ impl Greeting {
         )
     }
 
-    /// The account that the client says it is (§4.7.1). A domain alone names no account: programs that send alerts put
-    /// the name of their machine there.
+    /// The account that the client claims (§4.7.1). A bare domain is ignored, because alerting tools put their host
+    /// name there.
     pub(crate) fn account(&self) -> Option<BareJid> {
         let from = self.from.as_ref().map(Jid::bare);
         from.filter(|from| from.local().is_some())
@@ -101,20 +101,20 @@ fn check_names(header: &Header) -> Result<(), StreamCondition> {
     }
 }
 
-/// §4.7.4: a language tag; what is none is not remembered.
+/// Returns the tag if it looks like a language tag (§4.7.4).
 fn language(tag: &str) -> Option<Arc<str>> {
-    let sensible = (1..=LONGEST_LANGUAGE).contains(&tag.len())
+    let sensible = (1..=MAX_LANGUAGE_BYTES).contains(&tag.len())
         && tag
             .bytes()
             .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     sensible.then(|| tag.into())
 }
 
-// === impl Addressed ===
+// === impl HeaderTo ===
 
-impl Addressed {
+impl HeaderTo {
     fn read(to: Option<&str>) -> Self {
-        let Some(to) = to else { return Self::Nobody };
+        let Some(to) = to else { return Self::Absent };
         match BareJid::parse(to) {
             Ok(jid) if jid.local().is_none() => Self::Host(jid.domain().to_owned()),
             _ => Self::Malformed,
@@ -131,7 +131,7 @@ impl Version {
         };
         let number = |digits: &str| {
             let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-            // A number beyond all bounds is still a higher version than ours.
+            // A number that overflows still counts as a higher version than ours.
             is_number.then(|| digits.parse().unwrap_or(u32::MAX))
         };
         version
@@ -140,8 +140,7 @@ impl Version {
             .unwrap_or(Self::Malformed)
     }
 
-    /// Whether streams of this version can be served: all of 1.x (§4.7.5). A client of another major version
-    /// is told so, as in the example of §4.9.3.25.
+    /// Whether the version is 1.x (§4.7.5). Other major versions get a stream error, as in the example of §4.9.3.25.
     fn is_supported(self) -> bool {
         matches!(self, Self::Numbers(1, _))
     }
@@ -156,7 +155,7 @@ impl Version {
     }
 }
 
-/// Appends the server's header (§4.7). `to` is who the client said it is (§4.7.2).
+/// Appends the server's header (§4.7). `to` is the `from` of the client's header (§4.7.2).
 pub(crate) fn write(from: &str, to: Option<&Jid>, id: &str, version: Version, out: &mut Vec<u8>) {
     let mut attribute = |name: &str, value: &str| {
         out.extend_from_slice(name.as_bytes());
@@ -212,13 +211,13 @@ mod tests {
 
     #[test]
     fn a_host_is_a_domainpart_s4_7_2() {
-        assert_eq!(Addressed::read(None), Addressed::Nobody);
+        assert_eq!(HeaderTo::read(None), HeaderTo::Absent);
         assert_eq!(
-            Addressed::read(Some("Im.Example.COM")),
-            Addressed::Host("im.example.com".into())
+            HeaderTo::read(Some("Im.Example.COM")),
+            HeaderTo::Host("im.example.com".into())
         );
         for bad in ["", "a@b", "a/b", "a b"] {
-            assert_eq!(Addressed::read(Some(bad)), Addressed::Malformed, "{bad:?}");
+            assert_eq!(HeaderTo::read(Some(bad)), HeaderTo::Malformed, "{bad:?}");
         }
     }
 }

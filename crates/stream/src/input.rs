@@ -1,4 +1,4 @@
-//! What a stream is told by the rest of the server.
+//! Inputs: the events and replies that the server passes to a stream negotiation.
 
 use std::fmt;
 
@@ -8,37 +8,36 @@ use rookery_xml::Element;
 use crate::sasl::SaslCondition;
 use crate::service::TlsFacts;
 
-/// Something that happened outside of the stream. What comes when it is not expected, such as the answer
-/// to a question that was asked before the stream ended, changes nothing.
+/// An event from outside the stream. An unexpected input, such as a reply after the stream has ended, is ignored.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// The TLS handshake is done.
     TlsEstablished(TlsFacts),
     /// The authenticator's answer.
     Sasl(SaslReply),
-    /// What a client that has not authenticated is answered: the payload of the result, if it has one.
+    /// The reply to a pre-authentication IQ request: the optional result payload, or an error.
     Answered(Result<Option<Element>, StanzaError>),
     /// The resource is bound.
     Bound {
         /// The full JID.
         jid: Jid,
-        /// What the client is told along with that, where it binds by XEP-0386.
+        /// Results of the inline requests, if the client uses Bind 2 (XEP-0386).
         outcomes: Vec<Element>,
     },
-    /// The resource is not bound; the client may ask for another one (RFC 6120 §7.7.3).
+    /// Binding failed. The client may request another resource (RFC 6120 §7.7.3).
     BindRefused(StanzaError),
-    /// Another stream is resumed on this one, which is bound now (XEP-0198 §5).
+    /// An earlier stream was resumed, so this stream is now bound (XEP-0198 §5).
     Resumed {
         /// The full JID.
         jid: Jid,
         /// `<resumed/>`.
         reply: Element,
     },
-    /// It is not resumed; `<failed/>` (XEP-0198 §5). The client may bind a resource.
+    /// Resumption failed with this `<failed/>` (XEP-0198 §5). The client may bind a resource.
     ResumeRefused(Element),
-    /// Time has passed; of use when [`deadline`](crate::Negotiation::deadline) is reached.
+    /// A timer event, to be sent when [`deadline`](crate::Negotiation::deadline) is reached.
     Tick,
-    /// The client shall go to another host (RFC 6120 §4.9.3.19): as soon as the stream is protected.
+    /// Redirect the client to another host as soon as the stream is encrypted (RFC 6120 §4.9.3.19).
     SeeOtherHost(Box<str>),
     /// End the stream with an error.
     Shutdown(StreamError),
@@ -49,55 +48,54 @@ pub enum Input {
 /// An authenticator's answer.
 #[derive(Clone, Debug)]
 pub enum SaslReply {
-    /// The client has to say more.
+    /// Send this challenge to the client.
     Challenge(Vec<u8>),
-    /// The client has proved who it is.
+    /// Authentication succeeded.
     Success {
         /// Additional data with success (RFC 6120 §6.4.6).
         data: Option<Vec<u8>>,
         /// The account, which is the authorization identity.
         jid: BareJid,
-        /// What a client that authenticates by XEP-0388 gets along with it.
-        grants: Grants,
+        /// Client id, resource and token for a SASL2 client (XEP-0388).
+        grants: LoginGrants,
     },
-    /// The client has proved who it is, and has this task to do before it is authenticated (XEP-0388
-    /// §"Continue").
+    /// The credentials are valid, but the client must first complete a task (XEP-0388 §"Continue").
     Continue {
         /// Additional data with success of the mechanism.
         data: Option<Vec<u8>>,
         /// The name of the task.
         task: &'static str,
     },
-    /// What the client has to know for its task: the payload of `<task-data/>`.
+    /// The payload of `<task-data/>` to send to the client.
     TaskData(Element),
-    /// The client has not.
+    /// Authentication failed.
     Failure {
-        /// Why.
+        /// The SASL error condition.
         condition: SaslCondition,
-        /// What a person may be told.
+        /// Human-readable error text.
         text: Option<String>,
-        /// Whether the client may not even try again on this stream.
+        /// Whether to close the stream instead of allowing a retry.
         fatal: bool,
     },
 }
 
-/// What a client that authenticates by XEP-0388 gets along with its success.
+/// Client id, resource and token that a successful SASL2 authentication grants (XEP-0388).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Grants {
-    /// Which client of the account it is, if it has said so.
+pub struct LoginGrants {
+    /// The client's id within the account, if it sent a user agent id.
     pub client: Option<ClientId>,
-    /// A resource for it that stays the same (XEP-0386 §"Resource identifier generation").
+    /// A stable resource for the client (XEP-0386 §"Resource identifier generation").
     pub resource: Option<String>,
     /// A token for its next logins.
     pub token: Option<GrantedToken>,
 }
 
-/// A token (XEP-0484 §"Server provides token to client"). It is as good as a password, and not shown.
+/// A FAST token (XEP-0484 §"Server provides token to client"). `Debug` hides it, because it replaces a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GrantedToken {
     /// The secret.
     pub token: String,
-    /// Until when it is good, in milliseconds since 1970-01-01T00:00:00Z.
+    /// Expiry time, in milliseconds since the Unix epoch.
     pub expiry: i64,
 }
 

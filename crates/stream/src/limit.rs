@@ -1,5 +1,4 @@
-//! Which limit a client has exceeded: for those who count them, since the condition is the same for all (RFC 6120
-//! §4.9.3.14).
+//! Identifies the limit that a client exceeded, for metrics. All limits share one stream error (RFC 6120 §4.9.3.14).
 
 use rookery_xml::XmlError;
 
@@ -16,7 +15,7 @@ pub enum Limit {
     Namespaces,
     /// The length of a name.
     NameBytes,
-    /// What may be sent before authentication, or at once.
+    /// Bytes sent before authentication, or buffered while reading is paused.
     BytesBeforeAuth,
     /// Attempts to authenticate (§6.4.5).
     SaslRetries,
@@ -27,7 +26,7 @@ pub enum Limit {
 // === impl Limit ===
 
 impl Limit {
-    /// The limit that XML was refused for, if it was one.
+    /// The limit that caused an XML error, if any.
     pub(crate) fn of(refused: &XmlError) -> Option<Self> {
         match refused {
             XmlError::TooLarge => Some(Self::StanzaBytes),

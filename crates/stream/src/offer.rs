@@ -1,4 +1,4 @@
-//! What streams offer to authenticate by (RFC 6120 §6.3.3, XEP-0388), written out once for all that offer the same.
+//! SASL offer of a stream (RFC 6120 §6.3.3, XEP-0388), serialised once and shared between streams.
 
 use std::borrow::Cow;
 
@@ -10,17 +10,17 @@ use crate::service::{Inline, Mechanisms};
 /// An offer of SASL mechanisms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offer {
-    /// What a client may choose.
+    /// The mechanisms that a client may choose.
     names: Vec<Cow<'static, str>>,
-    /// The features that say so.
+    /// The serialised stream features that announce them.
     features: Bytes,
 }
 
 // === impl Offer ===
 
 impl Offer {
-    /// For streams that are protected, or for those that are not: these offer no password in the clear (RFC 4616
-    /// §4), and nothing of XEP-0388 (§"Security Considerations" there).
+    /// Builds an offer. Unencrypted streams get neither PLAIN (RFC 4616 §4) nor SASL2 (XEP-0388 §"Security
+    /// Considerations").
     pub fn new(mechanisms: Mechanisms, inline: &Inline, is_protected: bool) -> Self {
         let mut mechanisms = mechanisms;
         if !is_protected {
@@ -43,7 +43,7 @@ impl Offer {
         self.names.iter().any(|name| name == mechanism)
     }
 
-    /// The features that announce it.
+    /// The serialised stream features.
     pub(crate) fn features(&self) -> &[u8] {
         &self.features
     }

@@ -30,7 +30,7 @@ macro_rules! conditions {
 }
 
 conditions! {
-    /// §6.5.1: the client gave up.
+    /// §6.5.1: the client aborted.
     Aborted = "aborted";
     /// §6.5.2: the account is disabled for the time being.
     AccountDisabled = "account-disabled";
@@ -48,13 +48,13 @@ conditions! {
     MalformedRequest = "malformed-request";
     /// §6.5.9: the mechanism is weaker than policy permits for this client.
     MechanismTooWeak = "mechanism-too-weak";
-    /// §6.5.10: wrong credentials, or any failure that is not to be told apart from them.
+    /// §6.5.10: wrong credentials, or any failure that must look the same.
     NotAuthorized = "not-authorized";
     /// §6.5.11: an error within the server; the client may try again later.
     TemporaryAuthFailure = "temporary-auth-failure";
 }
 
-/// What a client sends in the course of an authentication. It may hold a password, and is not shown.
+/// A SASL element from the client. It may contain a password and must not be logged.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Request {
     /// `<auth/>`, with its mechanism, which may be empty, and its initial response.
@@ -62,7 +62,7 @@ pub(crate) enum Request {
         /// Empty where the client named none.
         mechanism: String,
         /// Not decoded yet: an error in it counts only for a mechanism that is offered.
-        initial: Initial,
+        initial: InitialResponse,
     },
     /// `<response/>`.
     Response(Vec<u8>),
@@ -70,8 +70,8 @@ pub(crate) enum Request {
     Abort,
 }
 
-/// An initial response (RFC 6120 §6.4.2), or what is wrong with it.
-pub(crate) type Initial = Result<Option<Vec<u8>>, SaslCondition>;
+/// An initial response (RFC 6120 §6.4.2), or its decoding error.
+pub(crate) type InitialResponse = Result<Option<Vec<u8>>, SaslCondition>;
 
 // === impl Request ===
 
@@ -98,12 +98,12 @@ impl Request {
 }
 
 /// §6.4.2: without character data there is no initial response, and `=` is one of no bytes.
-fn initial_response(auth: &Element) -> Initial {
+fn initial_response(auth: &Element) -> InitialResponse {
     data(auth)
 }
 
-/// The data of an element: base64 of nothing but the alphabet, with padding where it belongs and its bits
-/// zero (§6.3.5, §13.9.1). `None` where there is no text; `=` stands for data of zero length.
+/// Decodes an element's strict base64: no foreign characters, correct padding, zero padding bits (§6.3.5, §13.9.1).
+/// Returns `None` if there is no text. `=` stands for empty data.
 fn data(element: &Element) -> Result<Option<Vec<u8>>, SaslCondition> {
     if element.children().next().is_some() {
         return Err(SaslCondition::MalformedRequest);

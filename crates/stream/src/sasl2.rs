@@ -1,5 +1,4 @@
-//! XEP-0388: the extensible SASL profile on the wire, with what clients ask for in one step (XEP-0386, XEP-0480,
-//! XEP-0484).
+//! Wire format of SASL2 (XEP-0388) and its inline requests (XEP-0386, XEP-0480, XEP-0484).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,16 +6,16 @@ use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid, date, ns};
 use rookery_xml::{Element, XML_NAMESPACE};
 
-use crate::effect::{Bind2, TokenUse, Wishes};
+use crate::effect::{Bind2, TokenUse, Sasl2Options};
 use crate::input::GrantedToken;
-use crate::sasl::{Initial, SaslCondition};
+use crate::sasl::{InitialResponse, SaslCondition};
 
-/// The most characters that are kept of the name of a software or a device.
-const NAME: usize = 64;
-/// The most upgrade tasks that one client does in one authentication; there are not more.
-const UPGRADES: usize = 4;
+/// Software and device names are truncated to this many characters.
+const MAX_NAME_CHARS: usize = 64;
+/// Maximum number of upgrade tasks read from one request. No more than this exist.
+const MAX_UPGRADE_TASKS: usize = 4;
 
-/// What a client sends in the course of an authentication. It may hold a password, and is not shown.
+/// A SASL2 element from the client. It may contain a password and must not be logged.
 pub(crate) enum Request {
     /// `<authenticate/>`.
     Authenticate(Box<Authenticate>),
@@ -34,24 +33,24 @@ pub(crate) enum Request {
 pub(crate) struct Authenticate {
     /// Empty where the client named none.
     pub(crate) mechanism: String,
-    /// Not judged yet: an error in it counts only for a mechanism that is offered.
-    pub(crate) initial: Initial,
-    /// What the authenticator is told.
-    pub(crate) wishes: Wishes,
-    /// The stream that it would go on with.
+    /// The initial response. A decoding error is reported only if the mechanism is offered.
+    pub(crate) initial: InitialResponse,
+    /// Options for the authenticator.
+    pub(crate) wishes: Sasl2Options,
+    /// The inline `<resume/>` request.
     pub(crate) resume: Option<Element>,
-    /// The resource that it asks for.
+    /// The inline bind request.
     pub(crate) bind: Option<BindRequest>,
 }
 
 /// `<bind/>` (XEP-0386 §"Performing the bind").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BindRequest {
-    /// What the client calls itself.
+    /// The client's tag, which prefixes the resource.
     pub(crate) tag: Option<String>,
-    /// What it wants of its session.
+    /// Session features to enable.
     pub(crate) bind2: Bind2,
-    /// Whether it says that nobody looks at it (XEP-0352).
+    /// Whether the session starts as inactive (XEP-0352).
     pub(crate) inactive: bool,
 }
 
@@ -84,13 +83,13 @@ impl Authenticate {
         let agent = child("user-agent", ns::SASL2);
         let name = |of| {
             let text = agent?.child(of, ns::SASL2)?.text();
-            let text: String = text.trim().chars().take(NAME).collect();
+            let text: String = text.trim().chars().take(MAX_NAME_CHARS).collect();
             Some(text).filter(|text| !text.is_empty())
         };
         let upgrades = element
             .children()
             .filter(|child| child.is("upgrade", ns::SASL_UPGRADE));
-        let wishes = Wishes {
+        let wishes = Sasl2Options {
             from,
             agent: agent.and_then(|agent| uuid(agent.attribute("id")?)),
             software: name("software"),
@@ -99,7 +98,7 @@ impl Authenticate {
                 .and_then(|request| request.attribute("mechanism").map(str::to_owned)),
             fast: child("fast", ns::FAST).map(token_use),
             upgrades: upgrades
-                .take(UPGRADES)
+                .take(MAX_UPGRADE_TASKS)
                 .map(|upgrade| upgrade.text().into_owned())
                 .collect(),
         };
@@ -133,8 +132,8 @@ impl BindRequest {
         }
     }
 
-    /// The resource for this client of `account`: what it calls itself, then what the server made
-    /// (§"Resource identifier generation"). A tag that no resource may have is left out.
+    /// Builds the resource from the client's tag and the server-generated part (§"Resource identifier generation").
+    /// Omits a tag that would make the resource invalid.
     pub(crate) fn resource(&self, account: &BareJid, made: String) -> String {
         let tagged = self.tag.as_ref().map(|tag| format!("{tag}/{made}"));
         tagged
@@ -153,8 +152,7 @@ fn token_use(fast: &Element) -> TokenUse {
     }
 }
 
-/// A UUID by the schema of XEP-0388, in lower case. The name of a client that is none is left out, as if the
-/// client had not given itself one.
+/// Validates a user agent id as a UUID (XEP-0388 schema) and lower-cases it. An invalid id is treated as absent.
 fn uuid(text: &str) -> Option<String> {
     const LENGTH: usize = 36;
     let fits = |(at, byte): (usize, u8)| match at {
@@ -165,7 +163,7 @@ fn uuid(text: &str) -> Option<String> {
     is_uuid.then(|| text.to_ascii_lowercase())
 }
 
-/// The data of an element: base64 without white space; no text is no bytes (§"SASL Data Encoding").
+/// Decodes an element's base64, which may not contain white space. No text means empty data (§"SASL Data Encoding").
 fn data(element: &Element) -> Result<Vec<u8>, SaslCondition> {
     if element.children().next().is_some() {
         return Err(SaslCondition::MalformedRequest);
@@ -197,13 +195,13 @@ pub(crate) fn task_data(payload: Element) -> Bytes {
         .to_bytes(ns::CLIENT)
 }
 
-/// `<bound/>` (XEP-0386 §"Performing the bind"), with what the archive holds and the answer to `<enable/>`.
+/// `<bound/>` (XEP-0386 §"Performing the bind"), with the archive metadata and the reply to `<enable/>`.
 pub(crate) fn bound(outcomes: Vec<Element>) -> Element {
     let bound = Element::new("bound", ns::BIND2);
     outcomes.into_iter().fold(bound, Element::with_child)
 }
 
-/// `<success/>`, with the token and what came of what the client asked for along with it.
+/// `<success/>`, with the token and the results of the inline requests.
 pub(crate) fn success(
     data: Option<&[u8]>,
     identity: &Jid,
@@ -303,11 +301,11 @@ mod tests {
             Some("d4565fa7-4d72-4749-b3d3-740edbf87770")
         );
         assert_eq!(known.software.as_deref(), Some("AwesomeXMPP"));
-        assert_eq!(known.device.unwrap().chars().count(), NAME);
+        assert_eq!(known.device.unwrap().chars().count(), MAX_NAME_CHARS);
         for id in ["", "d4565fa7", "d4565fa7-4d72-4749-b3d3-740edbf8777g"] {
             assert_eq!(agent(id).agent, None, "{id:?}");
         }
-        assert_eq!(read("").wishes, Wishes::default());
+        assert_eq!(read("").wishes, Sasl2Options::default());
     }
 
     #[test]

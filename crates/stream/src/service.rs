@@ -1,4 +1,4 @@
-//! What a stream asks of the server.
+//! The interface through which a stream queries the server.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use crate::offer::Offer;
 
-/// The server, as its streams see it: which hosts there are, what they offer, and randomness.
+/// Provides a stream with the served hosts, their features and random stream ids.
 ///
 /// Names of hosts are prepared domainparts (RFC 7622 §3.2).
 pub trait Service: Send + Sync + fmt::Debug {
-    /// The host that speaks where a client named none, or one that is not served (RFC 6120 §4.9.1.3).
+    /// The host to use when the client names none, or one that is not served (RFC 6120 §4.9.1.3).
     fn default_host(&self) -> &str;
 
     /// Whether `host` is served.
@@ -21,8 +21,8 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// How a client may authenticate at `host`. `tls` is absent where the stream is not protected.
     fn offer(&self, host: &str, tls: Option<&TlsFacts>) -> Arc<Offer>;
 
-    /// Further stream features (RFC 6120 §4.3.2), as [`write_features`](crate::write_features) writes them. `tls` is absent where
-    /// the stream is not protected.
+    /// Additional stream features (RFC 6120 §4.3.2), serialised by [`write_features`](crate::write_features). `tls` is
+    /// `None` on an unencrypted stream.
     fn features(&self, host: &str, stage: Stage, tls: Option<&TlsFacts>) -> Bytes;
 
     /// Whether `host` answers IQ requests of this namespace before authentication (XEP-0077).
@@ -32,10 +32,10 @@ pub trait Service: Send + Sync + fmt::Debug {
     fn stream_id(&self) -> String;
 }
 
-/// Where in the negotiation features are sent.
+/// The negotiation stage at which features are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The stream is protected as far as it has to be; the client has yet to authenticate.
+    /// Any required TLS is established, and the client has yet to authenticate.
     Authentication,
     /// The client is authenticated and has yet to bind a resource.
     Binding,
@@ -43,7 +43,7 @@ pub enum Stage {
     Bound,
 }
 
-/// What is known about the TLS session below a stream.
+/// Details of the TLS session that carries a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFacts {
     /// The host that the client asked for (RFC 6066 §3).
@@ -55,21 +55,20 @@ pub struct TlsFacts {
     pub client_addresses: Vec<String>,
 }
 
-/// SASL mechanisms that are offered, and what goes with them.
+/// The offered SASL mechanisms, channel bindings and upgrade tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mechanisms {
     /// Their names, the most preferred one first (RFC 6120 §6.3.3, §6.3.4).
     pub names: Vec<Cow<'static, str>>,
     /// The types of channel binding that can be used with them (XEP-0440).
     pub channel_bindings: Vec<&'static str>,
-    /// The mechanisms that take a token (XEP-0484); none where there are no tokens.
+    /// The FAST token mechanisms (XEP-0484). Empty if tokens are not offered.
     pub tokens: Vec<&'static str>,
-    /// The tasks by which what is kept of a password can be brought up to date (XEP-0480).
+    /// The tasks that upgrade stored password hashes (XEP-0480).
     pub upgrades: Vec<&'static str>,
 }
 
-/// What a client can have in one step with its authentication, beside its resource (XEP-0388 §"SASL mechanism
-/// negotiation").
+/// Features that a client can request inline with SASL2, besides a resource (XEP-0388 §"SASL mechanism negotiation").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inline {
     /// The features of its session (XEP-0386 §"Discovering support"), by their namespaces.

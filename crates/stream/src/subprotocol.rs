@@ -1,18 +1,18 @@
-//! How the bytes of a stream travel where they are not sent as they are (RFC 7395).
+//! Interface for transports that wrap the stream in their own framing, such as WebSocket (RFC 7395).
 
 use std::fmt;
 
 use bytes::BytesMut;
 
-/// Puts a stream into what the other side understands, and takes it out again. It does no I/O.
+/// Converts between an XMPP stream and a transport's framing, without I/O.
 pub trait Subprotocol: fmt::Debug + Send {
-    /// Takes what the client has sent. Appends to `stream` what that is in its stream, and to `answer` what it gets back at
-    /// once. False when the client has ended the connection, or must not go on.
+    /// Decodes input from the client. Appends stream bytes to `stream` and immediate replies to `answer`. Returns
+    /// `false` if the client has closed the connection or must be disconnected.
     fn receive(&mut self, received: &[u8], stream: &mut BytesMut, answer: &mut BytesMut) -> bool;
 
-    /// Appends to `out` what the client gets for this piece of the server's stream.
+    /// Frames a part of the server's stream and appends it to `out`.
     fn send(&mut self, stream: &[u8], out: &mut BytesMut);
 
-    /// Appends to `out` that the server ends the connection.
+    /// Appends the transport's close message to `out`.
     fn close(&mut self, out: &mut BytesMut);
 }

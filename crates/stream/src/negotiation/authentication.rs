@@ -1,4 +1,4 @@
-//! SASL negotiation (RFC 6120 §6.4); what the mechanisms say is the authenticator's business.
+//! SASL negotiation (RFC 6120 §6.4). The authenticator implements the mechanisms.
 
 use std::time::Instant;
 
@@ -9,12 +9,12 @@ use super::{Negotiation, State};
 use crate::effect::{Effect, SaslRequest};
 use crate::input::SaslReply;
 use crate::limit::Limit;
-use crate::refusal::Refusal;
-use crate::sasl::{self, Initial, Request, SaslCondition};
+use crate::failure::StreamFailure;
+use crate::sasl::{self, InitialResponse, Request, SaslCondition};
 use crate::sasl2;
 
 impl Negotiation {
-    /// An element of the SASL namespace.
+    /// Handles an element in the SASL namespace.
     pub(super) fn sasl(&mut self, element: &Element, now: Instant, effects: &mut Vec<Effect>) {
         let Some(request) = Request::read(element) else {
             return self.unsupported(now, effects);
@@ -38,18 +38,18 @@ impl Negotiation {
         }
     }
 
-    /// `<auth/>` (§6.4.2). One that comes while an exchange is under way takes its place.
+    /// Handles `<auth/>` (§6.4.2), which replaces any exchange in progress.
     fn authenticate(
         &mut self,
         mechanism: String,
-        initial: Initial,
+        initial: InitialResponse,
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
         self.authentications = self.authentications.saturating_add(1);
         if u32::from(self.authentications) > 1 + self.config.sasl_retries {
             return self.fail(
-                Refusal::exceeded(Limit::SaslRetries, "too many authentications"),
+                StreamFailure::exceeded(Limit::SaslRetries, "too many authentications"),
                 now,
                 effects,
             );
@@ -81,7 +81,7 @@ impl Negotiation {
         offered.is_some_and(|offered| offered.has(mechanism))
     }
 
-    /// The authenticator has decided.
+    /// Handles the authenticator's reply.
     pub(super) fn authenticator_replied(
         &mut self,
         reply: SaslReply,
@@ -91,8 +91,8 @@ impl Negotiation {
         if !matches!(self.state, State::Authenticating) {
             return;
         }
-        // COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed. What it sent before it heard anything does not break
-        // into the exchange (XEP-0388 §"During Authentication").
+        // COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed. White space sent before this reply does
+        // not count as interrupting the exchange (XEP-0388 §"During Authentication").
         self.framing.skip_whitespace();
         let extended = self.extended.is_some();
         match reply {
@@ -137,7 +137,7 @@ impl Negotiation {
         }
     }
 
-    /// §6.4.6: the client is who it says it is, and opens a new stream.
+    /// Sends `<success/>` and expects a stream restart (§6.4.6).
     fn succeed(
         &mut self,
         data: Option<&[u8]>,
@@ -145,7 +145,7 @@ impl Negotiation {
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        // What was said in the clear may have been changed on the way.
+        // Check `from` only under TLS: a plain-text header may have been tampered with.
         let claimed = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
         if self.tls.is_some() && claimed.is_some_and(|from| *from != account) {
             return self.fail(StreamCondition::InvalidFrom.into(), now, effects);
@@ -157,14 +157,14 @@ impl Negotiation {
         self.state = State::Authenticated;
     }
 
-    /// Ends an exchange that failed here (§6.4.5), or that the client gave up (§6.4.4).
+    /// Ends an exchange that the stream rejected (§6.4.5) or the client aborted (§6.4.4).
     fn reject(&mut self, condition: SaslCondition, effects: &mut Vec<Effect>) {
         self.abort_exchange(effects);
         effects.push(Effect::Send(sasl::failure(condition, None)));
         self.state = State::Features;
     }
 
-    /// Tells the authenticator that nothing will follow.
+    /// Aborts the authenticator's exchange, if it is waiting for a response.
     pub(super) fn abort_exchange(&mut self, effects: &mut Vec<Effect>) {
         if matches!(self.state, State::Challenged) {
             effects.push(Effect::Sasl(SaslRequest::Abort));

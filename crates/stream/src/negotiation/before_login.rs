@@ -1,7 +1,6 @@
-//! IQ requests of clients that have not authenticated, to make an account (XEP-0077).
+//! IQ requests before authentication, for in-band registration (XEP-0077).
 //!
-//! One stream may make many accounts. How many one address makes, and how many names it tries, is for the feature that
-//! answers to say.
+//! One stream may register many accounts. The registration feature limits accounts and attempts per address.
 
 use std::time::{Duration, Instant};
 
@@ -10,34 +9,33 @@ use rookery_xml::Element;
 
 use super::binding::is_for_host;
 use super::{Negotiation, State};
-use crate::effect::{EarlyRequest, Effect};
+use crate::effect::{PreAuthRequest, Effect};
 
-/// How long somebody may take who fills in a form (§3.1), before the next request or the login.
+/// Extra time for a user to fill in a form (§3.1) before the next request or the login.
 const FORM_TIME: Duration = Duration::from_secs(180);
 
-/// How many requests get this time before one of them makes an account, so that nobody keeps a connection without one.
-const FORMS: u8 = 10;
+/// Number of requests that earn `FORM_TIME` without a registration. Keeps clients from holding a connection forever.
+const MAX_FORM_EXTENSIONS: u8 = 10;
 
 impl Negotiation {
-    /// Takes a request that the host answers before authentication. Anything else is what RFC 6120 §4.3.5
-    /// forbids.
+    /// Handles a request that the host serves before authentication. Any other stanza violates RFC 6120 §4.3.5.
     pub(super) fn before_login(
         &mut self,
         mut request: Stanza,
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        // RFC 6120 §8.1.2.1: what a client says of itself does not count. Conversations says whom it is about to be.
+        // RFC 6120 §8.1.2.1: ignore the client's `from`. Conversations sets it to the account being registered.
         request.from = None;
         let Some((is_set, payload)) = self.early_request(&request) else {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         };
-        effects.push(Effect::BeforeLogin(EarlyRequest { is_set, payload }));
-        self.state = State::Asking(Box::new(request));
+        effects.push(Effect::BeforeLogin(PreAuthRequest { is_set, payload }));
+        self.state = State::AwaitingReply(Box::new(request));
     }
 
-    /// Takes a stanza that has a fault of its own. A request that the host would answer is told of it, as after the
-    /// login (RFC 6120 §8.3), and may come again.
+    /// Handles an invalid stanza. A request that the host would serve gets a stanza error, as after login
+    /// (RFC 6120 §8.3), and may be retried.
     pub(super) fn early_fault(
         &mut self,
         fault: StanzaFault,
@@ -58,14 +56,14 @@ impl Negotiation {
         Self::refuse(&stanza, &error, effects);
     }
 
-    /// The answer is there.
+    /// Sends the reply to the pending request.
     pub(super) fn answered(
         &mut self,
         answer: Result<Option<Element>, StanzaError>,
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        let State::Asking(request) = &self.state else {
+        let State::AwaitingReply(request) = &self.state else {
             return;
         };
         let has_made = request.kind == Kind::Iq(IqType::Set) && answer.is_ok();
@@ -78,13 +76,13 @@ impl Negotiation {
         if has_made {
             self.early_requests = 0;
         }
-        if self.early_requests < FORMS {
+        if self.early_requests < MAX_FORM_EXTENSIONS {
             self.early_requests += 1;
             self.since = now.checked_add(FORM_TIME).unwrap_or(now);
         }
     }
 
-    /// The method and payload of a request to the host, between exchanges, as far as it is answered.
+    /// Returns `is_set` and the payload, if the host serves this request in the current state.
     fn early_request(&self, request: &Stanza) -> Option<(bool, Element)> {
         let is_set = match request.kind {
             Kind::Iq(IqType::Set) => true,
@@ -101,7 +99,7 @@ impl Negotiation {
         Some((is_set, payload))
     }
 
-    /// Whether a request comes between exchanges, and is for the host.
+    /// Whether a request is addressed to the host and arrives outside a SASL exchange.
     fn takes_early(&self, request: &Stanza) -> bool {
         let host = self.host().unwrap_or_default();
         matches!(self.state, State::Features) && is_for_host(request, host)

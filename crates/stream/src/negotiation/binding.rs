@@ -9,13 +9,13 @@ use rookery_stanza::{
 use rookery_xml::Element;
 
 use super::{Negotiation, State};
-use crate::effect::{BindWish, Effect};
+use crate::effect::{BindOptions, Effect};
 use crate::limit::Limit;
-use crate::refusal::Refusal;
+use crate::failure::StreamFailure;
 
 impl Negotiation {
-    /// A stanza from a client that is not bound: a request to bind, one that needs no account, or a
-    /// violation of §4.3.5 and §7.1. `element` is what was read of these bytes.
+    /// Handles a stanza from an unbound client: a bind request, a pre-authentication request, or a violation of
+    /// §4.3.5 and §7.1. `element` is the parsed form of `bytes`.
     pub(super) fn early(
         &mut self,
         bytes: Bytes,
@@ -45,8 +45,8 @@ impl Negotiation {
         }
     }
 
-    /// Whether the client, which is bound, asks for a resource once more. It is not allowed to (§7.6.2.2): a
-    /// stream has one resource (§7.1).
+    /// Whether a bound client requests another resource. That is not allowed (§7.6.2.2), because a stream has only
+    /// one (§7.1).
     pub(super) fn binds_again(&self, stanza: &Stanza) -> bool {
         let (Some(stream), Some(account)) = (&self.stream, &self.account) else {
             return false;
@@ -64,13 +64,13 @@ impl Negotiation {
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        // The answer is for the client itself, whoever it says that it is (RFC 6120 §8.1.1.1).
+        // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
         request.from = None;
         self.binds = self.binds.saturating_add(1);
         if u32::from(self.binds) > 1 + self.config.bind_retries {
             // §7.7.3.
             return self.fail(
-                Refusal::exceeded(Limit::BindRetries, "too many requests to bind"),
+                StreamFailure::exceeded(Limit::BindRetries, "too many requests to bind"),
                 now,
                 effects,
             );
@@ -79,7 +79,7 @@ impl Negotiation {
             return Self::refuse(&request, &Condition::BadRequest.into(), effects);
         }
         let client = self.extended.as_ref().and_then(|one| one.grants.client);
-        effects.push(Effect::Bind(BindWish {
+        effects.push(Effect::Bind(BindOptions {
             resource: wanted_resource(bind),
             client,
             bind2: None,
@@ -87,7 +87,7 @@ impl Negotiation {
         self.state = State::Binding(Box::new(request));
     }
 
-    /// §7.6.1, §7.7.1.
+    /// Sends the bound JID to the client (§7.6.1, §7.7.1).
     pub(super) fn bound(
         &mut self,
         jid: &Jid,
@@ -109,7 +109,7 @@ impl Negotiation {
         self.extended = None;
     }
 
-    /// §7.6.2, §7.7.2.
+    /// Reports a failed bind to the client (§7.6.2, §7.7.2).
     pub(super) fn bind_refused(
         &mut self,
         error: &StanzaError,
@@ -145,7 +145,7 @@ pub(super) fn is_for_host(stanza: &Stanza, host: &str) -> bool {
     to.is_none_or(|to| to.is_bare() && to.as_str() == host)
 }
 
-/// What the client asks for; an empty `<resource/>` leaves the choice to the server (§7.7.2.1).
+/// The requested resource. An empty `<resource/>` leaves the choice to the server (§7.7.2.1).
 fn wanted_resource(bind: &Element) -> Option<String> {
     let resource = bind.child("resource", ns::BIND)?;
     Some(resource.text().into_owned()).filter(|text| !text.is_empty())

@@ -7,15 +7,15 @@ use rookery_stanza::{StreamCondition, StreamError};
 
 use super::{Negotiation, State};
 use crate::effect::{Effect, Ending};
-use crate::refusal::Refusal;
+use crate::failure::StreamFailure;
 
 /// The end tag of the server's streams.
 pub(super) const END: &[u8] = b"</stream:stream>";
 
 impl Negotiation {
-    /// Ends the stream with an error (§4.9.1.1). Where the server has not opened its side yet, it does so
-    /// first (§4.9.1.2). When the server stops it is no fault of the client, who may finish what it has to say (§4.4).
-    pub(super) fn fail(&mut self, refusal: Refusal, now: Instant, effects: &mut Vec<Effect>) {
+    /// Ends the stream with an error (§4.9.1.1), sending the server's header first if necessary (§4.9.1.2). On a
+    /// server shutdown, the client's remaining stanzas are still accepted (§4.4).
+    pub(super) fn fail(&mut self, failure: StreamFailure, now: Instant, effects: &mut Vec<Effect>) {
         if self.is_ending() {
             return;
         }
@@ -23,17 +23,17 @@ impl Negotiation {
             return self.abandon(effects);
         }
         if self.stream.is_none() {
-            self.answer_unasked(effects);
+            self.send_default_header(effects);
         }
-        let stops = refusal.error.condition == StreamCondition::SystemShutdown;
-        let mut out = refusal.error.to_bytes().to_vec();
+        let stops = failure.error.condition == StreamCondition::SystemShutdown;
+        let mut out = failure.error.to_bytes().to_vec();
         out.extend_from_slice(END);
-        effects.push(Effect::Closing(refusal.ending()));
+        effects.push(Effect::Closing(failure.ending()));
         effects.push(Effect::Send(out.into()));
         self.await_end(stops && self.is_bound(), now);
     }
 
-    /// Ends the stream without an error; the client may finish what it has to say (§4.4).
+    /// Ends the stream without an error. The client's remaining stanzas are still accepted (§4.4).
     pub(super) fn close(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.is_ending() {
             return;
@@ -42,7 +42,7 @@ impl Negotiation {
             return self.abandon(effects);
         }
         if self.stream.is_none() {
-            self.answer_unasked(effects);
+            self.send_default_header(effects);
         }
         let takes_stanzas = self.is_bound();
         effects.push(Effect::Closing(Ending::Requested));
@@ -71,13 +71,13 @@ impl Negotiation {
         }
     }
 
-    /// There is no way to say anything (§5.4.3.2).
+    /// Disconnects without a stream error, because the TLS handshake is incomplete (§5.4.3.2).
     fn abandon(&mut self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Closing(Ending::NoTls));
         self.disconnect(effects);
     }
 
-    /// Nothing remains to be said.
+    /// Closes the connection.
     pub(super) fn disconnect(&mut self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Disconnect);
         self.state = State::Closed;
@@ -90,13 +90,13 @@ impl Negotiation {
         };
     }
 
-    /// Does what is due.
+    /// Sends a keepalive or applies a timeout, if the deadline has passed.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
         match self.state {
-            // §4.6.1: a space between stanzas finds out whether the connection is alive.
+            // §4.6.1: a whitespace keepalive detects dead connections.
             State::Bound => {
                 effects.push(Effect::Send(Bytes::from_static(b" ")));
                 self.since = now;

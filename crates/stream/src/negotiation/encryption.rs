@@ -1,4 +1,4 @@
-//! STARTTLS, as far as it is a matter of the stream (RFC 6120 §5).
+//! STARTTLS negotiation (RFC 6120 §5).
 
 use bytes::Bytes;
 use rookery_stanza::ns;
@@ -9,13 +9,13 @@ use crate::effect::{Effect, Ending};
 use crate::service::TlsFacts;
 
 impl Negotiation {
-    /// The client asks for TLS (§5.4.2).
+    /// Handles `<starttls/>` (§5.4.2).
     ///
-    /// It is refused where it was not offered, and where anything follows that was sent in the clear: that
-    /// would be read as if it had come through TLS. §5.3.3 and §5.4.3.1 forbid a client to send it.
+    /// Refuses it if STARTTLS was not offered or more plain text follows, which would be mistaken for encrypted input.
+    /// §5.3.3 and §5.4.3.1 forbid a client to send such text.
     ///
     /// COMPAT: go-sendxmpp (go-xmpp) ends each element with a line feed, this one too. White space is
-    /// dropped, which harms nobody.
+    /// dropped, which is harmless.
     pub(super) fn starttls(&mut self, request: &Element, effects: &mut Vec<Effect>) {
         self.framing.skip_whitespace();
         let acceptable = self.offered_starttls().is_some()
@@ -39,7 +39,7 @@ impl Negotiation {
         self.disconnect(effects);
     }
 
-    /// The handshake is done: a new stream begins, and nothing that was said before counts (§5.4.3.3).
+    /// Discards all state from before the handshake and expects a new stream (§5.4.3.3).
     pub(super) fn tls_established(&mut self, facts: TlsFacts) {
         if matches!(self.state, State::Handshake) {
             self.forget_stream();
@@ -48,7 +48,7 @@ impl Negotiation {
         }
     }
 
-    /// Forgets the stream for the sake of the next one (§4.3.3).
+    /// Resets the stream state for a stream restart (§4.3.3).
     pub(super) fn forget_stream(&mut self) {
         self.stream = None;
         self.offered = None;

@@ -1,4 +1,4 @@
-//! One stream of a client, from its first byte to its last (RFC 6120 §4.3).
+//! State machine of one client stream (RFC 6120 §4.3).
 
 mod authentication;
 mod before_login;
@@ -20,20 +20,20 @@ use rookery_stanza::{
 };
 use rookery_xml::{Element, StreamNamespaces};
 
-use self::sasl2::Extended;
+use self::sasl2::Sasl2State;
 use crate::config::{Config, StartTls};
 use crate::effect::Effect;
 use crate::framing::{Frame, Framing};
 use crate::input::Input;
 use crate::limit::Limit;
 use crate::offer::Offer;
-use crate::refusal::Refusal;
+use crate::failure::StreamFailure;
 use crate::service::{Service, TlsFacts};
 
-/// How many effects one call of [`Negotiation::receive`] has at most, give or take a few.
-const AT_ONCE: usize = 64;
+/// Approximate maximum number of effects from one call of [`Negotiation::receive`].
+const MAX_EFFECTS_PER_CALL: usize = 64;
 
-/// How a connection comes to be protected.
+/// How a connection starts TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
     /// It begins without TLS (RFC 6120 §5).
@@ -44,52 +44,51 @@ pub enum Security {
 
 /// The server's side of one client stream.
 ///
-/// It does no I/O and reads no clock: bytes go into [`receive`](Self::receive), everything else into
-/// [`handle`](Self::handle), and what is to be done comes out as [`Effect`]s. It can be sent to another
-/// thread between any two calls.
+/// It does no I/O and reads no clock. Bytes go into [`receive`](Self::receive), other events into
+/// [`handle`](Self::handle), and both produce [`Effect`]s. It can move to another thread between any two calls.
 #[derive(Debug)]
 pub struct Negotiation {
     config: Arc<Config>,
     service: Arc<dyn Service>,
     security: Security,
-    /// Cuts the input, and has the limits that hold at present.
+    /// Splits the input into frames and holds the current XML limits.
     framing: Framing,
     state: State,
-    /// What is known of TLS, once it is there.
+    /// Details of the TLS session, once it is established.
     tls: Option<Box<TlsFacts>>,
     /// The stream that was opened last, until it is replaced by another one (§4.3.3).
     stream: Option<OpenStream>,
-    /// How the client was offered to authenticate on this stream.
+    /// The SASL mechanisms offered on this stream.
     offered: Option<Arc<Offer>>,
-    /// Who the client has proved to be.
+    /// The authenticated account.
     account: Option<BareJid>,
-    /// What is under way by XEP-0388.
-    extended: Option<Box<Extended>>,
-    /// Requests before authentication since the last one that made an account.
+    /// State of a SASL2 authentication in progress (XEP-0388).
+    extended: Option<Box<Sasl2State>>,
+    /// Number of pre-authentication requests since the last successful registration.
     early_requests: u8,
-    /// Authentications and binds that the client began.
+    /// Number of authentication attempts. `binds` counts bind attempts.
     authentications: u8,
     binds: u8,
-    /// Where the client shall go as soon as it may be told so.
+    /// Host to redirect the client to, as soon as a redirect may be sent.
     redirect: Option<Box<str>>,
-    /// Frames may be left in the buffer, since enough were taken at once.
+    /// Whether frames may remain in the buffer because the last call reached its effect limit.
     has_more: bool,
-    /// When the client was last heard of or probed; before it is bound, since when it may take its time.
+    /// Time of the last input or keepalive. Before binding, the start of the negotiation timeout.
     since: Instant,
 }
 
-/// A stream between its header and the next one.
+/// Attributes of the current stream, valid until the next restart.
 #[derive(Debug)]
 struct OpenStream {
     id: Box<str>,
     host: Box<str>,
-    /// The account that the client said it is (§4.7.1).
+    /// The account that the client claimed in `from` (§4.7.1).
     from: Option<BareJid>,
     lang: Option<Arc<str>>,
     namespaces: StreamNamespaces,
 }
 
-/// What the stream waits for.
+/// State of the negotiation. Each variant documents the event that it waits for.
 #[derive(Debug)]
 enum State {
     /// The end of a TLS handshake.
@@ -98,14 +97,14 @@ enum State {
     Header,
     /// The client's choice among the features.
     Features,
-    /// The answer to this request from before authentication.
-    Asking(Box<Stanza>),
+    /// The reply to this pre-authentication request.
+    AwaitingReply(Box<Stanza>),
     /// The authenticator; then, after a challenge, the client.
     Authenticating,
     Challenged,
-    /// The owner of the connection, who may move it now.
+    /// The owner's next `receive` call. The owner may move the connection to another thread first.
     Authenticated,
-    /// The answer to what was asked for along with an authentication by XEP-0388.
+    /// The result of an inline bind or resume request (XEP-0388).
     Inlining,
     /// The answer to this request to bind a resource.
     Binding(Box<Stanza>),
@@ -113,12 +112,12 @@ enum State {
     Resuming,
     /// Stanzas.
     Bound,
-    /// The end of the client's side, after ours; until then stanzas may still be taken.
+    /// The client's end tag, after ours was sent. Stanzas may still be accepted until then.
     Closing {
         deadline: Instant,
         takes_stanzas: bool,
     },
-    /// Nothing any more.
+    /// No further event.
     Closed,
 }
 
@@ -155,27 +154,27 @@ impl Negotiation {
         }
     }
 
-    /// Takes what the client sent, decrypted. Bytes that belong to a TLS handshake do not come here. When
-    /// [`has_more`](Self::has_more) holds afterwards, it is called again before more is read.
+    /// Processes decrypted input, excluding TLS handshake bytes. While [`has_more`](Self::has_more) is true, call it
+    /// again before reading from the socket.
     pub fn receive(&mut self, bytes: &[u8], now: Instant, effects: &mut Vec<Effect>) {
         match self.state {
             State::Closed | State::Handshake => return,
             State::Bound => self.since = now,
-            State::Authenticated => self.go_on(now, effects),
+            State::Authenticated => self.run_inline_requests(now, effects),
             _ => {}
         }
         self.framing.push(bytes);
         self.read(now, effects);
-        if self.holds_too_much() {
+        if self.exceeds_input_limit() {
             self.fail(
-                Refusal::exceeded(Limit::BytesBeforeAuth, "too many bytes at this stage"),
+                StreamFailure::exceeded(Limit::BytesBeforeAuth, "too many bytes at this stage"),
                 now,
                 effects,
             );
         }
     }
 
-    /// Takes what happened elsewhere.
+    /// Processes an event or reply from the rest of the server.
     pub fn handle(&mut self, input: Input, now: Instant, effects: &mut Vec<Effect>) {
         match input {
             Input::TlsEstablished(facts) => self.tls_established(facts),
@@ -206,20 +205,20 @@ impl Negotiation {
         }
     }
 
-    /// Whether [`receive`](Self::receive), of no bytes, may find more in what was received already. A small
-    /// stanza can cause much work, such as presence to many contacts, so that a client's turn ends after so
-    /// many and not only with what one read gave.
+    /// Whether [`receive`](Self::receive) should be called with no bytes to process buffered frames.
+    ///
+    /// Each call handles a limited number of stanzas, because a small one, such as a presence broadcast, can cause
+    /// much work.
     pub fn has_more(&self) -> bool {
         self.has_more && self.reads()
     }
 
-    /// Whether it is of use to read from the connection. While it is not, reading on would only fill
-    /// memory.
+    /// Whether the owner should read from the connection. Otherwise input would only be buffered.
     pub fn wants_input(&self) -> bool {
         self.reads() || matches!(self.state, State::Handshake)
     }
 
-    /// The host that the client asked for on the present stream; while TLS begins, on the one before it.
+    /// The host of the current stream. During the TLS handshake, that of the previous stream.
     pub fn host(&self) -> Option<&str> {
         self.stream.as_ref().map(|stream| &*stream.host)
     }
@@ -229,17 +228,17 @@ impl Negotiation {
         self.stream.as_ref().map_or("", |stream| &*stream.id)
     }
 
-    /// The account that the client has proved to be.
+    /// The authenticated account.
     pub fn account(&self) -> Option<&BareJid> {
         self.account.as_ref()
     }
 
-    /// What is known of the TLS session, once there is one.
+    /// Details of the TLS session, once it is established.
     pub fn tls(&self) -> Option<&TlsFacts> {
         self.tls.as_deref()
     }
 
-    /// Whether stanzas are exchanged.
+    /// Whether a resource is bound and stanzas are being exchanged.
     pub fn is_bound(&self) -> bool {
         matches!(self.state, State::Bound)
     }
@@ -249,7 +248,7 @@ impl Negotiation {
         matches!(self.state, State::Closing { .. } | State::Closed)
     }
 
-    /// Whether frames are taken at present, and not left in the buffer until an answer comes.
+    /// Whether the current state processes frames. Other states leave them buffered until a reply arrives.
     fn reads(&self) -> bool {
         match self.state {
             State::Header
@@ -258,7 +257,7 @@ impl Negotiation {
             | State::Bound
             | State::Closing { .. } => true,
             State::Handshake
-            | State::Asking(_)
+            | State::AwaitingReply(_)
             | State::Authenticating
             | State::Authenticated
             | State::Inlining
@@ -268,9 +267,9 @@ impl Negotiation {
         }
     }
 
-    /// Before authentication all bytes count (§13.12). After it, what is read has a limit of its own, and
-    /// only what arrives while nothing is read has to be bounded.
-    fn holds_too_much(&self) -> bool {
+    /// Whether the input exceeds its byte limit. Before authentication all bytes count (§13.12). Afterwards each frame
+    /// has its own limit, so only input buffered while reading is paused needs a bound.
+    fn exceeds_input_limit(&self) -> bool {
         let (taken, buffered) = (self.framing.taken(), self.framing.buffered());
         match self.account {
             None => taken.saturating_add(buffered) > self.config.max_bytes_before_auth,
@@ -279,9 +278,9 @@ impl Negotiation {
         }
     }
 
-    /// Takes frames as long as they can be taken.
+    /// Processes buffered frames while the state and the effect limit allow it.
     fn read(&mut self, now: Instant, effects: &mut Vec<Effect>) {
-        let enough = effects.len().saturating_add(AT_ONCE);
+        let enough = effects.len().saturating_add(MAX_EFFECTS_PER_CALL);
         self.has_more = false;
         while self.reads() {
             if effects.len() >= enough {
@@ -299,7 +298,7 @@ impl Negotiation {
     fn frame(&mut self, frame: Frame, now: Instant, effects: &mut Vec<Effect>) {
         if self.account.is_none() && self.framing.taken() > self.config.max_bytes_before_auth {
             self.fail(
-                Refusal::exceeded(
+                StreamFailure::exceeded(
                     Limit::BytesBeforeAuth,
                     "too many bytes before authentication",
                 ),
@@ -319,23 +318,23 @@ impl Negotiation {
                 self.stanza(bytes, now, effects);
             }
             (State::Closing { .. }, Frame::End) => self.disconnect(effects),
-            // XEP-0388 §"During Authentication": not even that.
+            // XEP-0388 §"During Authentication": even white space is forbidden.
             (_, Frame::Whitespace) if self.is_exchanging() => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
             }
             (State::Closing { .. }, _) | (_, Frame::Whitespace) => {}
             (State::Header, Frame::Header(bytes)) => self.open(&bytes, now, effects),
             (_, Frame::End) => self.peer_closed(effects),
-            // Without a restart it is but a first-level element, and one that nobody understands.
+            // Without a stream restart, a header is just an unsupported first-level element.
             (_, Frame::Header(_)) => self.unsupported(now, effects),
             (_, Frame::Element(bytes)) => self.element(bytes, now, effects),
         }
     }
 
-    /// A first-level element of a bound client.
+    /// Handles a first-level element from a bound client.
     fn stanza(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<Effect>) {
         let Some(stream) = &self.stream else { return };
-        // What is none by its name, such as an acknowledgement, is read once only.
+        // Recognise non-stanzas, such as acknowledgements, by name, so that they are parsed only once.
         let names: [&[u8]; 3] = [b"<message", b"<presence", b"<iq"];
         let may_be = names.iter().any(|name| bytes.starts_with(name));
         if !may_be || has_prefix(&bytes) {
@@ -354,7 +353,7 @@ impl Negotiation {
                 effects.push(Effect::Stanza(stanza));
             }
             Err(ParseError::Stanza(fault)) => effects.push(Effect::StanzaFault(fault)),
-            // §4.8.3, §4.8.4: which other namespace it is decides.
+            // §4.8.3, §4.8.4: the handling depends on the element's namespace.
             Err(ParseError::UnsupportedStanzaType | ParseError::InvalidNamespace) => {
                 self.element(bytes, now, effects);
             }
@@ -362,7 +361,7 @@ impl Negotiation {
         }
     }
 
-    /// A first-level element that is not, or not known to be, a stanza of a bound client.
+    /// Handles a first-level element that is not known to be a stanza of a bound client.
     fn element(&mut self, bytes: Bytes, now: Instant, effects: &mut Vec<Effect>) {
         if self.is_ending() {
             return;
@@ -378,7 +377,7 @@ impl Negotiation {
         };
         match (element.namespace(), element.name()) {
             (ns::STREAM, "error") => self.peer_failed(StreamError::parse(&element), now, effects),
-            // §4.8.5: what is in the content namespace must not have a prefix.
+            // §4.8.5: elements in the content namespace must not have a prefix.
             // XEP-0388 §"During Authentication".
             (namespace, _) if self.is_exchanging() && namespace != ns::SASL2 => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
@@ -400,19 +399,19 @@ impl Negotiation {
             (ns::CLIENT_STATE, "active" | "inactive") if self.is_bound() => {
                 effects.push(Effect::Nonza(element));
             }
-            // It is offered from here on (XEP-0352, "Discovering support"). Without a resource, there is nothing that could wait.
+            // Offered after authentication (XEP-0352, "Discovering support"), but has no effect before binding.
             (ns::CLIENT_STATE, "active" | "inactive") if self.account.is_some() => {}
             (ns::SASL2, _) if !self.is_bound() => self.sasl2(&element, now, effects),
             _ => self.unsupported(now, effects),
         }
     }
 
-    /// §4.9.3.24.
+    /// Ends the stream with `unsupported-stanza-type` (§4.9.3.24).
     fn unsupported(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.fail(StreamCondition::UnsupportedStanzaType.into(), now, effects);
     }
 
-    /// Sends a stanza of the server's own.
+    /// Sends a stanza that the server generated.
     fn send(stanza: &Stanza, effects: &mut Vec<Effect>) {
         let mut out = Vec::with_capacity(256);
         stanza.write(&mut out);

@@ -9,7 +9,7 @@ use super::{Negotiation, OpenStream, Security, State};
 use crate::config::StartTls;
 use crate::effect::Effect;
 use crate::features;
-use crate::header::{self, Addressed, Greeting, Version};
+use crate::header::{self, HeaderTo, ClientHeader, Version};
 use crate::service::Stage;
 
 impl Negotiation {
@@ -19,7 +19,7 @@ impl Negotiation {
             Ok(header) => header,
             Err(refused) => return self.fail(refused.into(), now, effects),
         };
-        let (greeting, fault) = Greeting::read(header);
+        let (greeting, fault) = ClientHeader::read(header);
         let (host, fault) = match (self.choose_host(&greeting), fault) {
             (Ok(host), fault) => (Some(host), fault),
             (Err(_), Some(fault)) => (None, Some(fault)),
@@ -37,10 +37,10 @@ impl Negotiation {
         }
     }
 
-    /// Sends the server's header, where the client's could not be read or did not come yet (§4.9.1.2).
-    pub(super) fn answer_unasked(&mut self, effects: &mut Vec<Effect>) {
-        let greeting = Greeting {
-            to: Addressed::Nobody,
+    /// Sends the server's header when the client's is invalid or has not arrived (§4.9.1.2).
+    pub(super) fn send_default_header(&mut self, effects: &mut Vec<Effect>) {
+        let greeting = ClientHeader {
+            to: HeaderTo::Absent,
             from: None,
             lang: None,
             version: Version::Numbers(1, 0),
@@ -49,7 +49,7 @@ impl Negotiation {
         self.answer(greeting, None, effects);
     }
 
-    fn answer(&mut self, greeting: Greeting, host: Option<String>, effects: &mut Vec<Effect>) {
+    fn answer(&mut self, greeting: ClientHeader, host: Option<String>, effects: &mut Vec<Effect>) {
         let host = host.unwrap_or_else(|| self.service.default_host().to_owned());
         let id = self.service.stream_id();
         let mut out = Vec::with_capacity(256);
@@ -70,13 +70,13 @@ impl Negotiation {
         });
     }
 
-    /// The host that the client asks for (§4.7.2). A client that names none gets the one that it named to
-    /// TLS, or authenticated at, or else the default host.
-    fn choose_host(&self, greeting: &Greeting) -> Result<String, StreamCondition> {
+    /// Picks the stream's host (§4.7.2). Without a `to`, uses the authenticated domain, the SNI name or the default
+    /// host, in this order.
+    fn choose_host(&self, greeting: &ClientHeader) -> Result<String, StreamCondition> {
         match &greeting.to {
-            Addressed::Host(host) if self.service.serves(host) => Ok(host.clone()),
-            Addressed::Host(_) | Addressed::Malformed => Err(StreamCondition::HostUnknown),
-            Addressed::Nobody => {
+            HeaderTo::Host(host) if self.service.serves(host) => Ok(host.clone()),
+            HeaderTo::Host(_) | HeaderTo::Malformed => Err(StreamCondition::HostUnknown),
+            HeaderTo::Absent => {
                 let authenticated = self.account.as_ref().map(BareJid::domain);
                 let named = || self.tls().and_then(|tls| tls.server_name.as_deref());
                 let host = authenticated
@@ -87,11 +87,10 @@ impl Negotiation {
         }
     }
 
-    /// Once the client is authenticated, its headers name the host that it is authenticated for, and no other account
-    /// (§4.9.3.9, §6.4.6).
+    /// Checks that a header after authentication names the same host and no other account (§4.9.3.9, §6.4.6).
     ///
-    /// Inside of TLS an account of another domain is refused before that (XEP-0388 §"SASL mechanism negotiation").
-    fn check_identity(&self, greeting: &Greeting, host: Option<&str>) -> Option<StreamError> {
+    /// Under TLS, a `from` of another domain is refused even earlier (XEP-0388 §"SASL mechanism negotiation").
+    fn check_identity(&self, greeting: &ClientHeader, host: Option<&str>) -> Option<StreamError> {
         let claimed = greeting.account();
         let Some(account) = &self.account else {
             let is_foreign = |from: &BareJid| host.is_some_and(|host| host != from.domain());
@@ -106,7 +105,7 @@ impl Negotiation {
         differs.then(|| StreamCondition::InvalidFrom.into())
     }
 
-    /// §4.3.2: what the client may or must negotiate now; whether its stream is managed already (XEP-0198).
+    /// Sends the stream features (§4.3.2). `managed` means that stream management is already enabled (XEP-0198).
     pub(super) fn send_features(&mut self, managed: bool, effects: &mut Vec<Effect>) {
         let Some(stream) = &self.stream else { return };
         let (host, tls) = (&*stream.host, self.tls());
@@ -141,7 +140,7 @@ impl Negotiation {
         effects.push(Effect::Send(out.into()));
     }
 
-    /// Whether, and how, STARTTLS is offered: never on a stream that is protected (§5.4.3.3, rule 5).
+    /// The STARTTLS policy to offer. Always `None` on an encrypted stream (§5.4.3.3, rule 5).
     pub(super) fn offered_starttls(&self) -> Option<StartTls> {
         match self.security {
             Security::StartTls(mode) if self.tls.is_none() && self.account.is_none() => {
@@ -151,8 +150,7 @@ impl Negotiation {
         }
     }
 
-    /// §4.9.3.19: a client is sent elsewhere only on a stream that is open, and not before it is protected
-    /// if it can be.
+    /// Sends a pending redirect (§4.9.3.19) once the stream is open and, if STARTTLS is offered, encrypted.
     pub(super) fn redirect_if_open(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.stream.is_none() || self.is_ending() || self.offered_starttls().is_some() {
             return;

@@ -1,4 +1,4 @@
-//! Authentication by XEP-0388, and what is done in one step with it; there is no new stream after it.
+//! SASL2 authentication (XEP-0388) with inline resumption and binding. No stream restart follows it.
 
 use std::time::Instant;
 
@@ -6,38 +6,38 @@ use rookery_stanza::{BareJid, Jid, StreamCondition, ns};
 use rookery_xml::Element;
 
 use super::{Negotiation, State};
-use crate::effect::{BindWish, Effect, SaslRequest};
-use crate::input::Grants;
+use crate::effect::{BindOptions, Effect, SaslRequest};
+use crate::input::LoginGrants;
 use crate::limit::Limit;
-use crate::refusal::Refusal;
+use crate::failure::StreamFailure;
 use crate::sasl::SaslCondition;
 use crate::sasl2::{self, Authenticate, BindRequest, Request};
 
-/// An authentication by XEP-0388, from its request until the client has a resource.
+/// State of a SASL2 authentication, from `<authenticate/>` until a resource is bound.
 #[derive(Debug, Default)]
-pub(super) struct Extended {
-    /// The stream that the client would go on with.
+pub(super) struct Sasl2State {
+    /// The inline `<resume/>` request.
     resume: Option<Element>,
-    /// The resource that it asks for along with it.
+    /// The inline bind request.
     bind: Option<BindRequest>,
-    /// Whether it says that nobody looks at it.
+    /// Whether the session starts as inactive (XEP-0352).
     inactive: bool,
-    /// What came of that so far.
+    /// Results of the inline requests so far.
     outcomes: Vec<Element>,
     /// Additional data with success.
     data: Option<Vec<u8>>,
-    /// What the authenticator grants.
-    pub(super) grants: Grants,
+    /// Client id, resource and token from the authenticator.
+    pub(super) grants: LoginGrants,
 }
 
 impl Negotiation {
-    /// An element of the namespace of XEP-0388.
+    /// Handles an element in the SASL2 namespace.
     pub(super) fn sasl2(&mut self, element: &Element, now: Instant, effects: &mut Vec<Effect>) {
         let from = self.stream.as_ref().and_then(|stream| stream.from.as_ref());
         let Some(request) = Request::read(element, from) else {
             return self.unsupported(now, effects);
         };
-        // §"Multiple Authentication"; before TLS nothing of it was offered (§"Security Considerations").
+        // §"Multiple Authentication". SASL2 is not offered without TLS (§"Security Considerations").
         if self.account.is_some() || self.tls.is_none() {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
@@ -54,14 +54,14 @@ impl Negotiation {
                 return self.reject_extended(SaslCondition::Aborted, effects);
             }
             (Err(condition), true) => return self.reject_extended(condition, effects),
-            // §"During Authentication": whoever says anything else at this point is disconnected.
+            // §"During Authentication": any other element ends the stream.
             _ => return self.fail(StreamCondition::NotAuthorized.into(), now, effects),
         };
         self.state = State::Authenticating;
         effects.push(Effect::Sasl(request));
     }
 
-    /// Whether the client has yet to say something in an exchange by XEP-0388, and nothing else.
+    /// Whether a SASL2 exchange is waiting for the client, who may then send only SASL2 elements.
     pub(super) fn is_exchanging(&self) -> bool {
         self.extended.is_some() && matches!(self.state, State::Challenged)
     }
@@ -76,7 +76,7 @@ impl Negotiation {
         self.authentications = self.authentications.saturating_add(1);
         if u32::from(self.authentications) > 1 + self.config.sasl_retries {
             return self.fail(
-                Refusal::exceeded(Limit::SaslRetries, "too many authentications"),
+                StreamFailure::exceeded(Limit::SaslRetries, "too many authentications"),
                 now,
                 effects,
             );
@@ -93,10 +93,10 @@ impl Negotiation {
         }
         match initial {
             Ok(initial) => {
-                self.extended = Some(Box::new(Extended {
+                self.extended = Some(Box::new(Sasl2State {
                     resume,
                     bind,
-                    ..Extended::default()
+                    ..Sasl2State::default()
                 }));
                 self.state = State::Authenticating;
                 effects.push(Effect::Sasl(SaslRequest::Start {
@@ -109,13 +109,13 @@ impl Negotiation {
         }
     }
 
-    /// Ends an exchange that failed here, or that the client gave up (§"Aborting").
+    /// Ends an exchange that the stream rejected or the client aborted (§"Aborting").
     fn reject_extended(&mut self, condition: SaslCondition, effects: &mut Vec<Effect>) {
         self.abort_exchange(effects);
         self.refuse_extended(condition, None, effects);
     }
 
-    /// §"Failure": the stream is as if nothing had been asked.
+    /// Sends `<failure/>` and returns to the state before authentication (§"Failure").
     pub(super) fn refuse_extended(
         &mut self,
         condition: SaslCondition,
@@ -127,13 +127,13 @@ impl Negotiation {
         effects.push(Effect::Send(sasl2::failure(condition, text)));
     }
 
-    /// The client is who it says it is. It is told so when what it asked for along with it is done, for which
-    /// the connection has to be where the home of the account is.
+    /// Records a successful authentication. `<success/>` is sent after the inline requests, which need the connection
+    /// to have moved to the account's home.
     pub(super) fn succeed_extended(
         &mut self,
         data: Option<Vec<u8>>,
         account: BareJid,
-        grants: Grants,
+        grants: LoginGrants,
         effects: &mut Vec<Effect>,
     ) {
         if let Some(extended) = &mut self.extended {
@@ -147,9 +147,8 @@ impl Negotiation {
         self.state = State::Authenticated;
     }
 
-    /// Does what the client asked for along with its authentication: another stream goes on, or else a resource
-    /// is bound (XEP-0386 §"Performing the bind").
-    pub(super) fn go_on(&mut self, now: Instant, effects: &mut Vec<Effect>) {
+    /// Runs the inline requests: resumes a stream, or else binds a resource (XEP-0386 §"Performing the bind").
+    pub(super) fn run_inline_requests(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let Some(extended) = &mut self.extended else {
             self.state = State::Header;
             return;
@@ -163,9 +162,8 @@ impl Negotiation {
         }
     }
 
-    /// The other stream does not go on: the client is told why, and gets its resource (XEP-0198 §"Failed
-    /// Resumption").
-    pub(super) fn go_on_without(
+    /// Records a failed inline resumption and binds a resource instead (XEP-0198 §"Failed Resumption").
+    pub(super) fn bind_after_failed_resume(
         &mut self,
         failed: &Element,
         now: Instant,
@@ -190,7 +188,7 @@ impl Negotiation {
             .resource
             .take()
             .unwrap_or_else(|| self.service.stream_id());
-        effects.push(Effect::Bind(BindWish {
+        effects.push(Effect::Bind(BindOptions {
             resource: Some(bind.resource(account, made)),
             client: grants.client,
             bind2: Some(bind.bind2),
@@ -198,8 +196,8 @@ impl Negotiation {
         self.state = State::Inlining;
     }
 
-    /// §"Success": all is done, and the features of the stream follow. Where no resource could be bound, the
-    /// client is told by a bare JID, and can still ask for one by RFC 6120.
+    /// Sends `<success/>` and the stream features (§"Success"). If no resource was bound, the client receives a bare
+    /// JID and can still bind as in RFC 6120.
     pub(super) fn conclude(
         &mut self,
         bound: Option<(&Jid, Vec<Element>)>,
@@ -214,7 +212,7 @@ impl Negotiation {
             .map(|(jid, outcomes)| (jid, sasl2::bound(outcomes)))
             .unzip();
         let inactive = self.extended.as_ref().is_some_and(|one| one.inactive);
-        self.say_success(jid, outcome, effects);
+        self.send_success(jid, outcome, effects);
         self.state = match jid {
             Some(_) => State::Bound,
             None => State::Features,
@@ -222,12 +220,12 @@ impl Negotiation {
         self.since = now;
         self.send_features(managed, effects);
         if jid.is_some() && inactive {
-            // XEP-0386: the session begins in this state, as if the client had said so first.
+            // XEP-0386: start the session as if the client had sent `<inactive/>` first.
             effects.push(Effect::Nonza(Element::new("inactive", ns::CLIENT_STATE)));
         }
     }
 
-    /// Another stream goes on, without features (XEP-0198 §"Inline Stream Resumption").
+    /// Completes an inline resumption. No features follow (XEP-0198 §"Inline Stream Resumption").
     pub(super) fn conclude_resumed(
         &mut self,
         jid: &Jid,
@@ -235,13 +233,13 @@ impl Negotiation {
         now: Instant,
         effects: &mut Vec<Effect>,
     ) {
-        self.say_success(Some(jid), Some(resumed.clone()), effects);
+        self.send_success(Some(jid), Some(resumed.clone()), effects);
         self.state = State::Bound;
         self.since = now;
     }
 
-    /// `<success/>`. Of what the client asked for nothing is kept; who it is, only until it is bound.
-    fn say_success(
+    /// Sends `<success/>` and drops the SASL2 state. Only the client's identity is kept, until a resource is bound.
+    fn send_success(
         &mut self,
         jid: Option<&Jid>,
         outcome: Option<Element>,
@@ -250,7 +248,7 @@ impl Negotiation {
         let (Some(extended), Some(account)) = (self.extended.take(), &self.account) else {
             return;
         };
-        let Extended {
+        let Sasl2State {
             data,
             mut outcomes,
             mut grants,
@@ -261,9 +259,9 @@ impl Negotiation {
         let success = sasl2::success(data.as_deref(), identity, grants.token.take(), outcomes);
         effects.push(Effect::Send(success));
         if jid.is_none() && grants.client.is_some() {
-            self.extended = Some(Box::new(Extended {
+            self.extended = Some(Box::new(Sasl2State {
                 grants,
-                ..Extended::default()
+                ..Sasl2State::default()
             }));
         }
     }

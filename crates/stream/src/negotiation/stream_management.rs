@@ -1,4 +1,4 @@
-//! XEP-0198: Stream Management, as far as it is negotiated before a resource is bound.
+//! Stream Management (XEP-0198) before a resource is bound.
 //!
 //! A bound client's elements go to its session, in order with the stanzas.
 
@@ -10,11 +10,10 @@ use rookery_xml::Element;
 use super::{Negotiation, State};
 use crate::effect::Effect;
 use crate::limit::Limit;
-use crate::refusal::Refusal;
+use crate::failure::StreamFailure;
 
 impl Negotiation {
-    /// An element of stream management. Before a resource is bound, a stream can be resumed, and nothing else
-    /// can be done (§3, §5).
+    /// Handles a stream management element. Before binding, only `<resume/>` is allowed (§3, §5).
     pub(super) fn stream_management(
         &mut self,
         element: Element,
@@ -33,12 +32,12 @@ impl Negotiation {
         }
     }
 
-    /// A request to resume counts as one to bind (RFC 6120 §7.7.3): it ends in a bound resource, too.
+    /// Handles `<resume/>`. It counts as a bind attempt (RFC 6120 §7.7.3), because it also yields a bound resource.
     fn resume(&mut self, request: Element, now: Instant, effects: &mut Vec<Effect>) {
         self.binds = self.binds.saturating_add(1);
         if u32::from(self.binds) > 1 + self.config.bind_retries {
             return self.fail(
-                Refusal::exceeded(Limit::BindRetries, "too many requests to bind"),
+                StreamFailure::exceeded(Limit::BindRetries, "too many requests to bind"),
                 now,
                 effects,
             );
@@ -47,7 +46,7 @@ impl Negotiation {
         self.state = State::Resuming;
     }
 
-    /// The stream goes on where another one ended (§5).
+    /// Completes a successful resumption (§5).
     pub(super) fn resumed(
         &mut self,
         jid: &Jid,
@@ -65,7 +64,7 @@ impl Negotiation {
         }
     }
 
-    /// It does not; the client may bind a resource instead (§5).
+    /// Reports a failed resumption. The client may bind a resource instead (§5).
     pub(super) fn resume_refused(
         &mut self,
         reply: &Element,
@@ -73,7 +72,7 @@ impl Negotiation {
         effects: &mut Vec<Effect>,
     ) {
         if matches!(self.state, State::Inlining) {
-            return self.go_on_without(reply, now, effects);
+            return self.bind_after_failed_resume(reply, now, effects);
         }
         if matches!(self.state, State::Resuming) {
             effects.push(Effect::Send(reply.to_bytes(ns::CLIENT)));
@@ -82,7 +81,7 @@ impl Negotiation {
     }
 }
 
-/// §3, §6.
+/// Serialises `<failed/>` with `unexpected-request` (§3, §6).
 fn out_of_order() -> bytes::Bytes {
     let condition = Element::new(Condition::UnexpectedRequest.as_str(), ns::STANZA_ERRORS);
     let failed = Element::new("failed", ns::STREAM_MANAGEMENT).with_child(condition);

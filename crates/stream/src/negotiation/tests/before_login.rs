@@ -91,7 +91,7 @@ fn a_fault_of_what_is_not_answered_is_still_not_authorized_rfc6120_s4_3_5() {
     }
 }
 
-/// More than any limit on what comes before a login would let through together.
+/// Together, these requests exceed every pre-authentication limit.
 #[test]
 fn one_stream_makes_any_number_of_accounts_xep0077_s3_1_1() {
     let mut play = Play::greeted();

@@ -1,4 +1,4 @@
-//! What one client may make the server hold (RFC 6120 §13.12).
+//! Limits on the memory that one client can consume (RFC 6120 §13.12).
 
 use super::*;
 

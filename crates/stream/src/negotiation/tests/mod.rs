@@ -1,4 +1,4 @@
-//! Whole streams: what the client says, and what comes of it.
+//! Tests of whole streams: client input and the resulting effects.
 
 mod authentication;
 mod before_login;
@@ -23,14 +23,14 @@ use rookery_xml::Element;
 
 use super::{Negotiation, Security};
 use crate::{
-    Bind2, BindWish, Config, Effect, Ending, Grants, Inline, Input, Mechanisms, Offer, SaslReply,
+    Bind2, BindOptions, Config, Effect, Ending, LoginGrants, Inline, Input, Mechanisms, Offer, SaslReply,
     SaslRequest, Service, Stage, StartTls, TlsFacts, write_features,
 };
 
 const HOST: &str = "im.example.com";
 const ACCOUNT: &str = "juliet@im.example.com";
 
-/// What a client of `HOST` says first.
+/// The stream header of a client of `HOST`.
 const HELLO: &str = "<?xml version='1.0'?><stream:stream to='im.example.com' version='1.0' \
     xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
@@ -39,7 +39,7 @@ const AUTH: &str =
 const BIND: &str = "<iq id='b1' type='set'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/></iq>";
 const STARTTLS: &str = "<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>";
 
-/// A server with two hosts; its stream ids count.
+/// A server with two hosts and sequential stream ids.
 #[derive(Debug, Default)]
 struct TestService {
     streams: AtomicU32,
@@ -88,7 +88,7 @@ impl Service for TestService {
     }
 }
 
-/// A stream, and the time in which it happens. Every method returns what came of it, written down.
+/// A stream with a test clock. Every method returns a transcript of the effects.
 struct Play {
     stream: Negotiation,
     now: Instant,
@@ -182,7 +182,7 @@ fn success() -> Input {
     Input::Sasl(SaslReply::Success {
         data: None,
         jid: BareJid::parse(ACCOUNT).unwrap(),
-        grants: Grants::default(),
+        grants: LoginGrants::default(),
     })
 }
 
@@ -200,7 +200,7 @@ fn resumed() -> Input {
     }
 }
 
-/// Effects as text: what is sent, and the rest in brackets.
+/// Renders effects as text: sent bytes verbatim, other effects in brackets.
 fn written(effects: &[Effect]) -> String {
     let bytes = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let one = |effect: &Effect| match effect {
@@ -217,7 +217,7 @@ fn written(effects: &[Effect]) -> String {
         Effect::Sasl(SaslRequest::Abort) => "[abort]".into(),
         Effect::BeforeLogin(request) => format!("[before login {request:?}]"),
         Effect::Authenticated(account) => format!("[authenticated {account}]"),
-        Effect::Bind(BindWish {
+        Effect::Bind(BindOptions {
             resource, bind2, ..
         }) => match bind2 {
             None => format!("[bind {resource:?}]"),
@@ -237,7 +237,7 @@ fn written(effects: &[Effect]) -> String {
         }
         Effect::Nonza(element) => format!("[nonza {}]", element.name()),
         Effect::StanzaFault(fault) => format!("[fault {}]", fault.error.condition.as_str()),
-        // Which limit it is, is told beside the error: `limits` looks at that.
+        // The limit is reported separately from the error, and the `limits` tests check it.
         Effect::Closing(Ending::Exceeded(..)) => "[closing Error]".into(),
         Effect::Closing(ending) => {
             let text = format!("{ending:?}");

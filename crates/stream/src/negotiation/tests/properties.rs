@@ -1,10 +1,10 @@
-//! What holds for every stream, whatever the client sends and however it arrives.
+//! Property tests: invariants for any client input, however it is split.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Plays a stream to its end against an obliging server, in these pieces.
+/// Feeds these chunks to a stream whose server grants every request.
 fn play(security: Security, pieces: &[&[u8]]) -> String {
     let mut play = Play::new(security);
     let mut transcript = Vec::new();
@@ -28,7 +28,7 @@ fn play(security: Security, pieces: &[&[u8]]) -> String {
     written(&transcript)
 }
 
-/// Answers what a stream asks, as long as it asks.
+/// Answers the stream's requests until none is pending.
 fn oblige(play: &mut Play, mut effects: Vec<Effect>, transcript: &mut Vec<Effect>) {
     while !effects.is_empty() {
         let mut more = Vec::new();
@@ -53,7 +53,7 @@ fn oblige(play: &mut Play, mut effects: Vec<Effect>, transcript: &mut Vec<Effect
     }
 }
 
-/// Pieces of what clients say, good and bad.
+/// Fragments of valid and invalid client input.
 fn phrases() -> impl Strategy<Value = Vec<u8>> {
     let phrase = prop_oneof![
         Just(HELLO),

@@ -1,4 +1,4 @@
-//! What a bound client sends (RFC 6120 §4.8, §8, §11).
+//! Stanzas from a bound client (RFC 6120 §4.8, §8, §11).
 
 use super::*;
 

@@ -79,7 +79,7 @@ fn elements_that_clients_do_not_send_are_unsupported_rfc6120_s4_9_3_24() {
     }
     let inactive = "<inactive xmlns='urn:xmpp:csi:0'/>";
     assert_error(&Play::greeted().hears(inactive), "unsupported-stanza-type");
-    // It is offered from then on, though there is nothing yet that could wait (XEP-0352, "Discovering support").
+    // It is offered after authentication, but has no effect yet (XEP-0352, "Discovering support").
     assert_eq!(Play::authenticated().hears(inactive), "");
 }
 

@@ -1,4 +1,4 @@
-//! The stream error for each reason to refuse what a peer sends (RFC 6120 §4.9.3, §11).
+//! Maps invalid input from a peer to stream errors (RFC 6120 §4.9.3, §11).
 
 use rookery_stanza::{ParseError, StreamCondition, StreamError};
 use rookery_xml::{Element, XmlError};
@@ -9,16 +9,16 @@ use crate::limit::Limit;
 /// The namespace of application-specific conditions that belong to no protocol (XEP-0182).
 const ERRORS: &str = "urn:xmpp:errors";
 
-/// Why the server ends a stream: what the client is told, and the limit that it has exceeded, if that is why.
+/// The stream error that the server ends a stream with, and the exceeded limit if that was the cause.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct StreamFailure {
     pub(crate) error: StreamError,
     limit: Option<Limit>,
 }
 
-// === impl Refusal ===
+// === impl StreamFailure ===
 
-impl Refusal {
+impl StreamFailure {
     /// A limit was exceeded (§4.9.3.14).
     pub(crate) fn exceeded(limit: Limit, text: &'static str) -> Self {
         Self {
@@ -36,19 +36,19 @@ impl Refusal {
     }
 }
 
-impl From<StreamError> for Refusal {
+impl From<StreamError> for StreamFailure {
     fn from(error: StreamError) -> Self {
         Self { error, limit: None }
     }
 }
 
-impl From<StreamCondition> for Refusal {
+impl From<StreamCondition> for StreamFailure {
     fn from(condition: StreamCondition) -> Self {
         StreamError::new(condition).into()
     }
 }
 
-impl From<XmlError> for Refusal {
+impl From<XmlError> for StreamFailure {
     fn from(refused: XmlError) -> Self {
         Self {
             limit: Limit::of(&refused),
@@ -58,7 +58,7 @@ impl From<XmlError> for Refusal {
 }
 
 /// A stanza could not be read.
-impl From<ParseError> for Refusal {
+impl From<ParseError> for StreamFailure {
     fn from(refused: ParseError) -> Self {
         match refused {
             ParseError::Xml(refused) => refused.into(),
@@ -72,7 +72,7 @@ impl From<ParseError> for Refusal {
     }
 }
 
-/// What a peer is told about XML that was refused.
+/// Maps an XML error to the stream error for the peer.
 pub fn stream_error(refused: XmlError) -> StreamError {
     use StreamCondition as Condition;
     let condition = match refused {
@@ -139,7 +139,7 @@ mod tests {
             (XmlError::NameTooLong, Some(Limit::NameBytes)),
             (XmlError::NotUtf8, None),
         ] {
-            let ending = Refusal::from(refused).ending();
+            let ending = StreamFailure::from(refused).ending();
             let named = match ending {
                 Ending::Exceeded(limit, _) => Some(limit),
                 _ => None,
