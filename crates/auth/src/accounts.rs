@@ -1,4 +1,4 @@
-//! Making, changing and removing accounts.
+//! Account management: creation, import, password changes and removal.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,67 +16,67 @@ use zeroize::Zeroizing;
 use crate::clients::Clients;
 use crate::hashing::{Hashing, HashingError};
 use crate::password::{PasswordError, Salts, derive};
-use crate::stored_keys::{self, NoKeys};
+use crate::stored_keys::{self, InvalidScramKeys};
 
-/// How many accounts are written in one step.
-const WRITE: usize = 512;
-/// How many passwords are hashed in one go: some tens of milliseconds, for which a login may have to wait.
-const HASH: usize = 8;
-/// How many contacts of an account that is removed are written to at once.
-const CONTACTS: usize = 64;
-/// The most contacts that are found to have approved of one account.
-const APPROVALS: usize = 100_000;
+/// Number of accounts per store write during an import.
+const IMPORT_BATCH: usize = 512;
+/// Number of passwords per hashing job. A job takes tens of milliseconds, and may delay a login that long.
+const HASH_BATCH: usize = 8;
+/// Number of contacts updated concurrently when an account is removed.
+const CONCURRENT_CONTACT_WRITES: usize = 64;
+/// Maximum number of pre-approvals looked up for one account.
+const MAX_APPROVALS: usize = 100_000;
 
-/// The accounts of the hosts that are served, for those who manage them. Cheap to clone.
+/// Manages the accounts of the served hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct Accounts {
     hosts: Arc<BTreeSet<String>>,
     store: Arc<dyn Store>,
     log: Option<Arc<dyn MessageLog>>,
-    /// What accounts have outside of the store.
+    /// Account data that is kept outside the store.
     belongings: Option<Arc<dyn Belongings>>,
     hashing: Hashing,
     iterations: u32,
     parallel: usize,
     clients: Option<Clients>,
-    lists: Lists,
+    lists: AccountLists,
 }
 
-/// Where accounts are named beside the hosts, such as on the lists of rooms.
+/// Records at service domains that refer to accounts, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
-pub struct Lists {
+pub struct AccountLists {
     /// The domains, prepared.
     pub domains: Vec<String>,
     /// The kinds of records, which are found by [`removal::about`].
     pub kinds: Vec<&'static str>,
 }
 
-/// An account to make.
+/// An account to create.
 pub struct NewAccount {
-    /// Its address, as somebody wrote it.
+    /// Its JID, not yet prepared.
     pub jid: String,
-    /// Its password; or the keys that another server had of it (RFC 5803 §2), blanks between those for several hashes.
+    /// Its password, or SCRAM keys exported from another server (RFC 5803 §2), separated by spaces for several hashes.
     pub password: String,
 }
 
-/// Why something could not be done to an account.
+/// Why an account operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AccountError {
-    /// The text is no address, or one that RFC 7622 does not allow.
-    #[error("not an account's address: {0}")]
+    /// The text is not a valid JID (RFC 7622).
+    #[error("invalid account JID: {0}")]
     Address(#[from] JidError),
-    /// The address is a host's.
-    #[error("not an account's address: it has no part before an @")]
+    /// The JID is a bare domain.
+    #[error("invalid account JID: it has no part before an @")]
     NoLocalpart,
-    /// The host is none of those that are served.
+    /// The host is not served.
     #[error("the host {0} is not served here; add it to the configuration")]
     UnknownHost(String),
     /// The password cannot be used.
     #[error(transparent)]
     Password(#[from] PasswordError),
-    /// What looks like keys of SCRAM is none.
+    /// The text looks like SCRAM keys but is malformed.
     #[error(transparent)]
-    Keys(#[from] NoKeys),
+    Keys(#[from] InvalidScramKeys),
     /// There is an account by that name.
     #[error("the account exists already")]
     Exists,
@@ -89,16 +89,16 @@ pub enum AccountError {
     /// The password could not be hashed.
     #[error(transparent)]
     Hashing(#[from] HashingError),
-    /// The system gives no random numbers, so no salt can be made.
-    #[error("the system gives no random numbers: {0}")]
+    /// No random bytes are available for a salt.
+    #[error("no random bytes available for a salt: {0}")]
     Randomness(getrandom::Error),
 }
 
 // === impl Accounts ===
 
 impl Accounts {
-    /// The kind of record by which those are found who have approved a request of the account after which it is named,
-    /// before it came (RFC 6121 §3.4).
+    /// Record kind that indexes subscription pre-approvals (RFC 6121 §3.4). Each record is named after the approved
+    /// contact.
     pub const APPROVED: &'static str = "approved_contact";
 
     /// The record that goes with a pre-approval of `contact` in the roster.
@@ -128,43 +128,43 @@ impl Accounts {
             iterations: config.iterations,
             parallel: config.hashers(),
             clients: None,
-            lists: Lists::default(),
+            lists: AccountLists::default(),
         }
     }
 
-    /// With others that have to forget an account when it is removed.
+    /// Sets the lists from which a removed account must be deleted.
     #[must_use]
-    pub fn with_lists(self, lists: Lists) -> Self {
+    pub fn with_lists(self, lists: AccountLists) -> Self {
         Self { lists, ..self }
     }
 
-    /// With the log that has their messages, which go with their account.
+    /// Sets the message log, so that an account's messages are removed with it.
     #[must_use]
     pub fn with_log(self, log: Arc<dyn MessageLog>) -> Self {
         let log = Some(log);
         Self { log, ..self }
     }
 
-    /// With what accounts have elsewhere, which goes with them, too.
+    /// Sets the holder of account data outside the store, so that this data is removed with the account.
     #[must_use]
     pub fn with_belongings(self, belongings: Arc<dyn Belongings>) -> Self {
         let belongings = Some(belongings);
         Self { belongings, ..self }
     }
 
-    /// The same, that can tell of the clients of accounts.
+    /// Enables listing the clients of accounts.
     #[must_use]
     pub fn with_clients(mut self, clients: Clients) -> Self {
         self.clients = Some(clients);
         self
     }
 
-    /// The clients of accounts, where they can be told of.
+    /// The client registry, if one was set.
     pub fn clients(&self) -> Option<&Clients> {
         self.clients.as_ref()
     }
 
-    /// Makes an account.
+    /// Creates an account.
     pub async fn create(&self, jid: &str, password: String) -> Result<BareJid, AccountError> {
         let account = self.address(jid)?;
         let credentials = self.hash(password).await?;
@@ -176,12 +176,12 @@ impl Accounts {
         outcome(account, created.first())
     }
 
-    /// Makes many accounts, several at once; the answers are in their order.
+    /// Creates accounts in batches. Returns the results in input order.
     pub async fn import(&self, accounts: Vec<NewAccount>) -> Vec<Result<BareJid, AccountError>> {
         let mut answers = Vec::with_capacity(accounts.len());
         let mut rest = accounts.into_iter();
         loop {
-            let part: Vec<_> = rest.by_ref().take(WRITE).collect();
+            let part: Vec<_> = rest.by_ref().take(IMPORT_BATCH).collect();
             if part.is_empty() {
                 return answers;
             }
@@ -196,11 +196,11 @@ impl Accounts {
         existing(self.store.set_credentials(&account, credentials).await?)
     }
 
-    /// Removes an account and everything that is stored for it. Its contacts are left a note first, so that they lose it
-    /// whatever happens meanwhile: whoever gets the name next is a stranger to them.
+    /// Removes an account and all its data. Writes removal records for its contacts first, so that even after a crash a
+    /// later owner of the name inherits no subscriptions.
     pub async fn delete(&self, jid: &str) -> Result<BareJid, AccountError> {
         let account = BareJid::parse(jid)?;
-        self.tell_contacts(&account).await?;
+        self.write_removal_records(&account).await?;
         if let Some(belongings) = &self.belongings {
             belongings.forget(&account).await?;
         }
@@ -209,7 +209,7 @@ impl Accounts {
         existing(existed).map(|()| account)
     }
 
-    /// What contacts of components and other servers have to be sent when an account is removed. They get no notes.
+    /// Builds the stanzas that notify contacts on components and remote servers of a removal. They get no records.
     pub async fn farewells(&self, account: &BareJid) -> Result<Vec<Stanza>, AccountError> {
         let state = self.store.load_account(account, &[]).await?;
         let items = state.iter().flat_map(|state| &state.roster.items);
@@ -219,8 +219,8 @@ impl Accounts {
             .collect())
     }
 
-    /// Leaves a note to everybody here who has something to do with an account.
-    async fn tell_contacts(&self, account: &BareJid) -> Result<(), StoreError> {
+    /// Writes a removal record for every local contact and list that refers to the account.
+    async fn write_removal_records(&self, account: &BareJid) -> Result<(), StoreError> {
         let Some(state) = self.store.load_account(account, &[]).await? else {
             return Ok(());
         };
@@ -248,22 +248,22 @@ impl Accounts {
             limit: u64::MAX,
         });
         let written = stream::iter(notes.map(|note| self.store.update_data(note, Fence::NONE)));
-        let written = written.buffer_unordered(CONTACTS);
+        let written = written.buffer_unordered(CONCURRENT_CONTACT_WRITES);
         written.try_for_each(async |_| Ok(())).await
     }
 
-    /// The accounts of a host that have approved a request of this one, which has not come.
+    /// Finds the accounts of `host` that have pre-approved a subscription from `account`.
     async fn approving(&self, host: &str, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
         let terms = vec![removal::about(account)];
-        let found = self.store.find_data(host, Self::APPROVED, terms, APPROVALS);
+        let found = self.store.find_data(host, Self::APPROVED, terms, MAX_APPROVALS);
         let found = found.await?.into_iter();
-        // Terms are found by how they begin.
+        // Terms match by prefix, so compare the full name.
         let approving = found.filter(|(_, datum)| datum.name == account.as_str());
         Ok(approving.map(|(contact, _)| contact).collect())
     }
 
-    /// Removes what an earlier account of this name has left, if the server ended while it was removed. Before there is the new
-    /// one, which gets messages at once.
+    /// Erases messages left by an interrupted removal of an account with this name. Must run before the new account
+    /// is created, because that can receive messages immediately.
     async fn forget_former(&self, account: &BareJid) -> Result<(), StoreError> {
         if self.store.account_exists(account).await? {
             return Ok(());
@@ -271,7 +271,7 @@ impl Accounts {
         self.forget_messages(account).await
     }
 
-    /// Removes the messages of an account that there is not.
+    /// Erases the messages of an account that no longer exists.
     async fn forget_messages(&self, account: &BareJid) -> Result<(), StoreError> {
         if let Some(log) = &self.log
             && log.tail(account).await? != Tail::default()
@@ -300,7 +300,7 @@ impl Accounts {
     /// §3.3, RFC 6120 §8.3.3.8).
     pub fn address(&self, jid: &str) -> Result<BareJid, AccountError> {
         let (local, host) = jid.split_once('@').ok_or(AccountError::NoLocalpart)?;
-        // As written: reading an address may turn what is not allowed into what is.
+        // Check the raw localpart first: JID parsing may map disallowed characters to allowed ones.
         let local = enforce_localpart(local)?;
         let account = BareJid::from_parts(Some(&local), host)?;
         if self.hosts.contains(account.domain()) {
@@ -359,7 +359,7 @@ impl Accounts {
     ) -> Vec<(A, Result<Credentials, AccountError>)> {
         let mut passwords = passwords.into_iter();
         let batches = std::iter::from_fn(|| {
-            let batch: Vec<_> = passwords.by_ref().take(HASH).collect();
+            let batch: Vec<_> = passwords.by_ref().take(HASH_BATCH).collect();
             (!batch.is_empty()).then_some(batch)
         });
         let batches: Vec<_> = batches.collect();
@@ -415,7 +415,7 @@ fn outcome(account: BareJid, created: Option<&Created>) -> Result<BareJid, Accou
     match created {
         Some(Created::New) => Ok(account),
         Some(Created::Exists) => Err(AccountError::Exists),
-        None => Err(StoreError::Unavailable("an answer is missing".to_owned()).into()),
+        None => Err(StoreError::Unavailable("no result for the new account".to_owned()).into()),
     }
 }
 

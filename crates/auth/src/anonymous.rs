@@ -1,4 +1,4 @@
-//! ANONYMOUS: nobody in particular (RFC 4505, XEP-0175).
+//! The SASL mechanism ANONYMOUS (RFC 4505, XEP-0175).
 
 use rookery_stream::SaslCondition;
 use stringprep::tables;
@@ -20,7 +20,7 @@ pub(crate) fn check_trace(message: &[u8]) -> Result<(), SaslCondition> {
     }
 }
 
-/// A localpart that nobody else has: a random UUID (XEP-0175 §"Recommendations").
+/// Generates a unique localpart: a random UUID (XEP-0175 §"Recommendations").
 pub(crate) fn localpart(random: [u8; 16]) -> String {
     // Version 4 and variant 10, where a UUID has them.
     const FIXED: u128 = 0x0000_0000_0000_f000_c000_0000_0000_0000;
@@ -37,7 +37,7 @@ pub(crate) fn localpart(random: [u8; 16]) -> String {
     )
 }
 
-/// What the profile "trace" prohibits (RFC 4505 §3).
+/// Whether the stringprep profile "trace" prohibits the character (RFC 4505 §3).
 fn is_prohibited(c: char) -> bool {
     tables::ascii_control_character(c)
         || tables::non_ascii_control_character(c)

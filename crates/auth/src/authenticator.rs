@@ -1,4 +1,4 @@
-//! The shell around the exchanges: the store, the hashing of passwords, and the limits on attempts.
+//! Drives SASL exchanges: store lookups, password hashing and limits on failed attempts.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -16,16 +16,16 @@ use zeroize::Zeroizing;
 use crate::clients::Clients;
 use crate::config::{Config, HostConfig};
 use crate::decoy::Decoys;
-use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, Outcome, Wanted};
-use crate::extended::{begin_task, finish_task};
+use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, Outcome, KeyRequest};
+use crate::sasl2::{begin_task, finish_task};
 use crate::hashing::Hashing;
-use crate::login::{Known, Login, Origin, Reply, Request};
+use crate::login::{StoredKeyInfo, Login, Origin, Reply, Request};
 use crate::mechanism::Mechanism;
 use crate::metrics::{Authenticated, LoginResult, MechanismLabel, Metrics};
 use crate::offer::{Offer, Protection, TlsFacts};
 use crate::upgrade;
 
-/// The hashes by which a password sent in clear is compared: the first for which the account has keys.
+/// Hashes for verifying a PLAIN password. The first one for which the account has keys is used.
 const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, ScramHash::Sha1];
 
 /// Logs clients in. Cheap to clone; all clones are the same authenticator.
@@ -47,33 +47,31 @@ pub(crate) struct Inner {
     metrics: Metrics,
 }
 
-/// What an [`Authenticator`] is given to work with.
+/// Dependencies of an [`Authenticator`].
 pub struct Services {
-    /// The accounts, and what is kept of their clients.
+    /// The store of accounts and client records.
     pub store: Arc<dyn Store>,
-    /// Whose runtime hashes passwords, on its blocking threads.
+    /// The task scope whose blocking threads hash passwords.
     pub scope: TaskScope,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// Where metrics are registered.
+    /// The metrics registry.
     pub registry: Registry,
-    /// A secret of the server that stays the same over restarts, and is the same on all nodes: salts of
-    /// accounts that do not exist are made from it.
+    /// Server secret, stable across restarts and equal on all nodes. Decoy salts for unknown accounts derive from it.
     pub secret: [u8; 32],
 }
 
-/// A step of a login, done or under way.
+/// Result of a login step: completed or pending.
 #[must_use]
 pub enum Step {
-    /// Done at once.
+    /// The step completed synchronously.
     Done(Login, Reply),
-    /// The store is asked. No other step can be made meanwhile, since the login is in the future; when
-    /// the future is dropped, so is the login.
+    /// The step needs the store. The future owns the login, so no other step can run, and dropping it drops the login.
     Pending(Pin<Box<dyn Future<Output = (Login, Reply)> + Send>>),
 }
 
-/// A failure, and what it counts as.
-pub(crate) struct Refusal {
+/// A SASL failure, with its metric labels and whether it closes the stream.
+pub(crate) struct LoginFailure {
     failure: Failure,
     mechanism: Option<Mechanism>,
     result: LoginResult,
@@ -126,24 +124,24 @@ impl Authenticator {
         }
     }
 
-    /// From now on these settings hold, but for `iterations`, `addresses` and those of the hashers.
+    /// Applies reloaded settings, except `iterations`, `addresses` and the hasher settings.
     pub fn configure(&self, config: Config) {
         self.inner.settings.set(config);
     }
 
-    /// The hashing of passwords, to share with [`Accounts`](crate::Accounts).
+    /// The password hashing pool, to share with [`Accounts`](crate::Accounts).
     pub fn hashing(&self) -> &Hashing {
         &self.inner.hashing
     }
 
-    /// What is remembered of the clients of accounts.
+    /// The registry of each account's clients.
     pub fn clients(&self) -> &Clients {
         &self.inner.clients
     }
 
-    /// What the features of a stream list: the mechanisms and channel bindings of `host`, a prepared
-    /// domain, over a connection that is protected like this. A login on the stream has to be begun with
-    /// the facts that this was asked with, since clients check it (XEP-0474).
+    /// Returns the mechanisms and channel bindings that `host`, a prepared domain, offers with this protection.
+    ///
+    /// A login on the stream must begin with the same TLS details, because clients verify the offer (XEP-0474).
     pub fn offer(&self, host: &str, protection: Option<&Protection>) -> Offer {
         let unknown = HostConfig::default();
         Offer::new(
@@ -153,8 +151,7 @@ impl Authenticator {
         )
     }
 
-    /// Begins a login to `host`, a prepared domain, over a stream from `origin`. `tls` holds the facts
-    /// about TLS once it is in use; without them, nothing is offered that needs it.
+    /// Begins a login to `host`, a prepared domain. If `tls` is `None`, no mechanism that needs TLS is offered.
     pub fn begin(&self, host: &str, tls: Option<TlsFacts>, origin: Origin) -> Login {
         let protection = tls.as_ref().map(TlsFacts::protection);
         let offer = self.offer(host, protection.as_ref());
@@ -162,7 +159,7 @@ impl Authenticator {
         Login::new(origin, Context { host, offer, tls })
     }
 
-    /// Makes one step of a login: what the client asked for goes in, what it is told comes out.
+    /// Processes one request of the client and produces the reply.
     pub fn step(&self, mut login: Login, request: Request) -> Step {
         if let Request::TaskData(payload) = &request {
             return match finish_task(&mut login, payload.as_ref()) {
@@ -211,19 +208,19 @@ impl Authenticator {
         }
     }
 
-    /// Takes note of a login whose client did not go on in time.
+    /// Counts a login that timed out.
     pub fn timed_out(&self, login: &Login) {
         if let Some(mechanism) = login.mechanism() {
             self.count(login, Some(mechanism), LoginResult::Timeout);
         }
     }
 
-    /// A client has shown by this mechanism who it is.
+    /// Returns the guard that records a successful authentication in the metrics.
     pub fn authenticated(&self, login: &Login, mechanism: Mechanism) -> Authenticated {
         self.inner.metrics.authenticated(login, mechanism)
     }
 
-    fn receive(&self, login: &mut Login, request: Request) -> Result<Outcome, Refusal> {
+    fn receive(&self, login: &mut Login, request: Request) -> Result<Outcome, LoginFailure> {
         match request {
             Request::Start {
                 mechanism,
@@ -233,12 +230,12 @@ impl Authenticator {
                 let initial = initial.map(Zeroizing::new);
                 // A running exchange is discarded (RFC 6120 §6.4.2).
                 login.set_exchange(None);
-                login.set_known(Known::default());
+                login.set_known(StoredKeyInfo::default());
                 drop(login.take_tasks());
                 login.set_wishes(wishes);
                 let mechanism = offered(login, &mechanism)?;
                 self.admit(login, mechanism)?;
-                let entropy = Entropy::random().map_err(|_| Refusal::internal())?;
+                let entropy = Entropy::random().map_err(|_| LoginFailure::internal())?;
                 login.set_exchange(Some(Exchange::new(mechanism, entropy)));
                 Ok(login.with_exchange(|exchange, context| match &initial {
                     Some(initial) => exchange.receive(context, initial),
@@ -254,18 +251,18 @@ impl Authenticator {
             }
             Request::Abort => Ok(Outcome::Failure(SaslCondition::Aborted.into())),
             Request::Next(task) => begin_task(login, &task),
-            // It is dealt with where it arrives.
-            Request::TaskData(_) => Err(Refusal::internal()),
+            // `step` handles this request before calling here.
+            Request::TaskData(_) => Err(LoginFailure::internal()),
         }
     }
 
     /// Refuses an address that has failed too often.
-    fn admit(&self, login: &Login, mechanism: Mechanism) -> Result<(), Refusal> {
+    fn admit(&self, login: &Login, mechanism: Mechanism) -> Result<(), LoginFailure> {
         let now = self.inner.clock.now();
         if !self.failures().is_blocked(login.origin().address, now) {
             return Ok(());
         }
-        Err(Refusal {
+        Err(LoginFailure {
             failure: Failure {
                 condition: SaslCondition::TemporaryAuthFailure,
                 text: Some("too many failed logins; try again later"),
@@ -276,15 +273,15 @@ impl Authenticator {
         })
     }
 
-    /// Finds the wanted keys, and goes on to where the client's next message is awaited.
-    async fn find(&self, login: &mut Login, wanted: Wanted) -> Result<Outcome, Refusal> {
+    /// Looks up the requested keys and advances the exchange, verifying the password if there is one.
+    async fn find(&self, login: &mut Login, wanted: KeyRequest) -> Result<Outcome, LoginFailure> {
         let found = self.look_up(login.host(), &wanted).await;
-        let (found, known) = found.map_err(|_| Refusal::temporary(LoginResult::StoreError))?;
+        let (found, known) = found.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
         login.set_known(known);
         match login.with_exchange(|exchange, context| exchange.found(context, found)) {
             Outcome::Verify(check) => {
                 let right = self.inner.hashing.run(move || check.run()).await;
-                let right = right.map_err(|_| Refusal::busy())?;
+                let right = right.map_err(|_| LoginFailure::busy())?;
                 Ok(login.with_exchange(|exchange, _| exchange.verified(right)))
             }
             outcome => Ok(outcome),
@@ -293,14 +290,14 @@ impl Authenticator {
 
     /// The keys of an account, or a decoy's. The decoy is made in any case, so that both take the same
     /// time.
-    async fn look_up(&self, host: &str, wanted: &Wanted) -> Result<(FoundKeys, Known), StoreError> {
+    async fn look_up(&self, host: &str, wanted: &KeyRequest) -> Result<(FoundKeys, StoredKeyInfo), StoreError> {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
         let credentials = match wanted.claim.account() {
             Some(account) => self.inner.store.credentials(account).await?,
             None => None,
         };
-        // An account that came from another server may have no keys for a hash: it fails by that as nobody does.
+        // An imported account may lack keys for this hash. It then fails like an unknown account.
         let there = |hash: &ScramHash| {
             let keys = credentials.as_ref()?.keys(*hash);
             (!keys.is_missing()).then(|| (keys.clone(), *hash))
@@ -313,7 +310,7 @@ impl Authenticator {
             Some((keys, hash)) => (keys, hash, true),
             None => (decoy, usual, false),
         };
-        let of_account = credentials.map(|credentials| Known {
+        let of_account = credentials.map(|credentials| StoredKeyInfo {
             outdated: upgrade::outdated(&credentials, self.inner.iterations),
             salt: Some(credentials.salt().to_vec()),
         });
@@ -324,7 +321,7 @@ impl Authenticator {
     }
 
     /// Turns an outcome into a reply, and counts it.
-    fn settle(&self, mut login: Login, outcome: Result<Outcome, Refusal>) -> (Login, Reply) {
+    fn settle(&self, mut login: Login, outcome: Result<Outcome, LoginFailure>) -> (Login, Reply) {
         let refusal = match outcome {
             Ok(Outcome::Challenge(challenge)) => return (login, Reply::Challenge(challenge)),
             Ok(Outcome::Task { data, task }) => return (login, Reply::Continue { data, task }),
@@ -333,10 +330,10 @@ impl Authenticator {
                 login.set_exchange(None);
                 return (login, Reply::Success(success));
             }
-            Ok(Outcome::Failure(failure)) => Refusal::new(failure, LoginResult::AuthFailed),
-            // They are dealt with where they arise.
+            Ok(Outcome::Failure(failure)) => LoginFailure::new(failure, LoginResult::AuthFailed),
+            // These outcomes are resolved before this call.
             Ok(Outcome::Find(_) | Outcome::FindTokens(_) | Outcome::Verify(_)) => {
-                Refusal::internal()
+                LoginFailure::internal()
             }
             Err(refusal) => refusal,
         };
@@ -344,7 +341,7 @@ impl Authenticator {
         (login, reply)
     }
 
-    fn refuse(&self, login: &mut Login, refusal: &Refusal) -> Reply {
+    fn refuse(&self, login: &mut Login, refusal: &LoginFailure) -> Reply {
         let mechanism = login.mechanism().or(refusal.mechanism);
         login.set_exchange(None);
         drop(login.take_tasks());
@@ -356,7 +353,7 @@ impl Authenticator {
         ) {
             self.remember_failure(login.origin().address);
         }
-        // A certificate does not get better by another attempt (XEP-0178 step 11).
+        // A retry would present the same certificate, so close the stream (XEP-0178 step 11).
         let certified = mechanism == Some(Mechanism::External);
         let close = refusal.close || (certified && refusal.result == LoginResult::AuthFailed);
         tracing::debug!(
@@ -374,7 +371,7 @@ impl Authenticator {
         }
     }
 
-    /// The addresses with failed logins, judged by the settings that hold now.
+    /// Locks the failed-login limiter and applies the current settings to it.
     fn failures(&self) -> MutexGuard<'_, AddressLimiter> {
         let config = self.inner.settings.get();
         let mut failures = self.inner.failures.lock();
@@ -388,7 +385,7 @@ impl Authenticator {
         let was_blocked = failures.is_blocked(address, now);
         failures.count(address, now);
         if !was_blocked && failures.is_blocked(address, now) {
-            tracing::warn!(%address, "too many logins have failed from there: no more are tried for a while");
+            tracing::warn!(%address, "address temporarily blocked after too many failed logins");
         }
         let networks = i64::try_from(failures.networks()).unwrap_or(i64::MAX);
         drop(failures);
@@ -409,9 +406,9 @@ impl fmt::Debug for Authenticator {
     }
 }
 
-/// The mechanism of this name, if it is offered. Those that take a token are offered to those who say that they have
-/// one (XEP-0484 §"Client authenticates using FAST").
-fn offered(login: &Login, name: &str) -> Result<Mechanism, Refusal> {
+/// Returns the named mechanism if it is offered. Token mechanisms also require the client to send `<fast/>`
+/// (XEP-0484 §"Client authenticates using FAST").
+fn offered(login: &Login, name: &str) -> Result<Mechanism, LoginFailure> {
     let offer = login.offer();
     let mechanism = Mechanism::named(name);
     let has_token = login.wishes().is_some_and(|wishes| wishes.fast.is_some());
@@ -424,21 +421,21 @@ fn offered(login: &Login, name: &str) -> Result<Mechanism, Refusal> {
         Some(Mechanism::Plain) => SaslCondition::MechanismTooWeak,
         _ => SaslCondition::InvalidMechanism,
     };
-    Err(Refusal {
+    Err(LoginFailure {
         mechanism,
-        ..Refusal::new(condition.into(), LoginResult::Policy)
+        ..LoginFailure::new(condition.into(), LoginResult::Policy)
     })
 }
 
-// === impl Refusal ===
+// === impl LoginFailure ===
 
-impl From<SaslCondition> for Refusal {
+impl From<SaslCondition> for LoginFailure {
     fn from(condition: SaslCondition) -> Self {
         Self::new(condition.into(), LoginResult::AuthFailed)
     }
 }
 
-impl Refusal {
+impl LoginFailure {
     fn new(failure: Failure, result: LoginResult) -> Self {
         Self {
             failure,
@@ -452,7 +449,7 @@ impl Refusal {
         Self::new(SaslCondition::TemporaryAuthFailure.into(), result)
     }
 
-    /// As many passwords as may wait for a hasher do (RFC 6120 §6.5.11).
+    /// The password hashing queue is full (RFC 6120 §6.5.11).
     fn busy() -> Self {
         let failure = Failure {
             condition: SaslCondition::TemporaryAuthFailure,

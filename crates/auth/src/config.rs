@@ -1,4 +1,4 @@
-//! `[auth]` and what a host says about logging in to it.
+//! `[auth]` and `[host.auth]`: authentication settings.
 
 use std::time::Duration;
 
@@ -9,65 +9,61 @@ use serde::{Deserialize, Serialize};
 /// Seconds of a day.
 const DAY: u64 = 86_400;
 /// Seconds of ten years.
-const YEARS: u64 = 3650 * DAY;
+const TEN_YEARS: u64 = 3650 * DAY;
 
-/// `[auth]`: how passwords are kept, and how often a login may fail.
+/// `[auth]`: password hashing and limits on failed logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Iterations of PBKDF2 for passwords that are set from now on, at least 4096 (RFC 7677 §4; XEP-0438
-    /// recommends 10000). Each doubling doubles what a PLAIN login costs the server and what every login
-    /// costs the client. Accounts keep their count until their password is set again, which tells them
-    /// apart from accounts that do not exist.
+    /// PBKDF2 iterations for new passwords; at least 4096 (RFC 7677 §4; XEP-0438 recommends 10000). Doubling it
+    /// doubles the server's cost of a PLAIN login and the client's cost of every login. Existing accounts keep their
+    /// count until their password is set again, which makes them distinguishable from accounts that do not exist.
     pub iterations: u32,
-    /// How many failed logins are borne from one address (IPv6: one /64 network) in `window_seconds`.
+    /// Failed logins allowed from one address (IPv6: one /64 network) within `window_seconds`.
     #[schemars(extend("x-reload" = true))]
     pub failures_per_address: u32,
-    /// In how many seconds an address that failed as often as it may is like new.
+    /// Seconds after which an address that reached `failures_per_address` has its full allowance again.
     #[schemars(extend("x-reload" = true))]
     pub window_seconds: u64,
-    /// How many addresses with failed logins are remembered. When there are more, the half that can
-    /// soonest be forgotten is forgotten.
+    /// Maximum number of addresses tracked for failed logins. Beyond that, the half that expires soonest is dropped.
     pub addresses: usize,
-    /// How many passwords are hashed at once (PLAIN logins and new passwords); 0 means half of the
-    /// machine's processors.
+    /// Number of passwords hashed concurrently (PLAIN logins and new passwords). 0 means half of the CPUs.
     pub hashers: usize,
-    /// How many logins may wait for a hasher; more are told to try again later.
+    /// Maximum number of logins queued for password hashing. Further ones get a temporary failure.
     pub hasher_queue: usize,
-    /// Tokens for the next login.
+    /// FAST login tokens.
     pub fast: FastConfig,
-    /// What is remembered of clients.
+    /// Records of each account's clients.
     pub clients: ClientsConfig,
 }
 
-/// `[auth.fast]`: tokens that clients log in with in place of a password (XEP-0484). Whether there are any is said
-/// for each host, by `fast` in its `[host.auth]`.
+/// `[auth.fast]`: tokens that clients log in with instead of a password (XEP-0484). Turned on or off per host by
+/// `fast` in `[host.auth]`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct FastConfig {
-    /// For how many seconds a token is good. A client that stays away for longer needs its password again.
+    /// Lifetime of a token, in seconds. A client that stays offline for longer needs its password again.
     pub lifetime_seconds: u64,
-    /// How old a token may be, in seconds, before a client that logs in with it is given the next one.
+    /// Token age, in seconds, from which a login with it also issues a new token.
     pub rotation_seconds: u64,
 }
 
-/// `[auth.clients]`: what is remembered of the clients that give themselves a name (XEP-0388), so that the owner of
-/// an account can see who has access to it and take that back (XEP-0494).
+/// `[auth.clients]`: records of clients that send a user agent id (XEP-0388), so that users can list them and revoke
+/// their access (XEP-0494).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct ClientsConfig {
-    /// Whether clients are remembered that have no token. The others always are, as long as their token is good.
+    /// Whether to record clients that have no token. Clients with a valid token are always recorded.
     pub remember: bool,
-    /// For how many seconds a client is remembered after it logged in last.
+    /// How long a client's record is kept after its last login, in seconds.
     pub forget_seconds: u64,
-    /// How many clients are remembered for one account. When another one comes, the one that was not seen for the
-    /// longest is forgotten, with its token.
+    /// Maximum number of recorded clients per account. A new client evicts the least recently seen one and its token.
     pub per_account: usize,
 }
 
-/// `[host.auth]`: what a host says about logging in to it.
+/// `[host.auth]`: authentication settings of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HostConfig {
@@ -79,9 +75,8 @@ pub struct HostConfig {
     pub anonymous_federation: bool,
     /// Whether clients that use TLS can log in with tokens that the server gave them, in one round trip (XEP-0484).
     pub fast: bool,
-    /// The strongest mechanism of SCRAM that is offered. Accounts that came from another server with keys for a weaker
-    /// one alone need that here until their clients have made the others (XEP-0480), since many clients try the
-    /// strongest only.
+    /// The strongest SCRAM mechanism to offer. Many clients try only the strongest, so lower this while imported
+    /// accounts have keys only for a weaker one, until their clients have upgraded them (XEP-0480).
     pub strongest_scram: StrongestScram,
 }
 
@@ -99,16 +94,16 @@ pub enum StrongestScram {
     Sha512,
 }
 
-/// What is wrong with a configuration.
+/// An invalid `[auth]` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// Fewer iterations than RFC 7677 §4 allows, or more than clients would bear.
+    /// Fewer iterations than RFC 7677 §4 allows, or more than clients can handle.
     #[error("auth.iterations must be from 4096 to 10000000")]
     Iterations,
     /// A limit that would lock everybody out.
     #[error("auth.{0} must be at least 1")]
     Zero(&'static str),
-    /// A time that is no sensible one.
+    /// A duration that is out of range.
     #[error("auth.{0} must be from {1} to 315360000")]
     Seconds(&'static str, u64),
     /// A token that would never be replaced by the next one.
@@ -153,7 +148,7 @@ impl Default for ClientsConfig {
 }
 
 impl Config {
-    /// Checks what a type cannot.
+    /// Checks the ranges of the settings.
     pub fn validate(&self) -> Result<(), ConfigError> {
         if !(4096..=10_000_000).contains(&self.iterations) {
             return Err(ConfigError::Iterations);
@@ -173,7 +168,7 @@ impl Config {
             ("fast.rotation_seconds", self.fast.rotation_seconds, 0),
             ("clients.forget_seconds", self.clients.forget_seconds, 60),
         ];
-        let wrong = |(_, seconds, least): &&(&str, u64, u64)| !(*least..=YEARS).contains(seconds);
+        let wrong = |(_, seconds, least): &&(&str, u64, u64)| !(*least..=TEN_YEARS).contains(seconds);
         if let Some((name, _, least)) = times.iter().find(wrong) {
             return Err(ConfigError::Seconds(name, *least));
         }

@@ -1,4 +1,4 @@
-//! Keys for accounts that do not exist, so that they answer like those that do (RFC 6120 §6.5.10).
+//! Decoy keys, which make unknown accounts indistinguishable from existing ones (RFC 6120 §6.5.10).
 
 use std::fmt;
 
@@ -9,8 +9,7 @@ use crate::identity::Claim;
 use crate::password::SALT;
 use crate::scram::hash;
 
-/// Makes up keys from a secret of the server: the same for the same name, at any time and on any node
-/// that has the secret.
+/// Derives decoy keys from the server secret. A name always gets the same keys, on every node.
 pub(crate) struct Decoys {
     secret: Zeroizing<[u8; 32]>,
     iterations: u32,
@@ -27,15 +26,15 @@ impl Decoys {
         }
     }
 
-    /// Keys with a salt that only who has the secret can tell from a random one. No client knows a key
-    /// whose hash is this `StoredKey`; it is refused even so.
+    /// Derives keys whose salt looks random without the secret. No known client key hashes to this `StoredKey`, and
+    /// the login would be refused anyway.
     pub(crate) fn keys(&self, hash: ScramHash, host: &str, claim: &Claim) -> ScramKeys {
         let label = match hash {
             ScramHash::Sha1 => "SHA-1",
             ScramHash::Sha256 => "SHA-256",
             ScramHash::Sha512 => "SHA-512",
         };
-        // Neither a label nor a host has a NUL, so each name has a text of its own.
+        // Neither the label nor the host contains a NUL, so the input is unique for each name.
         let text = [label, host, claim.name()].join("\0");
         let mut salt = hash::hmac(ScramHash::Sha256, self.secret.as_slice(), text.as_bytes());
         salt.truncate(SALT);

@@ -10,12 +10,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rookery_stanza::BareJid;
 use rookery_storage::{ScramHash, ScramKeys};
-use rookery_stream::{Grants, SaslCondition};
+use rookery_stream::{LoginGrants, SaslCondition};
 use rookery_xml::Element;
 use zeroize::Zeroizing;
 
 use crate::anonymous;
-use crate::clients::Candidate;
+use crate::clients::TokenCandidate;
 use crate::clients::tokens::TokenSlot;
 use crate::external;
 use crate::hashed_token;
@@ -24,17 +24,17 @@ use crate::mechanism::{Mechanism, TokenBinding};
 use crate::offer::{ChannelBinding, Offer, TlsFacts};
 use crate::password;
 use crate::plain;
-use crate::saslprep::Strings;
+use crate::saslprep::StringUse;
 use crate::scram::{Channel, ScramError, ServerFinal, ServerFirst};
 
-/// What an exchange depends on beside its messages: the same for all exchanges of one stream.
+/// Host, offer and TLS details, shared by all exchanges of one stream.
 #[derive(Clone, Debug)]
 pub struct Context {
     /// The host that the client logs in to, prepared.
     pub host: String,
-    /// What the stream offers.
+    /// The mechanisms that the stream offers.
     pub offer: Offer,
-    /// The facts about TLS, if it is in use.
+    /// Details of the TLS session, if there is one.
     pub tls: Option<TlsFacts>,
 }
 
@@ -62,11 +62,11 @@ enum State {
     Verifying(Claim),
     /// The client's proof is awaited.
     Proof(Claim, Option<ChannelBinding>, Box<ServerFinal>),
-    /// Nothing is awaited any more.
+    /// The exchange has ended.
     Over,
 }
 
-/// What is done with an account's keys.
+/// The mechanism state that is waiting for the account's keys.
 #[derive(Debug)]
 enum Pending {
     Scram(Box<ServerFirst>),
@@ -74,47 +74,47 @@ enum Pending {
     External,
 }
 
-/// What comes of a step.
+/// Result of one step of an exchange.
 #[derive(Debug)]
 pub enum Outcome {
     /// Send this challenge; the client's response is awaited.
     Challenge(Vec<u8>),
     /// Find the keys of an account, then call [`Exchange::found`].
-    Find(Wanted),
-    /// Find the tokens of a client, and go on with them.
+    Find(KeyRequest),
+    /// Look up the client's tokens and pass them to the exchange.
     FindTokens(Claim),
     /// Compare a password, which takes about a millisecond, then call [`Exchange::verified`].
     Verify(PasswordCheck),
-    /// The client is who it claims to be.
+    /// Authentication succeeded.
     Success(Success),
-    /// The client is who it claims to be, and has something to do before it is let in (XEP-0480).
+    /// The credentials are valid, but the client must first complete an upgrade task (XEP-0480).
     Task {
         /// Additional data with success.
         data: Option<Vec<u8>>,
         /// The name of the task.
         task: &'static str,
     },
-    /// Tell the client this for its task.
+    /// Send this task data to the client.
     TaskData(Element),
     /// The exchange has failed.
     Failure(Failure),
 }
 
-/// Whose keys are wanted.
+/// A request for an account's SCRAM keys.
 #[derive(Clone, Debug)]
-pub struct Wanted {
-    /// Whose.
+pub struct KeyRequest {
+    /// The claimed identity.
     pub claim: Claim,
-    /// Which; none in particular for who sends a password, or none.
+    /// The hash of the SCRAM mechanism. `None` for PLAIN and EXTERNAL, which can use any.
     pub hash: Option<ScramHash>,
 }
 
-/// The keys that were wanted; made up when there is no such account.
+/// The requested keys, or decoys if the account does not exist.
 #[derive(Debug)]
 pub struct FoundKeys {
     /// The keys.
     pub keys: ScramKeys,
-    /// What they are for.
+    /// The hash that the keys were derived with.
     pub hash: ScramHash,
     /// Whether there is such an account.
     pub known: bool,
@@ -128,7 +128,7 @@ pub struct PasswordCheck {
     known: bool,
 }
 
-/// Who has logged in, and how.
+/// The account and mechanism of a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Success {
     /// The account.
@@ -139,8 +139,8 @@ pub struct Success {
     pub mechanism: Mechanism,
     /// The channel binding.
     pub channel_binding: Option<ChannelBinding>,
-    /// What the client gets along with it by XEP-0388.
-    pub grants: Grants,
+    /// Client id, resource and token for a SASL2 client (XEP-0388).
+    pub grants: LoginGrants,
 }
 
 /// Why an exchange has failed.
@@ -148,7 +148,7 @@ pub struct Success {
 pub struct Failure {
     /// The condition (RFC 6120 §6.5).
     pub condition: SaslCondition,
-    /// Words for people.
+    /// Human-readable error text.
     pub text: Option<&'static str>,
 }
 
@@ -217,9 +217,9 @@ impl Exchange {
         }
     }
 
-    /// The answer to [`Outcome::FindTokens`]; with success, where the client's token was found. It takes the same
-    /// steps whichever it is.
-    pub(crate) fn found_tokens(&mut self, tokens: &[Candidate]) -> (Outcome, Option<TokenSlot>) {
+    /// Continues after [`Outcome::FindTokens`]. On success, also returns the slot of the matching token. Checks every
+    /// candidate, so that timing does not reveal which one matched.
+    pub(crate) fn found_tokens(&mut self, tokens: &[TokenCandidate]) -> (Outcome, Option<TokenSlot>) {
         let State::FindingTokens(claim, proof) = std::mem::replace(&mut self.state, State::Over)
         else {
             return (
@@ -230,16 +230,16 @@ impl Exchange {
         let mut found = None;
         for token in tokens {
             let is_it = proof.is_of(&token.secret);
-            if let (true, Some(place), None) = (is_it, token.place, &found) {
-                found = Some((place, proof.answer(&token.secret)));
+            if let (true, Some(slot), None) = (is_it, token.slot, &found) {
+                found = Some((slot, proof.answer(&token.secret)));
             }
         }
-        let Some((place, answer)) = found else {
+        let Some((slot, answer)) = found else {
             return (Outcome::Failure(SaslCondition::NotAuthorized.into()), None);
         };
         let binding = self.mechanism.token_binding().flatten();
         let success = self.success(&claim, Some(answer), binding);
-        (success.unwrap_or_else(Outcome::Failure), Some(place))
+        (success.unwrap_or_else(Outcome::Failure), Some(slot))
     }
 
     /// The answer to [`Outcome::Verify`].
@@ -275,7 +275,7 @@ impl Exchange {
                 let message = plain::Message::parse(message)?;
                 let claim = Claim::user(&message.authcid, &context.host);
                 claim.authorize(message.authzid.as_deref())?;
-                let password = password::prepare(&message.password.0, Strings::Query)
+                let password = password::prepare(&message.password.0, StringUse::Query)
                     .map_err(|_| SaslCondition::NotAuthorized)?;
                 let pending = Pending::Plain(plain::Password(password));
                 Ok(self.find(claim, None, pending))
@@ -341,7 +341,7 @@ impl Exchange {
 
     fn find(&mut self, claim: Claim, hash: Option<ScramHash>, pending: Pending) -> Outcome {
         self.state = State::Finding(claim.clone(), pending);
-        Outcome::Find(Wanted { claim, hash })
+        Outcome::Find(KeyRequest { claim, hash })
     }
 
     fn verdict(&self, claim: &Claim, right: bool) -> Outcome {
@@ -369,7 +369,7 @@ impl Exchange {
             data,
             mechanism,
             channel_binding,
-            grants: Grants::default(),
+            grants: LoginGrants::default(),
         }))
     }
 }
@@ -394,7 +394,7 @@ impl fmt::Debug for Entropy {
 // === impl PasswordCheck ===
 
 impl PasswordCheck {
-    /// Compares; takes as long for an account that does not exist.
+    /// Verifies the password. Takes the same time for an unknown account.
     pub fn run(&self) -> bool {
         let right = password::verify(&self.password, self.hash, &self.keys);
         right & self.known

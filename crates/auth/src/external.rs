@@ -1,4 +1,4 @@
-//! EXTERNAL: the client's certificate says who it is (RFC 4422 Appendix A, XEP-0178).
+//! The SASL mechanism EXTERNAL: authentication by client certificate (RFC 4422 Appendix A, XEP-0178).
 
 use rookery_stanza::BareJid;
 use rookery_stream::SaslCondition;
@@ -6,9 +6,8 @@ use rookery_stream::SaslCondition;
 use crate::identity::authorization_identity;
 use crate::offer::TlsFacts;
 
-/// The account that the client means, of those at `host` that its certificate names (XEP-0178
-/// §"Client-to-Server Recommendation", steps 10 and 11). Whether there is such an account is still to be
-/// asked.
+/// Selects the account among the certificate's identities at `host` (XEP-0178 §"Client-to-Server Recommendation",
+/// steps 10 and 11). The caller must check that it exists.
 pub(crate) fn account(
     message: &[u8],
     host: &str,
@@ -30,7 +29,7 @@ pub(crate) fn account(
     }
     match (identities.next(), identities.next()) {
         (Some(only), None) => Ok(only.clone()),
-        // Which of them is meant has to be said.
+        // With several identities, the client must name one.
         (Some(_), Some(_)) => Err(SaslCondition::InvalidAuthzid),
         (None, _) => Err(SaslCondition::NotAuthorized),
     }

@@ -7,16 +7,16 @@ use zeroize::Zeroizing;
 
 use crate::scram::hash;
 
-/// The most bytes that the name of a user may have; §"Initiator First Message" demands 255.
+/// Maximum length of a user name, in bytes. §"Initiator First Message" requires at least 255.
 const MAX_NAME: usize = 1023;
-/// Both sides use this hash: that of all mechanisms that are offered.
+/// The hash of all offered HT mechanisms.
 const HASH: ScramHash = ScramHash::Sha256;
 
 /// The client's message: `authcid NUL initiator-hashed-token`.
 pub(crate) struct Message {
     /// The identity whose token it is.
     pub(crate) authcid: String,
-    /// What shows that the client has the token.
+    /// Proof that the client has the token.
     pub(crate) proof: Proof,
 }
 
@@ -26,14 +26,14 @@ pub(crate) struct Proof {
     binding: Vec<u8>,
 }
 
-/// A token: as good as a password.
+/// A token. It is as sensitive as a password.
 #[derive(Clone)]
 pub(crate) struct Secret(pub(crate) Zeroizing<String>);
 
 // === impl Message ===
 
 impl Message {
-    /// Reads the message; `binding` is the data of the mechanism's channel binding, nothing without one.
+    /// Parses the message. `binding` is the channel binding data, or empty if the mechanism has none.
     pub(crate) fn parse(message: &[u8], binding: &[u8]) -> Result<Self, SaslCondition> {
         const MALFORMED: SaslCondition = SaslCondition::MalformedRequest;
         let end = message.iter().position(|&byte| byte == 0);
@@ -101,7 +101,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// What a client says that has this token.
+    /// Builds the message of a client that has this token.
     pub(crate) fn initiate(authcid: &str, token: &str, binding: &[u8]) -> Vec<u8> {
         let token = Secret(Zeroizing::new(token.to_owned()));
         let hashed = token.hashed("Initiator", binding);

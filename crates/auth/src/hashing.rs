@@ -1,4 +1,4 @@
-//! Hashing of passwords away from the arbiters, a few at a time.
+//! Bounded pool that hashes passwords off the arbiter threads.
 
 use std::sync::Arc;
 
@@ -7,36 +7,35 @@ use rookery_telemetry::Gauge;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// Runs work that keeps a processor busy for milliseconds on the blocking threads of a runtime. Cheap to
-/// clone; all clones share the bounds.
+/// Runs CPU-heavy jobs on the blocking threads of a runtime. Clones are cheap and share the limits.
 #[derive(Clone, Debug)]
 pub struct Hashing {
     runtime: Handle,
-    /// One for each work that may run now.
+    /// One permit per running job.
     hashers: Arc<Semaphore>,
-    /// One for each work that may run or wait.
+    /// One permit per running or queued job.
     places: Arc<Semaphore>,
     queue: Gauge,
 }
 
-/// Why work was not done.
+/// Why a hashing job did not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HashingError {
-    /// As much waits as may wait.
-    #[error("too many passwords wait to be hashed; try again later")]
+    /// The queue is full.
+    #[error("the password hashing queue is full; try again later")]
     Busy,
-    /// The runtime has ended, or the work has panicked.
-    #[error("hashing a password was cut short")]
+    /// The runtime has stopped, or the job has panicked.
+    #[error("password hashing was interrupted")]
     Ended,
 }
 
-/// A work that waits or runs, as the gauge counts it.
-struct Queued(Gauge);
+/// Counts a waiting job in the queue gauge until it is dropped.
+struct QueuedJob(Gauge);
 
 // === impl Hashing ===
 
 impl Hashing {
-    /// Runs up to `hashers` works at once on the runtime of `scope`, and lets up to `waiting` more wait.
+    /// Runs up to `hashers` jobs concurrently on the runtime of `scope`, and queues up to `waiting` more.
     pub(crate) fn new(scope: &TaskScope, hashers: usize, waiting: usize, queue: Gauge) -> Self {
         let hashers = hashers.clamp(1, 1024);
         Self {
@@ -47,13 +46,13 @@ impl Hashing {
         }
     }
 
-    /// Does the work. When the caller goes away, work that has begun is finished all the same.
+    /// Runs a job. A job that has started runs to completion even if the future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, HashingError> {
         let _place = self.places.try_acquire().map_err(|_| HashingError::Busy)?;
-        let queued = Queued::new(&self.queue);
+        let queued = QueuedJob::new(&self.queue);
         let hasher = Arc::clone(&self.hashers).acquire_owned().await;
         let hasher = hasher.map_err(|_| HashingError::Ended)?;
         drop(queued);
@@ -68,16 +67,16 @@ impl Hashing {
     }
 }
 
-// === impl Queued ===
+// === impl QueuedJob ===
 
-impl Queued {
+impl QueuedJob {
     fn new(gauge: &Gauge) -> Self {
         gauge.add(1);
         Self(gauge.clone())
     }
 }
 
-impl Drop for Queued {
+impl Drop for QueuedJob {
     fn drop(&mut self) {
         self.0.add(-1);
     }

@@ -1,9 +1,9 @@
-//! Who a client claims to be, and as whom it may act (RFC 6120 §6.3.7, §6.3.8).
+//! Authentication and authorization identities (RFC 6120 §6.3.7, §6.3.8).
 
 use rookery_stanza::BareJid;
 use rookery_stream::SaslCondition;
 
-use crate::saslprep::{Strings, saslprep};
+use crate::saslprep::{StringUse, saslprep};
 
 /// An authentication identity at one host, prepared.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,9 +18,9 @@ impl Claim {
     /// The claim to be the user `name` of `host`: a simple user name equal to the localpart (RFC 6120
     /// §6.3.7), prepared by SASLprep as a query (RFC 5802 §5.1) and then as a localpart.
     ///
-    /// A name that is no localpart is a claim all the same, to an account that does not exist.
+    /// A name that is not a valid localpart is treated as an account that does not exist.
     pub fn user(name: &str, host: &str) -> Self {
-        let account = saslprep(name, Strings::Query)
+        let account = saslprep(name, StringUse::Query)
             .ok()
             .and_then(|name| BareJid::from_parts(Some(&name), host).ok());
         Self {
@@ -29,7 +29,7 @@ impl Claim {
         }
     }
 
-    /// The claim to be an account that something else than a name has shown.
+    /// A claim to an account that was identified without a user name, such as by a certificate.
     pub(crate) fn account_of(account: BareJid) -> Self {
         Self {
             name: account.local().unwrap_or_default().into(),
@@ -42,8 +42,8 @@ impl Claim {
         self.account.as_ref()
     }
 
-    /// The name for the purpose of making up a salt: the prepared localpart, so that all spellings of a
-    /// name have the same, or the name as received.
+    /// The name from which a decoy salt derives: the prepared localpart, so that all spellings get the same salt, or
+    /// else the name as received.
     pub(crate) fn name(&self) -> &str {
         self.account
             .as_ref()
@@ -51,8 +51,8 @@ impl Claim {
             .unwrap_or(&self.name)
     }
 
-    /// Checks that the client asks to act as itself, or leaves that out; an empty authorization identity
-    /// is left out (RFC 6120 §6.6).
+    /// Checks that the authorization identity is absent or the client's own. An empty one counts as absent
+    /// (RFC 6120 §6.6).
     pub(crate) fn authorize(&self, authzid: Option<&str>) -> Result<(), SaslCondition> {
         match authzid {
             None | Some("") => Ok(()),

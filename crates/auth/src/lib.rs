@@ -1,15 +1,15 @@
 //! Accounts, credentials and the SASL mechanisms as state machines.
 //!
-//! One connection logs in by way of a [`Login`]:
+//! A connection authenticates through a [`Login`]:
 //!
-//! 1. [`Authenticator::offer`] says what the stream features list (RFC 6120 §6.4.1, XEP-0440), and
-//!    [`Authenticator::begin`] makes the login, once TLS is established or left out.
-//! 2. [`Authenticator::step`] takes the login and what the client sent, and gives back the login with a
-//!    [`Reply`]: at once, or as a future when the store or a password has to be asked.
-//! 3. A [`Reply::Success`] ends it. A [`Reply::Failure`] leaves the client another attempt, as far as the
-//!    stream bears it, unless it says that the stream is to be closed.
+//! 1. [`Authenticator::offer`] returns the mechanisms for the stream features (RFC 6120 §6.4.1, XEP-0440).
+//!    [`Authenticator::begin`] creates the login once TLS is established or skipped.
+//! 2. [`Authenticator::step`] takes the login and the client's request, and returns the login with a [`Reply`]:
+//!    at once, or as a future if it needs the store or password hashing.
+//! 3. [`Reply::Success`] ends the login. After [`Reply::Failure`] the client may retry, within the stream's retry
+//!    limit, unless the reply closes the stream.
 //!
-//! What clients say and get along with it by XEP-0388 is the business of [`Clients`], which remembers them.
+//! [`Clients`] records SASL2 clients (XEP-0388) and issues their tokens.
 //!
 //! [`Exchange`] is one SASL exchange without I/O; each mechanism has a file of its own.
 
@@ -20,7 +20,7 @@ mod clients;
 mod config;
 mod decoy;
 mod exchange;
-mod extended;
+mod sasl2;
 mod external;
 mod hashed_token;
 mod hashing;
@@ -38,12 +38,12 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountError, Accounts, Lists, NewAccount};
+pub use accounts::{AccountError, Accounts, AccountLists, NewAccount};
 pub use authenticator::{Authenticator, Services, Step};
 pub use clients::{Clients, KnownClient, Revocation};
 pub use config::{ClientsConfig, Config, ConfigError, FastConfig, HostConfig, StrongestScram};
 pub use exchange::{
-    Context, Entropy, Exchange, Failure, FoundKeys, Outcome, PasswordCheck, Success, Wanted,
+    Context, Entropy, Exchange, Failure, FoundKeys, Outcome, PasswordCheck, Success, KeyRequest,
 };
 pub use hashing::{Hashing, HashingError};
 pub use identity::Claim;
@@ -52,5 +52,5 @@ pub use mechanism::Mechanism;
 pub use metrics::{Authenticated, MechanismLabel, Profile, Transport};
 pub use offer::{ChannelBinding, Offer, Protection, TlsFacts};
 pub use password::{PasswordError, Salts, derive, verify};
-pub use saslprep::{SaslprepError, Strings, saslprep};
-pub use stored_keys::NoKeys;
+pub use saslprep::{SaslprepError, StringUse, saslprep};
+pub use stored_keys::InvalidScramKeys;

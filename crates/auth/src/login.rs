@@ -1,9 +1,9 @@
-//! Logging in on one stream: what is offered, the running exchange, and the attempts that failed.
+//! Login state of one stream, with its requests and replies.
 
 use std::net::IpAddr;
 
 use rookery_storage::ScramHash;
-use rookery_stream::{SaslCondition, Wishes};
+use rookery_stream::{SaslCondition, Sasl2Options};
 use rookery_xml::Element;
 
 use crate::exchange::{Context, Exchange, Outcome, Success};
@@ -12,55 +12,55 @@ use crate::metrics::{Profile, Transport};
 use crate::offer::Offer;
 use crate::upgrade::Upgrade;
 
-/// The state of logging in on one stream, from its features to success. Drop it then. Cheap to move.
+/// Login state of one stream, from the features until success, when it can be dropped. Cheap to move.
 #[derive(Debug)]
-pub struct Login(Box<Progress>);
+pub struct Login(Box<LoginState>);
 
-/// Whence a client comes.
+/// Address and transport of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Origin {
-    /// Its address, which failed logins are remembered by.
+    /// The client's IP address, by which failed logins are limited.
     pub address: IpAddr,
-    /// What its stream runs on.
+    /// The transport of the stream.
     pub transport: Transport,
 }
 
 #[derive(Debug)]
-struct Progress {
+struct LoginState {
     origin: Origin,
     context: Context,
     exchange: Option<Exchange>,
-    /// What the client says along with it by XEP-0388.
-    wishes: Option<Box<Wishes>>,
-    /// What is known of the account since its keys were read.
-    known: Known,
-    /// What there is to do after the exchange.
-    tasks: Option<Tasks>,
+    /// The client's SASL2 options (XEP-0388).
+    wishes: Option<Box<Sasl2Options>>,
+    /// Details of the account's keys, once they have been read.
+    known: StoredKeyInfo,
+    /// Upgrade tasks to run after the exchange.
+    tasks: Option<UpgradeTasks>,
 }
 
-/// What a login knows of its account.
+/// Details of an account's stored keys at the time of the login.
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct StoredKeyInfo {
     /// The salt of the password that the account had.
     pub(crate) salt: Option<Vec<u8>>,
-    /// The keys that are older than new ones would be.
+    /// The hashes whose keys are missing or have too few iterations.
     pub(crate) outdated: Vec<ScramHash>,
 }
 
-/// What a client has to do after its exchange (XEP-0480), and what waits until then.
+/// Upgrade tasks that a client must complete after its exchange (XEP-0480).
 #[derive(Debug)]
-pub(crate) struct Tasks {
-    /// Who the client is.
+pub(crate) struct UpgradeTasks {
+    /// The result to send once all tasks are done.
     pub(crate) success: Success,
-    /// The keys that it makes now.
+    /// The current task.
     pub(crate) now: Upgrade,
-    /// Those that it makes later, the next one last.
+    /// The remaining hashes, the next one last.
     pub(crate) later: Vec<ScramHash>,
-    /// Whether it has begun.
+    /// Whether the client has started the current task.
     pub(crate) begun: bool,
 }
 
-/// What the client asks for (RFC 6120 §6.4). Base 64 is removed, and a lone `=` is an empty message.
+/// A SASL request from the client (RFC 6120 §6.4). Base64 is already decoded, and a lone `=` is an empty message.
 pub enum Request {
     /// `<auth/>`. If an exchange runs, it is discarded (§6.4.2).
     Start {
@@ -68,8 +68,8 @@ pub enum Request {
         mechanism: String,
         /// The initial response, if there is one.
         initial: Option<Vec<u8>>,
-        /// What the client says along with it by XEP-0388; `None` by RFC 6120.
-        wishes: Option<Box<Wishes>>,
+        /// The SASL2 options (XEP-0388), or `None` for RFC 6120 authentication.
+        wishes: Option<Box<Sasl2Options>>,
     },
     /// `<response/>`.
     Response(Vec<u8>),
@@ -81,7 +81,7 @@ pub enum Request {
     TaskData(Option<Element>),
 }
 
-/// What the client is told (RFC 6120 §6.4).
+/// A SASL reply to the client (RFC 6120 §6.4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// `<challenge/>`, with this in base 64.
@@ -101,7 +101,7 @@ pub enum Reply {
     Failure {
         /// The condition (§6.5).
         condition: SaslCondition,
-        /// Words for people.
+        /// Human-readable error text.
         text: Option<&'static str>,
         /// Whether the stream is to be closed after it, and no other attempt allowed (§6.4.5).
         close: bool,
@@ -112,17 +112,17 @@ pub enum Reply {
 
 impl Login {
     pub(crate) fn new(origin: Origin, context: Context) -> Self {
-        Self(Box::new(Progress {
+        Self(Box::new(LoginState {
             origin,
             context,
             exchange: None,
             wishes: None,
-            known: Known::default(),
+            known: StoredKeyInfo::default(),
             tasks: None,
         }))
     }
 
-    /// What the stream features have listed.
+    /// The offer that was announced in the stream features.
     pub fn offer(&self) -> &Offer {
         &self.0.context.offer
     }
@@ -132,7 +132,7 @@ impl Login {
         &self.0.context.host
     }
 
-    /// Whence the client comes.
+    /// The client's address and transport.
     pub fn origin(&self) -> Origin {
         self.0.origin
     }
@@ -142,41 +142,39 @@ impl Login {
         self.0.exchange.as_ref().map(Exchange::mechanism)
     }
 
-    /// What the client says along with it by XEP-0388.
-    pub(crate) fn wishes(&self) -> Option<&Wishes> {
+    /// The client's SASL2 options (XEP-0388).
+    pub(crate) fn wishes(&self) -> Option<&Sasl2Options> {
         self.0.wishes.as_deref()
     }
 
-    /// Takes note of that.
-    pub(crate) fn set_wishes(&mut self, wishes: Option<Box<Wishes>>) {
+    pub(crate) fn set_wishes(&mut self, wishes: Option<Box<Sasl2Options>>) {
         self.0.wishes = wishes;
     }
 
-    /// What is known of the account.
-    pub(crate) fn known(&self) -> &Known {
+    /// Details of the account's stored keys.
+    pub(crate) fn known(&self) -> &StoredKeyInfo {
         &self.0.known
     }
 
-    /// Takes note of that.
+    /// Updates the remembered salt after a key upgrade.
     pub(crate) fn know_salt(&mut self, salt: &[u8]) {
         self.0.known.salt = Some(salt.to_vec());
     }
 
-    pub(crate) fn set_known(&mut self, known: Known) {
+    pub(crate) fn set_known(&mut self, known: StoredKeyInfo) {
         self.0.known = known;
     }
 
-    /// What there is to do after the exchange; taken out, to be put back if it is not done.
-    pub(crate) fn take_tasks(&mut self) -> Option<Tasks> {
+    /// Removes the pending upgrade tasks. The caller puts them back if they are not finished.
+    pub(crate) fn take_tasks(&mut self) -> Option<UpgradeTasks> {
         self.0.tasks.take()
     }
 
-    /// Takes note of that.
-    pub(crate) fn set_tasks(&mut self, tasks: Tasks) {
+    pub(crate) fn set_tasks(&mut self, tasks: UpgradeTasks) {
         self.0.tasks = Some(tasks);
     }
 
-    /// By which protocol the client logs in.
+    /// The SASL profile that the client uses.
     pub fn profile(&self) -> Profile {
         match self.wishes() {
             None => Profile::Legacy,
@@ -190,12 +188,12 @@ impl Login {
         self.0.exchange = exchange;
     }
 
-    /// Hands something to the running exchange. Without one, a response is out of place (§6.4.3).
+    /// Runs `step` on the current exchange. Without one, the request is malformed (§6.4.3).
     pub(crate) fn with_exchange(
         &mut self,
         step: impl FnOnce(&mut Exchange, &Context) -> Outcome,
     ) -> Outcome {
-        let Progress {
+        let LoginState {
             context, exchange, ..
         } = &mut *self.0;
         match exchange {

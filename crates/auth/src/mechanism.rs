@@ -10,7 +10,7 @@ use crate::offer::ChannelBinding;
 /// XEP-0438 §"Mechanism Pinning").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Mechanism {
-    /// The client's certificate says who it is (RFC 4422 Appendix A, XEP-0178).
+    /// Authentication by client certificate (RFC 4422 Appendix A, XEP-0178).
     External,
     /// SCRAM-SHA-512 with channel binding.
     ScramSha512Plus,
@@ -26,7 +26,7 @@ pub enum Mechanism {
     ScramSha1,
     /// The password itself, inside TLS only (RFC 4616).
     Plain,
-    /// Nobody in particular (RFC 4505).
+    /// Login without an account (RFC 4505).
     Anonymous,
     /// A token, with the channel binding `tls-exporter`. Mechanisms that take a token are offered apart from the
     /// others (XEP-0484 §"Server advertises support for FAST").
@@ -104,7 +104,7 @@ impl Mechanism {
         }
     }
 
-    /// Whether who succeeds by it knows the password.
+    /// Whether success with this mechanism proves knowledge of the password.
     pub(crate) fn shows_password(self) -> bool {
         self == Self::Plain || self.scram_hash().is_some()
     }

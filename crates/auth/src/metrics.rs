@@ -1,4 +1,4 @@
-//! What is counted about logins.
+//! Login metrics.
 
 use rookery_telemetry::{Counter, CounterFamily, CounterFamily4, Gauge, Label, Registry, label};
 
@@ -6,7 +6,7 @@ use crate::login::Login;
 use crate::mechanism::Mechanism;
 
 label! {
-    /// What a stream runs on.
+    /// The transport of a client stream.
     pub enum Transport("transport") {
         /// TCP, where TLS may begin later.
         Tcp = "tcp",
@@ -20,13 +20,13 @@ label! {
 }
 
 label! {
-    /// By which protocol a client logs in.
+    /// The SASL profile that a client uses.
     pub enum Profile("profile") {
         /// SASL as in RFC 6120 §6.
         Legacy = "legacy",
         /// The extensible SASL profile (XEP-0388).
         Sasl2 = "sasl2",
-        /// The same, with a token (XEP-0484).
+        /// SASL2 with a FAST token (XEP-0484).
         Fast = "fast",
     }
 }
@@ -34,37 +34,37 @@ label! {
 label! {
     /// How a login ended.
     pub(crate) enum LoginResult("result") {
-        /// The client is in, and has a session.
+        /// The client authenticated and has a session.
         Success = "success",
-        /// The client has shown who it is, and has no session: it was refused one, or went.
+        /// The client authenticated, but binding failed or it disconnected first.
         Unbound = "unbound",
-        /// The client did not show that it is who it claims to be, or gave up.
+        /// The credentials were wrong, or the client aborted.
         AuthFailed = "auth_failed",
         /// The client asked for something that is not offered, or has failed too often.
         Policy = "policy",
-        /// The client did not go on in time.
+        /// The client timed out.
         Timeout = "timeout",
         /// The store did not answer.
         StoreError = "store_error",
-        /// The server had no room or no randomness.
+        /// The hashing queue was full, or no random bytes were available.
         Internal = "internal",
     }
 }
 
 label! {
-    /// What becomes of tokens (XEP-0484).
+    /// Lifecycle events of FAST tokens (XEP-0484).
     pub(crate) enum TokenEvent("event") {
-        /// A client was given one.
+        /// A token was issued.
         Issued = "issued",
-        /// A client logged out, and has none any more.
+        /// A client logged out and invalidated its tokens.
         Invalidated = "invalidated",
-        /// One was too old, or of a password that is the account's no more.
+        /// A token had expired, or the password had changed.
         Expired = "expired",
-        /// One came with a count that was seen before.
+        /// A token was used with a counter value that was already seen.
         Replayed = "replayed",
-        /// A client was forgotten, with its tokens, since its account has too many.
+        /// A client and its tokens were evicted because the account has too many clients.
         Evicted = "evicted",
-        /// The owner of an account took a client's access back.
+        /// The user revoked a client's access.
         Revoked = "revoked",
     }
 }
@@ -73,22 +73,22 @@ label! {
 #[derive(Clone, Copy, Debug)]
 pub struct MechanismLabel(pub Option<Mechanism>);
 
-/// A client that has shown who it is. Its login is counted when it has a session, or when this is dropped.
+/// Guard that counts an authenticated login: as a success if it gets a session, otherwise as unbound.
 #[derive(Debug)]
 #[must_use]
 pub struct Authenticated {
-    /// What it counts as when this is dropped.
+    /// The counter to increment on drop.
     counts: Counter,
-    /// What it counts as when it has a session.
+    /// The success counter, which `has_session` swaps in.
     otherwise: Counter,
 }
 
-/// The handles.
+/// The metrics of this crate.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     /// Logins by transport, profile, mechanism and result.
     pub(crate) logins: CounterFamily4<Transport, Profile, MechanismLabel, LoginResult>,
-    /// What becomes of tokens.
+    /// Token lifecycle events.
     pub(crate) tokens: CounterFamily<TokenEvent>,
     /// Passwords that wait for a hasher.
     pub(crate) queue: Gauge,
@@ -101,10 +101,13 @@ pub(crate) struct Metrics {
 impl Metrics {
     pub(crate) fn new(registry: &Registry) -> Self {
         Self {
-            logins: registry.counters4("logins_total", "How do logins end, by which way in?"),
+            logins: registry.counters4(
+                "logins_total",
+                "Logins by transport, SASL profile, mechanism and result.",
+            ),
             tokens: registry.counters(
                 "login_tokens_total",
-                "What becomes of the tokens that clients log in with?",
+                "Lifecycle events of FAST login tokens.",
             ),
             queue: registry.gauge("login_queue", "Logins waiting for a password to be hashed"),
             addresses: registry.gauge(
@@ -114,7 +117,7 @@ impl Metrics {
         }
     }
 
-    /// What counts logins like this one that end so.
+    /// Returns the counter for this login's labels and result.
     pub(crate) fn login(
         &self,
         login: &Login,
@@ -138,7 +141,7 @@ impl Metrics {
 // === impl Authenticated ===
 
 impl Authenticated {
-    /// It has a session.
+    /// Counts the login as a success.
     pub fn has_session(mut self) {
         std::mem::swap(&mut self.counts, &mut self.otherwise);
     }

@@ -10,7 +10,7 @@ use crate::mechanism::{Mechanism, TokenBinding};
 use crate::scram::hash;
 use crate::upgrade;
 
-/// What TLS has established, as far as logging in depends on it.
+/// The details of a TLS session that authentication needs.
 #[derive(Clone, Debug, Default)]
 pub struct TlsFacts {
     /// The channel binding `tls-exporter` (RFC 9266), where the session has one.
@@ -22,7 +22,7 @@ pub struct TlsFacts {
     pub identities: Vec<BareJid>,
 }
 
-/// What of these facts the offer depends on: which channel bindings there are, not their data.
+/// The TLS details that determine the offer: channel binding types, without their data, and identities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Protection {
     /// The types of channel binding that the session has.
@@ -40,7 +40,7 @@ pub enum ChannelBinding {
     TlsServerEndPoint,
 }
 
-/// What is offered on one stream: it does not change while the stream lives.
+/// The mechanisms and channel bindings offered on one stream. Fixed for the life of the stream.
 #[derive(Clone, Debug)]
 pub struct Offer {
     mechanisms: Vec<Mechanism>,
@@ -85,7 +85,7 @@ impl TlsFacts {
         at_host(&self.identities, host)
     }
 
-    /// What of the facts the offer depends on.
+    /// Extracts the details that determine the offer.
     pub fn protection(&self) -> Protection {
         let available = |binding: &ChannelBinding| self.binding(*binding).is_some();
         Protection {
@@ -98,7 +98,7 @@ impl TlsFacts {
 // === impl Offer ===
 
 impl Offer {
-    /// What `host` offers over a connection that is protected like this, or by nothing.
+    /// Builds the offer of `host`. `protection` is `None` without TLS.
     pub fn new(host: &str, policy: &HostConfig, protection: Option<&Protection>) -> Self {
         let available = |binding: &ChannelBinding| {
             protection.is_some_and(|protection| protection.channel_bindings.contains(binding))
@@ -144,7 +144,7 @@ impl Offer {
         &self.tokens
     }
 
-    /// The upgrade tasks (XEP-0480): the same for all accounts, so that nothing is told of any.
+    /// The upgrade tasks (XEP-0480). They are the same for all accounts, so they reveal nothing about any.
     pub fn upgrades(&self) -> Vec<&'static str> {
         if self.encrypted {
             upgrade::HASHES.map(upgrade::name).to_vec()
@@ -164,8 +164,8 @@ impl Offer {
         self.encrypted
     }
 
-    /// The value of the SCRAM attribute `h`: a hash of what is offered, from which a client learns that
-    /// nobody on the way has shortened the lists (XEP-0474 §"Server Sends Downgrade Protection Hash").
+    /// The value of the SCRAM attribute `h`: a hash of the offer, with which a client detects that an attacker has
+    /// shortened the lists (XEP-0474 §"Server Sends Downgrade Protection Hash").
     pub fn downgrade_hash(&self, hash: ScramHash) -> String {
         const UNIT: &str = "\u{1E}";
         const GROUP: &str = "\u{1F}";

@@ -1,13 +1,13 @@
-//! Passwords: the SCRAM keys that are kept of one, and whether one is right (RFC 5802 §3, XEP-0438).
+//! Derives SCRAM keys from passwords and verifies passwords against them (RFC 5802 §3, XEP-0438).
 
 use rookery_storage::{Credentials, ScramHash, ScramKeys};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-use crate::saslprep::{SaslprepError, Strings, saslprep};
+use crate::saslprep::{SaslprepError, StringUse, saslprep};
 use crate::scram::hash;
 
-/// The most bytes that a password may have. RFC 4616 §2 demands 255; XEP-0438 advises a limit.
+/// Maximum length of a password, in bytes. RFC 4616 §2 requires at least 255; XEP-0438 advises a limit.
 const MAX_PASSWORD: usize = 1024;
 
 /// Bytes of a salt (XEP-0438 §"Storage").
@@ -55,13 +55,13 @@ impl Salts {
     }
 }
 
-/// The keys of a password for all hashes. It takes some milliseconds: not for an arbiter.
+/// Derives a password's keys for all hashes. Takes several milliseconds, so do not call it on an arbiter.
 pub fn derive(
     password: &str,
     iterations: u32,
     salts: &Salts,
 ) -> Result<Credentials, PasswordError> {
-    let password = prepare(password, Strings::Stored)?;
+    let password = prepare(password, StringUse::Stored)?;
     let keys = |hash, salt: &[u8; SALT]| scram_keys(hash, &password, salt, iterations);
     Ok(Credentials {
         sha1: keys(ScramHash::Sha1, &salts.sha1),
@@ -70,8 +70,7 @@ pub fn derive(
     })
 }
 
-/// Whether the keys are those of this prepared password. It takes about a millisecond: not for an
-/// arbiter.
+/// Checks a prepared password against stored keys. Takes about a millisecond, so do not call it on an arbiter.
 pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
     let found = scram_keys(hash, password, &keys.salt, keys.iterations);
     found.stored_key.ct_eq(&keys.stored_key).into()
@@ -80,7 +79,7 @@ pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
 /// Prepares a password by SASLprep and checks its length (RFC 4616 §2).
 pub(crate) fn prepare(
     password: &str,
-    strings: Strings,
+    strings: StringUse,
 ) -> Result<Zeroizing<String>, PasswordError> {
     if password.len() > MAX_PASSWORD {
         return Err(PasswordError::TooLong);
@@ -141,7 +140,7 @@ mod tests {
     #[test]
     fn prepared_forms_of_one_password_are_one_password() {
         let credentials = derive("I\u{AD}X", 4096, &SALTS).unwrap();
-        let other = prepare("\u{2168}", Strings::Query).unwrap();
+        let other = prepare("\u{2168}", StringUse::Query).unwrap();
         assert!(verify(&other, ScramHash::Sha256, &credentials.sha256));
     }
 

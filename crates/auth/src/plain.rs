@@ -1,4 +1,4 @@
-//! PLAIN: the password itself (RFC 4616).
+//! The SASL mechanism PLAIN (RFC 4616).
 
 use rookery_stream::SaslCondition;
 use zeroize::Zeroizing;

@@ -5,10 +5,9 @@ use std::borrow::Cow;
 use stringprep::tables;
 use unicode_normalization::UnicodeNormalization as _;
 
-/// What the text is for: whether code points that Unicode 3.2 does not know are let through (RFC 3454
-/// §7).
+/// The use of a string, which decides whether code points unassigned in Unicode 3.2 are allowed (RFC 3454 §7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strings {
+pub enum StringUse {
     /// It is stored, or a hash of it: unassigned code points are prohibited.
     Stored,
     /// It is compared with what is stored: unassigned code points are allowed.
@@ -22,15 +21,15 @@ pub enum SaslprepError {
     #[error("it has a character that is not allowed")]
     Prohibited,
     /// Right-to-left and left-to-right text are mixed (RFC 4013 §2.4).
-    #[error("it mixes writing from right to left and from left to right")]
+    #[error("it mixes right-to-left and left-to-right text")]
     Bidirectional,
     /// A code point that Unicode 3.2 does not know (RFC 4013 §2.5).
-    #[error("it has a character that is too new to be allowed")]
+    #[error("it has a character that is unassigned in Unicode 3.2")]
     Unassigned,
 }
 
 /// Prepares a text.
-pub fn saslprep(text: &str, strings: Strings) -> Result<Cow<'_, str>, SaslprepError> {
+pub fn saslprep(text: &str, strings: StringUse) -> Result<Cow<'_, str>, SaslprepError> {
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(Cow::Borrowed(text));
     }
@@ -54,7 +53,7 @@ pub fn saslprep(text: &str, strings: Strings) -> Result<Cow<'_, str>, SaslprepEr
     if !is_bidi_ordered(&prepared) {
         return Err(SaslprepError::Bidirectional);
     }
-    if strings == Strings::Stored && prepared.contains(tables::unassigned_code_point) {
+    if strings == StringUse::Stored && prepared.contains(tables::unassigned_code_point) {
         return Err(SaslprepError::Unassigned);
     }
     Ok(Cow::Owned(prepared))
@@ -87,7 +86,7 @@ mod tests {
     use super::*;
 
     fn stored(text: &str) -> Result<Cow<'_, str>, SaslprepError> {
-        saslprep(text, Strings::Stored)
+        saslprep(text, StringUse::Stored)
     }
 
     #[test]
@@ -116,6 +115,6 @@ mod tests {
     fn unassigned_code_points_are_for_queries_only_as_rfc_3454_s7_demands() {
         let newer = "\u{1F511}";
         assert_eq!(stored(newer), Err(SaslprepError::Unassigned));
-        assert_eq!(saslprep(newer, Strings::Query).unwrap(), newer);
+        assert_eq!(saslprep(newer, StringUse::Query).unwrap(), newer);
     }
 }

@@ -1,4 +1,4 @@
-//! SCRAM keys as text, by which they go from one server to another (RFC 5803 §2).
+//! Text format of SCRAM keys, for importing accounts from another server (RFC 5803 §2).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,20 +7,20 @@ use rookery_storage::{Credentials, ScramHash, ScramKeys};
 use crate::mechanism::Mechanism;
 use crate::scram::hash;
 
-/// Such a text cannot be read, or names a hash that is not known here.
+/// The text is malformed or names an unsupported hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this begins as keys of SCRAM do, and is no `SCRAM-SHA-1$iterations:salt$StoredKey:ServerKey`"
+    "invalid SCRAM keys: expected `SCRAM-SHA-1$iterations:salt$StoredKey:ServerKey`"
 )]
-pub struct NoKeys;
+pub struct InvalidScramKeys;
 
-/// The keys of an account, blanks between those for several hashes; `None` when the text is a password.
-pub(crate) fn read(text: &str) -> Option<Result<Credentials, NoKeys>> {
+/// Parses space-separated keys for one or more hashes. Returns `None` if the text is a password.
+pub(crate) fn read(text: &str) -> Option<Result<Credentials, InvalidScramKeys>> {
     let is_keys = text.starts_with("SCRAM-") && text.contains('$');
     is_keys.then(|| {
         let mut credentials = Credentials::default();
         for one in text.split_whitespace() {
-            let (hash, keys) = read_one(one).ok_or(NoKeys)?;
+            let (hash, keys) = read_one(one).ok_or(InvalidScramKeys)?;
             credentials = credentials.with_keys(hash, keys);
         }
         Ok(credentials)
@@ -75,7 +75,7 @@ mod tests {
             &format!("{PENCIL}$"),
             &format!("{PENCIL} pencil"),
         ] {
-            assert_eq!(read(text), Some(Err(NoKeys)), "{text}");
+            assert_eq!(read(text), Some(Err(InvalidScramKeys)), "{text}");
         }
     }
 }

@@ -1,8 +1,7 @@
 //! XEP-0480: SASL Upgrade Tasks, without I/O and randomness.
 //!
-//! The keys of a password were made with as many iterations as were asked for at that time, and an account that came from
-//! another server may have keys for SHA-1 alone. When the operator asks for more, or there are none for a mechanism, only
-//! who knows the password can make new ones. The client does, and sends what SCRAM makes of it.
+//! Stored keys may have fewer iterations than are now configured, and an imported account may have only SHA-1 keys.
+//! Deriving new keys needs the password, so the client computes SCRAM's `SaltedPassword` and sends it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +14,7 @@ use zeroize::Zeroizing;
 use crate::password::{self, SALT};
 use crate::scram::hash;
 
-/// The hashes that there is a task for. SHA-1 has none: nobody shall be asked for the weakest anew.
+/// The hashes that have an upgrade task. SHA-1 has none, because it is the weakest.
 pub(crate) const HASHES: [ScramHash; 2] = [ScramHash::Sha512, ScramHash::Sha256];
 
 /// A task that a client has begun.
@@ -38,12 +37,12 @@ impl Upgrade {
         }
     }
 
-    /// Which keys it is about.
+    /// The hash being upgraded.
     pub(crate) fn hash(&self) -> ScramHash {
         self.hash
     }
 
-    /// What the client has to know (§"SCRAM upgrade tasks").
+    /// Builds the task data with the salt and iteration count (§"SCRAM upgrade tasks").
     pub(crate) fn ask(&self) -> Element {
         Element::new("salt", ns::SCRAM_UPGRADE)
             .with_attribute("iterations", self.iterations.to_string())

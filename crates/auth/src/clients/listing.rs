@@ -1,4 +1,4 @@
-//! XEP-0494: what the owner of an account is told of its clients, and how one loses its access.
+//! Lists an account's clients and revokes their access (XEP-0494).
 
 use rookery_stanza::{BareJid, ClientId};
 use rookery_storage::record::Record as _;
@@ -20,16 +20,16 @@ pub struct KnownClient {
     pub software: Option<String>,
     /// The name of the device.
     pub device: Option<String>,
-    /// Whether it has shown that it knows the password that the account has now.
+    /// Whether it has logged in with the account's current password.
     pub knows_password: bool,
-    /// Whether it has a token that is good now.
+    /// Whether it has a valid token.
     pub has_token: bool,
 }
 
-/// What came of taking a client's access back.
+/// Result of revoking a client's access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revocation {
-    /// It has none any more.
+    /// Access was revoked.
     Done,
     /// There is no such client.
     Unknown,
@@ -40,8 +40,7 @@ pub enum Revocation {
 // === impl Clients ===
 
 impl Clients {
-    /// The clients of an account, in no particular order: those that can log in, and others that were seen not too
-    /// long ago.
+    /// Lists, in no particular order, the account's clients that have a valid token or were seen recently.
     pub async fn list(&self, account: &BareJid) -> Result<Vec<KnownClient>, StoreError> {
         let salt = self.salt(account).await?;
         let records = self.inner.store.read_data(account, KIND, None).await?;
@@ -51,7 +50,7 @@ impl Clients {
         for datum in records {
             let (Ok(id), Ok(client)) = (datum.name.parse(), Client::from_record(&datum.value))
             else {
-                tracing::warn!(%account, client = datum.name, "a client cannot be read");
+                tracing::warn!(%account, client = datum.name, "skipping an unreadable client record");
                 continue;
             };
             let has_token = tokens::has_any(&client, &salt, now);
@@ -71,10 +70,9 @@ impl Clients {
         Ok(known)
     }
 
-    /// Takes the access of a client back, with its tokens; afterwards it is not known any more. Its sessions are
-    /// not ended by this.
+    /// Revokes a client's access by deleting its record and tokens. Does not end its sessions.
     pub async fn revoke(&self, account: &BareJid, id: ClientId) -> Result<Revocation, StoreError> {
-        let _writing = self.write_alone(id).await;
+        let _writing = self.lock_client(id).await;
         let salt = self.salt(account).await?;
         let Some(client) = self.read(account, id).await? else {
             return Ok(Revocation::Unknown);

@@ -1,11 +1,10 @@
-//! The clients of accounts: which there are (XEP-0494), and the tokens that they log in with (XEP-0484).
+//! Registry of each account's clients (XEP-0494) and their FAST tokens (XEP-0484).
 //!
-//! A client is an installation that gives itself a name (XEP-0388 §"Initiation"). What is kept of it is a record of
-//! its account, which goes with the account; what it may do by its tokens ends when the account's password changes,
-//! since the record names the salt of that password.
+//! A client is an installation with a user agent id (XEP-0388 §"Initiation"). Its record belongs to the account and is
+//! deleted with it. The record contains the password's salt, so a password change invalidates the client's tokens.
 //!
-//! * `identity` makes ids, resources and tokens from the server's secret;
-//! * `tokens` says what becomes of a client's tokens, without I/O.
+//! * `identity` derives ids, resources and tokens from the server secret;
+//! * `tokens` implements the token lifecycle, without I/O.
 
 mod identity;
 mod listing;
@@ -20,25 +19,25 @@ use rookery_storage::record::Record as _;
 use rookery_storage::{
     Client, DataUpdate, DataWrite, DataWritten, Fence, Store, StoreError, Token,
 };
-use rookery_stream::{GrantedToken, Grants, Wishes};
+use rookery_stream::{GrantedToken, LoginGrants, Sasl2Options};
 use rookery_telemetry::CounterFamily;
 use tokio::sync::{Mutex, MutexGuard};
 
-use self::identity::Seal;
+use self::identity::ClientSecret;
 pub use self::listing::{KnownClient, Revocation};
-use self::tokens::{Issue, PLACES, Refused, TokenSlot};
+use self::tokens::{NewToken, SLOTS, TokenRejection, TokenSlot};
 use crate::config::Config;
 use crate::hashed_token::Secret;
 use crate::metrics::TokenEvent;
 
 /// The kind of the records.
 const KIND: &str = "client";
-/// How many clients can be written at once; two that share a place wait for each other.
-const PLACES_TO_WRITE: usize = 64;
-/// After how many seconds it is written down again that a client was seen.
-const SEEN: u64 = 3600;
+/// Number of striped write locks. Clients that map to the same lock wait for each other.
+const WRITE_LOCKS: usize = 64;
+/// Minimum interval between updates of a client's `last_seen`, in seconds.
+const LAST_SEEN_INTERVAL: u64 = 3600;
 
-/// The clients of all accounts. Cheap to clone; all clones are the same.
+/// Registry of the clients of all accounts. Clones are cheap and share state.
 #[derive(Clone)]
 pub struct Clients {
     inner: Arc<Inner>,
@@ -46,52 +45,52 @@ pub struct Clients {
 
 struct Inner {
     store: Arc<dyn Store>,
-    seal: Seal,
+    client_secret: ClientSecret,
     clock: Clock,
     settings: Settings<Config>,
     events: CounterFamily<TokenEvent>,
-    writing: [Mutex<()>; PLACES_TO_WRITE],
+    writing: [Mutex<()>; WRITE_LOCKS],
 }
 
-/// A client that logs in with a token, and that nobody else writes meanwhile.
+/// A client record that is locked for a token login.
 pub(crate) struct LockedClient<'a> {
     _writing: MutexGuard<'a, ()>,
     account: BareJid,
     id: ClientId,
     client: Client,
     salt: Vec<u8>,
-    /// Its tokens, made up where there is none.
-    pub(crate) tokens: [Candidate; 2],
+    /// Its tokens, with decoys for empty slots.
+    pub(crate) tokens: [TokenCandidate; 2],
 }
 
-/// A token that the client may have.
-pub(crate) struct Candidate {
+/// A real or decoy token to compare the client's proof with.
+pub(crate) struct TokenCandidate {
     /// The token.
     pub(crate) secret: Secret,
-    /// Where it is, unless it is made up.
-    pub(crate) place: Option<TokenSlot>,
+    /// The token's slot, or `None` for a decoy.
+    pub(crate) slot: Option<TokenSlot>,
 }
 
-/// Who has logged in without a token.
-pub(crate) struct Arrival<'a> {
+/// A successful login that did not use a token.
+pub(crate) struct ClientLogin<'a> {
     /// The account.
     pub(crate) account: &'a BareJid,
     /// The salt of the password that the account had when its keys were read.
     pub(crate) salt: Option<&'a [u8]>,
     /// Whether the client has shown that it knows the password.
     pub(crate) knows_password: bool,
-    /// What it says and wants.
-    pub(crate) wishes: &'a Wishes,
-    /// The mechanism that it may have a token for, if it wants one.
+    /// The client's SASL2 options.
+    pub(crate) wishes: &'a Sasl2Options,
+    /// The mechanism to issue a token for, if the client requested an offered one.
     pub(crate) token: Option<&'a str>,
 }
 
 /// Why a login with a token fails although the client has the token.
 #[derive(Debug)]
 pub(crate) enum TokenFailure {
-    /// See there.
-    Refused(Refused),
-    /// It could not be written down that the token was used.
+    /// The token is expired or replayed.
+    Rejected(TokenRejection),
+    /// The use of the token could not be stored.
     Store(StoreError),
 }
 
@@ -107,7 +106,7 @@ impl Clients {
     ) -> Self {
         let inner = Inner {
             store,
-            seal: Seal::new(secret),
+            client_secret: ClientSecret::new(secret),
             clock,
             settings,
             events,
@@ -118,17 +117,16 @@ impl Clients {
         }
     }
 
-    /// Whom a client is that says this of itself.
-    fn identify(&self, account: &BareJid, agent: &str) -> Grants {
-        Grants {
-            client: Some(self.inner.seal.client(account, agent)),
-            resource: Some(self.inner.seal.resource(account, agent)),
+    /// Derives the client id and resource for a user agent id.
+    fn identify(&self, account: &BareJid, agent: &str) -> LoginGrants {
+        LoginGrants {
+            client: Some(self.inner.client_secret.client(account, agent)),
+            resource: Some(self.inner.client_secret.resource(account, agent)),
             token: None,
         }
     }
 
-    /// The tokens that a client has for a mechanism. It takes the same for an account or a client that does not
-    /// exist.
+    /// Locks a client and loads its tokens for a mechanism. Does the same work for an unknown account or client.
     pub(crate) async fn hold(
         &self,
         account: &BareJid,
@@ -136,12 +134,12 @@ impl Clients {
         mechanism: &str,
     ) -> Result<LockedClient<'_>, StoreError> {
         let inner = &self.inner;
-        let id = inner.seal.client(account, agent);
-        let writing = self.write_alone(id).await;
+        let id = inner.client_secret.client(account, agent);
+        let writing = self.lock_client(id).await;
         let credentials = inner.store.credentials(account).await?;
         let client = self.read(account, id).await?.unwrap_or_default();
-        let tokens = PLACES.map(|place| {
-            let token = tokens::at(&client, place, mechanism);
+        let tokens = SLOTS.map(|slot| {
+            let token = tokens::at(&client, slot, mechanism);
             let made_up = Token {
                 seed: Vec::new(),
                 mechanism: String::new(),
@@ -149,10 +147,10 @@ impl Clients {
                 expires: 0,
                 count: 0,
             };
-            let place = token.is_some().then_some(place);
-            Candidate {
-                secret: inner.seal.token(account, id, token.unwrap_or(&made_up)),
-                place: place.filter(|_| credentials.is_some()),
+            let slot = token.is_some().then_some(slot);
+            TokenCandidate {
+                secret: inner.client_secret.token(account, id, token.unwrap_or(&made_up)),
+                slot: slot.filter(|_| credentials.is_some()),
             }
         });
         Ok(LockedClient {
@@ -167,28 +165,28 @@ impl Clients {
         })
     }
 
-    /// A client has logged in with the token at this place. It is written down before the client knows.
+    /// Records a login with the token in this slot. The record is stored before the client gets the reply.
     pub(crate) async fn used(
         &self,
         held: LockedClient<'_>,
-        place: TokenSlot,
-        wishes: &Wishes,
+        slot: TokenSlot,
+        wishes: &Sasl2Options,
         wanted: Option<&str>,
-    ) -> Result<Grants, TokenFailure> {
+    ) -> Result<LoginGrants, TokenFailure> {
         let now = self.now();
         let used = wishes.fast.unwrap_or_default();
         let mut client = held.client.clone();
-        if let Err(refused) = tokens::take(&mut client, place, used, &held.salt, now) {
+        if let Err(refused) = tokens::take(&mut client, slot, used, &held.salt, now) {
             self.count(match refused {
-                Refused::Expired => TokenEvent::Expired,
-                Refused::Replayed => TokenEvent::Replayed,
+                TokenRejection::Expired => TokenEvent::Expired,
+                TokenRejection::Replayed => TokenEvent::Replayed,
             });
-            return Err(TokenFailure::Refused(refused));
+            return Err(TokenFailure::Rejected(refused));
         }
         let settings = self.inner.settings.keep();
         let due = || tokens::due(&client, &settings.fast, now).filter(|_| !used.invalidate);
         let mechanism = wanted.map(str::to_owned).or_else(due);
-        let mut grants = Grants {
+        let mut grants = LoginGrants {
             token: mechanism.and_then(|mechanism| {
                 self.issue(&held.account, held.id, &mut client, &mechanism, now)
             }),
@@ -196,7 +194,7 @@ impl Clients {
             resource: wishes
                 .agent
                 .as_deref()
-                .map(|agent| self.inner.seal.resource(&held.account, agent)),
+                .map(|agent| self.inner.client_secret.resource(&held.account, agent)),
         };
         if used.invalidate {
             self.count(TokenEvent::Invalidated);
@@ -208,7 +206,7 @@ impl Clients {
         let written = self.write(&held.account, vec![put(held.id, &client)]).await;
         match written.map_err(TokenFailure::Store)? {
             DataWritten::Done => Ok(grants),
-            // The account is going: what it is given is worth nothing.
+            // The account is being removed, so a new token would be useless.
             DataWritten::NoSuchAccount | DataWritten::Full => {
                 grants.token = None;
                 Ok(grants)
@@ -216,11 +214,10 @@ impl Clients {
         }
     }
 
-    /// A client has logged in by another way. When it cannot be remembered it is let in all the same, without a
-    /// token.
-    pub(crate) async fn arrived(&self, arrival: Arrival<'_>) -> Grants {
+    /// Records a login without a token. If the record cannot be stored, the login succeeds but no token is issued.
+    pub(crate) async fn arrived(&self, arrival: ClientLogin<'_>) -> LoginGrants {
         let Some(agent) = arrival.wishes.agent.as_deref() else {
-            return Grants::default();
+            return LoginGrants::default();
         };
         let mut grants = self.identify(arrival.account, agent);
         let (Some(id), Some(salt)) = (grants.client, arrival.salt) else {
@@ -232,7 +229,7 @@ impl Clients {
         match self.remember(&arrival, id, salt).await {
             Ok(token) => grants.token = token,
             Err(error) => {
-                tracing::warn!(account = %arrival.account, %error, "a client could not be remembered");
+                tracing::warn!(account = %arrival.account, %error, "cannot store the client record; no token issued");
             }
         }
         grants
@@ -240,12 +237,12 @@ impl Clients {
 
     async fn remember(
         &self,
-        arrival: &Arrival<'_>,
+        arrival: &ClientLogin<'_>,
         id: ClientId,
         salt: &[u8],
     ) -> Result<Option<GrantedToken>, StoreError> {
         let (account, now) = (arrival.account, self.now());
-        let _writing = self.write_alone(id).await;
+        let _writing = self.lock_client(id).await;
         let known = self.read(account, id).await?;
         let mut client = known.clone().unwrap_or(Client {
             first_seen: now,
@@ -278,13 +275,13 @@ impl Clients {
         }
     }
 
-    /// A client has given the account the password that it has now. It has no tokens any more: they were of the one before.
+    /// Records that a client has changed the account's password, and drops its tokens for the old password.
     pub async fn changed_password(
         &self,
         account: &BareJid,
         id: ClientId,
     ) -> Result<(), StoreError> {
-        let _writing = self.write_alone(id).await;
+        let _writing = self.lock_client(id).await;
         let credentials = self.inner.store.credentials(account).await?;
         let known = self.read(account, id).await?;
         if let (Some(credentials), Some(client)) = (credentials, known) {
@@ -300,13 +297,13 @@ impl Clients {
         Ok(())
     }
 
-    /// Forgets clients that were not seen for too long, and as many more as there must be for one to come.
+    /// Returns the writes that remove expired clients and evict enough others to make room for a new one.
     async fn make_room(&self, account: &BareJid, now: u64) -> Result<Vec<DataWrite>, StoreError> {
         let records = self.inner.store.read_data(account, KIND, None).await?;
         let mut seen: Vec<(u64, String)> = records
             .into_iter()
             .map(|datum| {
-                // What cannot be read is of no use to anybody.
+                // Treat an unreadable record as the oldest.
                 let client = Client::from_record(&datum.value).unwrap_or_default();
                 (client.last_seen, datum.name)
             })
@@ -328,7 +325,7 @@ impl Clients {
             .collect())
     }
 
-    /// Gives the client a token, unless the system has no randomness.
+    /// Issues a token to the client. Returns `None` if no random bytes are available.
     fn issue(
         &self,
         account: &BareJid,
@@ -339,10 +336,10 @@ impl Clients {
     ) -> Option<GrantedToken> {
         let mut seed = [0; 16];
         if let Err(error) = getrandom::fill(&mut seed) {
-            tracing::error!(%error, "the system gives no random numbers");
+            tracing::error!(%error, "login token not issued: no random bytes available");
             return None;
         }
-        let new = Issue {
+        let new = NewToken {
             mechanism,
             seed,
             now,
@@ -350,20 +347,20 @@ impl Clients {
         tokens::issue(client, &new, &self.inner.settings.get().fast);
         self.count(TokenEvent::Issued);
         let token = client.fresh.as_ref()?;
-        let secret = self.inner.seal.token(account, id, token);
+        let secret = self.inner.client_secret.token(account, id, token);
         Some(GrantedToken {
             token: secret.0.to_string(),
             expiry: i64::try_from(token.expires.saturating_mul(1000)).unwrap_or(i64::MAX),
         })
     }
 
-    /// Waits until nobody else writes this client.
-    async fn write_alone(&self, id: ClientId) -> MutexGuard<'_, ()> {
+    /// Acquires the write lock for this client.
+    async fn lock_client(&self, id: ClientId) -> MutexGuard<'_, ()> {
         let [first, others @ ..] = &self.inner.writing;
         let [byte, ..] = id.bytes();
-        let place = usize::from(byte) % PLACES_TO_WRITE;
-        let place = place.checked_sub(1).and_then(|place| others.get(place));
-        place.unwrap_or(first).lock().await
+        let slot = usize::from(byte) % WRITE_LOCKS;
+        let slot = slot.checked_sub(1).and_then(|slot| others.get(slot));
+        slot.unwrap_or(first).lock().await
     }
 
     async fn read(&self, account: &BareJid, id: ClientId) -> Result<Option<Client>, StoreError> {
@@ -420,9 +417,9 @@ fn put(id: ClientId, client: &Client) -> DataWrite {
     }
 }
 
-/// Takes note of what a client says of itself, and that it was seen, unless that is not long ago.
-fn update(client: &mut Client, wishes: &Wishes, now: u64) {
-    if now.saturating_sub(client.last_seen) >= SEEN {
+/// Updates the client's software and device names, and `last_seen` if it is stale.
+fn update(client: &mut Client, wishes: &Sasl2Options, now: u64) {
+    if now.saturating_sub(client.last_seen) >= LAST_SEEN_INTERVAL {
         client.last_seen = now;
     }
     if wishes.software.is_some() {

@@ -1,6 +1,6 @@
 //! XEP-0484: the tokens of one client, without I/O, clock and randomness.
 //!
-//! A client has two places for tokens: one for the token that it has used, one for the token that it was given last
+//! A client has two token slots: one for the token in use and one for the most recently issued token
 //! (§"Server-side handling of multiple active tokens").
 
 use rookery_storage::{Client, Token};
@@ -8,92 +8,92 @@ use rookery_stream::TokenUse;
 
 use crate::config::FastConfig;
 
-/// One of the two places.
+/// One of a client's two token slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenSlot {
-    /// What the client was given last. It is looked at first.
+    /// The most recently issued token. Checked first.
     Fresh,
-    /// What it has used.
+    /// The token that the client last used.
     Current,
 }
 
-/// Why a token is not taken although the client has it.
+/// Why a matching token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
-    /// It is too old, or of a password that is the account's no more.
+pub(crate) enum TokenRejection {
+    /// It has expired, or the password has changed since it was issued.
     Expired,
     /// Its count was seen before.
     Replayed,
 }
 
 /// A token to be issued.
-pub(crate) struct Issue<'a> {
-    /// The mechanism that it is good for.
+pub(crate) struct NewToken<'a> {
+    /// The mechanism that the token is valid for.
     pub(crate) mechanism: &'a str,
-    /// What nobody can guess.
+    /// Random seed of the token.
     pub(crate) seed: [u8; 16],
     /// Seconds since 1970.
     pub(crate) now: u64,
 }
 
-/// Both places, in the order in which they are looked at.
-pub(crate) const PLACES: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
+/// Both slots, in the order in which they are checked.
+pub(crate) const SLOTS: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
 
-/// The token at this place, if it is good for this mechanism.
-pub(crate) fn at<'a>(client: &'a Client, place: TokenSlot, mechanism: &str) -> Option<&'a Token> {
-    let token = match place {
+/// The token in this slot, if it was issued for this mechanism.
+pub(crate) fn at<'a>(client: &'a Client, slot: TokenSlot, mechanism: &str) -> Option<&'a Token> {
+    let token = match slot {
         TokenSlot::Fresh => client.fresh.as_ref(),
         TokenSlot::Current => client.current.as_ref(),
     };
     token.filter(|token| token.mechanism == mechanism)
 }
 
-/// The client has logged in with the token at this place. What it had before is worth nothing any more
+/// Validates and records a login with the token in this slot. Using a new token invalidates the previous one
 /// (§"Server initiates token rotation").
 pub(crate) fn take(
     client: &mut Client,
-    place: TokenSlot,
+    slot: TokenSlot,
     used: TokenUse,
     salt: &[u8],
     now: u64,
-) -> Result<(), Refused> {
+) -> Result<(), TokenRejection> {
     let is_old = client.salt != salt;
-    let token = match place {
+    let token = match slot {
         TokenSlot::Fresh => &mut client.fresh,
         TokenSlot::Current => &mut client.current,
     };
     let Some(token) = token else {
-        return Err(Refused::Expired);
+        return Err(TokenRejection::Expired);
     };
     if is_old || token.expires <= now {
-        return Err(Refused::Expired);
+        return Err(TokenRejection::Expired);
     }
     if let Some(count) = used.count {
         if count <= token.count {
-            return Err(Refused::Replayed);
+            return Err(TokenRejection::Replayed);
         }
         token.count = count;
     }
-    if place == TokenSlot::Fresh {
+    if slot == TokenSlot::Fresh {
         client.current = client.fresh.take();
     }
     if used.invalidate {
-        // Whoever logs out does not want the one that it did not get, either.
+        // Logging out also invalidates a fresh token that the client never received.
         client.current = None;
         client.fresh = None;
     }
     Ok(())
 }
 
-/// The mechanism of the token that the client has used, when it is time for the next one.
+/// Returns the current token's mechanism if the token is due for rotation.
 pub(crate) fn due(client: &Client, config: &FastConfig, now: u64) -> Option<String> {
     let token = client.current.as_ref()?;
     let age = now.saturating_sub(token.issued);
     (age >= config.rotation_seconds).then(|| token.mechanism.clone())
 }
 
-/// Puts a new token in the place of the one that was given last and was not used.
-pub(crate) fn issue(client: &mut Client, issue: &Issue<'_>, config: &FastConfig) {
+/// Stores a new token in the fresh slot, replacing any unused one.
+pub(crate) fn issue(client: &mut Client, issue: &NewToken<'_>, config: &FastConfig) {
     client.fresh = Some(Token {
         seed: issue.seed.to_vec(),
         mechanism: issue.mechanism.to_owned(),
@@ -103,7 +103,7 @@ pub(crate) fn issue(client: &mut Client, issue: &Issue<'_>, config: &FastConfig)
     });
 }
 
-/// Whether the client has a token that is good at this time, with this salt of the account's password.
+/// Whether the client has an unexpired token for the password with this salt.
 pub(crate) fn has_any(client: &Client, salt: &[u8], now: u64) -> bool {
     let good = |token: &Token| token.expires > now;
     client.salt == salt
@@ -127,7 +127,7 @@ mod tests {
     }
 
     fn given(client: &mut Client, seed: u8, now: u64) {
-        let new = Issue {
+        let new = NewToken {
             mechanism: NONE,
             seed: [seed; 16],
             now,
@@ -145,14 +145,14 @@ mod tests {
     }
 
     fn seeds(client: &Client) -> [Option<u8>; 2] {
-        PLACES.map(|place| {
-            let token = at(client, place, NONE)?;
+        SLOTS.map(|slot| {
+            let token = at(client, slot, NONE)?;
             token.seed.first().copied()
         })
     }
 
-    fn once(client: &mut Client, place: TokenSlot, now: u64) -> Result<(), Refused> {
-        take(client, place, TokenUse::default(), SALT, now)
+    fn once(client: &mut Client, slot: TokenSlot, now: u64) -> Result<(), TokenRejection> {
+        take(client, slot, TokenUse::default(), SALT, now)
     }
 
     #[test]
@@ -185,12 +185,12 @@ mod tests {
         let mut late = client.clone();
         assert_eq!(
             once(&mut late, TokenSlot::Fresh, 100),
-            Err(Refused::Expired)
+            Err(TokenRejection::Expired)
         );
         let used = TokenUse::default();
         let mut changed = client.clone();
         let refused = take(&mut changed, TokenSlot::Fresh, used, b"other", 1);
-        assert_eq!(refused, Err(Refused::Expired));
+        assert_eq!(refused, Err(TokenRejection::Expired));
         assert!(has_any(&client, SALT, 99));
         assert!(!has_any(&client, SALT, 100) && !has_any(&client, b"other", 1));
     }
@@ -204,13 +204,13 @@ mod tests {
         };
         assert_eq!(
             take(&mut client, TokenSlot::Fresh, count(0), SALT, 1),
-            Err(Refused::Replayed),
+            Err(TokenRejection::Replayed),
             "a positive integer"
         );
         take(&mut client, TokenSlot::Fresh, count(5), SALT, 1).unwrap();
         for seen in [4, 5] {
             let refused = take(&mut client, TokenSlot::Current, count(seen), SALT, 1);
-            assert_eq!(refused, Err(Refused::Replayed), "{seen}");
+            assert_eq!(refused, Err(TokenRejection::Replayed), "{seen}");
         }
         take(&mut client, TokenSlot::Current, count(6), SALT, 1).unwrap();
     }

@@ -58,8 +58,7 @@ fn mac<M: Mac + KeyInit>(key: &[u8], text: &[u8]) -> Vec<u8> {
     mac.finalize().into_bytes().to_vec()
 }
 
-/// Nothing, outside of tests: there it counts operations, to show that an account that does not exist
-/// costs as many as one that does.
+/// No-op outside tests. In tests it counts operations, to show that an unknown account costs as many as a real one.
 #[cfg(not(test))]
 mod work {
     pub(super) fn count() {}

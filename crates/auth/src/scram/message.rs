@@ -1,4 +1,4 @@
-//! What a SCRAM client sends (RFC 5802 §7).
+//! Parses the messages of a SCRAM client (RFC 5802 §7).
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -112,7 +112,7 @@ fn text(message: &[u8]) -> Result<&str, ScramError> {
         .ok_or(ScramError::Syntax)
 }
 
-/// The next attribute; an unknown mandatory extension in its place is told apart (§5.1).
+/// Returns the next attribute, or a distinct error for a mandatory extension (§5.1).
 fn next<'a>(parts: &mut impl Iterator<Item = &'a str>) -> Result<&'a str, ScramError> {
     let part = parts.next().ok_or(ScramError::Syntax)?;
     if part.starts_with("m=") {
@@ -122,7 +122,7 @@ fn next<'a>(parts: &mut impl Iterator<Item = &'a str>) -> Result<&'a str, ScramE
     }
 }
 
-/// The value of the attribute that has to stand here: `name "=" 1*value-char`.
+/// Returns the value of the expected attribute: `name "=" 1*value-char`.
 fn attribute(part: &str, name: char) -> Result<&str, ScramError> {
     part.strip_prefix(name)
         .and_then(|rest| rest.strip_prefix('='))
@@ -130,8 +130,7 @@ fn attribute(part: &str, name: char) -> Result<&str, ScramError> {
         .ok_or(ScramError::Syntax)
 }
 
-/// An optional extension, which is ignored (§5.1). Attributes that RFC 5802 defines have their places
-/// and are none.
+/// Validates and ignores an optional extension (§5.1). Attributes that RFC 5802 defines are not allowed here.
 fn extension(part: &str) -> Result<(), ScramError> {
     let (name, value) = part.split_once('=').ok_or(ScramError::Syntax)?;
     match name {

@@ -26,8 +26,7 @@ pub enum ScramError {
     /// The flag contradicts the mechanism: `-PLUS` goes with `p`, and nothing else does (§6).
     #[error("the channel binding flag does not go with the mechanism")]
     Flag,
-    /// The client believes that the server has no channel binding, so somebody has shortened the list of
-    /// mechanisms (§6).
+    /// The client assumes that the server has no channel binding, so the mechanism list was tampered with (§6).
     #[error("the server does support channel binding")]
     Downgrade,
     /// A type of channel binding that this connection does not have (§6).
@@ -47,7 +46,7 @@ pub enum ScramError {
 // === impl ScramError ===
 
 impl ScramError {
-    /// The condition that the client is told (RFC 6120 §6.5).
+    /// The SASL condition to send to the client (RFC 6120 §6.5).
     pub fn condition(self) -> SaslCondition {
         match self {
             Self::Syntax | Self::Extension | Self::Flag => SaslCondition::MalformedRequest,
@@ -59,7 +58,7 @@ impl ScramError {
         }
     }
 
-    /// Words for people, where they help somebody who is not guessing passwords.
+    /// Human-readable error text, for errors where it does not help password guessing.
     pub fn text(self) -> Option<&'static str> {
         match self {
             Self::Syntax | Self::Proof => None,

@@ -13,7 +13,7 @@ use super::hash;
 use super::message::{ClientFinal, ClientFirst, Flag};
 use crate::offer::{ChannelBinding, TlsFacts};
 
-/// What the exchange knows of the channel that it runs over.
+/// Channel binding inputs of a SCRAM exchange.
 #[derive(Clone, Copy, Debug)]
 pub struct Channel<'a> {
     /// Whether the mechanism is the `-PLUS` one.
@@ -24,7 +24,7 @@ pub struct Channel<'a> {
     pub tls: Option<&'a TlsFacts>,
 }
 
-/// The exchange after `client-first-message`: the user's keys are wanted.
+/// The exchange after `client-first-message`, waiting for the user's keys.
 #[derive(Debug)]
 pub struct ServerFirst {
     hash: ScramHash,
@@ -36,7 +36,7 @@ pub struct ServerFirst {
     authzid: Option<String>,
 }
 
-/// The exchange after `server-first-message`: the proof is wanted.
+/// The exchange after `server-first-message`, waiting for the client's proof.
 pub struct ServerFinal {
     hash: ScramHash,
     channel_binding: String,
@@ -50,7 +50,7 @@ pub struct ServerFinal {
 // === impl Channel ===
 
 impl Channel<'_> {
-    /// Judges the client's flag (§6): the type that is bound by, and its data.
+    /// Validates the client's flag (§6). Returns the channel binding type and its data.
     fn bind(&self, flag: Flag<'_>) -> Result<Option<(ChannelBinding, &[u8])>, ScramError> {
         match flag {
             Flag::Unoffered if self.plus_offered => Err(ScramError::Downgrade),
@@ -106,8 +106,8 @@ impl ServerFirst {
     }
 
     /// Answers with `server-first-message`. `nonce` is the server's part: printable ASCII without commas,
-    /// never used before. `downgrade_hash` goes into the attribute `h` (XEP-0474). Keys of a user that is
-    /// not `known` are made up, and no proof is right.
+    /// never used before. `downgrade_hash` goes into the attribute `h` (XEP-0474). If the user is not `known`, the
+    /// keys are decoys and every proof fails.
     pub fn answer(
         self,
         keys: ScramKeys,

@@ -38,7 +38,7 @@ fn new(jid: &str, password: &str) -> NewAccount {
     }
 }
 
-/// An item of a roster about which nothing is said but the contact.
+/// A roster item with only the contact's JID set.
 fn contact(jid: &str) -> RosterItem {
     RosterItem {
         jid: BareJid::parse(jid).unwrap(),
@@ -75,7 +75,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
             .into(),
     };
     assert!(store.update_roster(update, Fence::NONE).await.unwrap());
-    // The nurse has approved him, and tybalt somebody whose name begins in the same way.
+    // The nurse has pre-approved this account, and tybalt another one whose name has the same prefix.
     for (account, approved) in [
         (&nurse, &romeo),
         (&tybalt, &BareJid::parse("romeo@localhost.net").unwrap()),

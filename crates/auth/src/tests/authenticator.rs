@@ -1,4 +1,4 @@
-//! The shell: the store, the limits, and what is counted.
+//! Tests of the authenticator: store access, limits and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Server {
         self.authenticator.begin("localhost", Some(tls()), origin())
     }
 
-    /// Whoever is authenticated has a session at once.
+    /// Every authenticated client counts as having a session.
     async fn step(&self, login: Login, request: Request) -> (Login, Reply) {
         let (login, reply) = match self.authenticator.step(login, request) {
             Step::Done(login, reply) => (login, reply),

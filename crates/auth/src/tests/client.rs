@@ -1,5 +1,4 @@
-//! A SCRAM client after RFC 5802 §3 and §5, which shares no code with the server: what it computes and
-//! compares, it does by itself.
+//! An independent SCRAM client (RFC 5802 §3, §5) that shares no code with the server.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +20,7 @@ pub(super) struct Client {
     pub(super) listed: Option<String>,
 }
 
-/// A client that has sent its final message, and what that was.
+/// A client that has sent its final message.
 pub(super) struct Proven {
     pub(super) message: String,
     pub(super) signature: Vec<u8>,
@@ -56,7 +55,7 @@ impl Client {
         format!("{}{}", self.gs2, self.bare())
     }
 
-    /// Reads the server's first message; `None` when it tells of an attack or is wrong.
+    /// Reads the server's first message. Returns `None` if it is invalid or reveals a downgrade attack.
     pub(super) fn last(&self, server_first: &[u8]) -> Option<Proven> {
         let server_first = std::str::from_utf8(server_first).ok()?;
         let mut parts = server_first.split(',');

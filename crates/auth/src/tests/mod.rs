@@ -1,4 +1,4 @@
-//! Whole exchanges: by the examples of the RFCs, by a client of their own, and by those who mean harm.
+//! Tests of whole exchanges: RFC examples, an independent client, and malicious input.
 
 mod accounts;
 mod authenticator;
@@ -19,7 +19,7 @@ use crate::password::{Salts, derive};
 /// Few iterations, so that tests are quick; the examples of the standards have their own.
 pub(super) const ITERATIONS: u32 = 64;
 
-/// The password of everybody.
+/// The password of all test accounts.
 pub(super) const PASSWORD: &str = "pencil";
 
 pub(super) fn tls() -> TlsFacts {
@@ -79,7 +79,7 @@ pub(super) fn begin(
     (exchange, outcome)
 }
 
-/// Answers what an exchange asks for.
+/// Answers the key lookups and password checks of an exchange.
 fn answer(exchange: &mut Exchange, context: &Context, outcome: Outcome) -> Outcome {
     match outcome {
         Outcome::Find(wanted) => {

@@ -1,4 +1,4 @@
-//! XEP-0388: what clients say and get along with their login, tokens (XEP-0484) and new keys (XEP-0480).
+//! Tests of SASL2 (XEP-0388), FAST tokens (XEP-0484) and upgrade tasks (XEP-0480).
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore as _, Credentials, DataStore as _, ScramHash, StoreError};
-use rookery_stream::{GrantedToken, Grants, SaslCondition, TokenUse, Wishes};
+use rookery_stream::{GrantedToken, LoginGrants, SaslCondition, TokenUse, Sasl2Options};
 use rookery_telemetry::Registry;
 use rookery_xml::Element;
 use tokio::runtime::Handle;
@@ -77,7 +77,7 @@ impl Server {
         }
     }
 
-    async fn start(&self, mechanism: &str, initial: &[u8], wishes: Wishes) -> (Login, Reply) {
+    async fn start(&self, mechanism: &str, initial: &[u8], wishes: Sasl2Options) -> (Login, Reply) {
         let origin = Origin {
             address: "192.0.2.1".parse().unwrap(),
             transport: Transport::Tls,
@@ -91,13 +91,13 @@ impl Server {
         self.step(login, request).await
     }
 
-    async fn plain(&self, wishes: Wishes) -> (Login, Reply) {
+    async fn plain(&self, wishes: Sasl2Options) -> (Login, Reply) {
         self.start("PLAIN", b"\0juliet\0pencil", wishes).await
     }
 
     /// Logs in by password, for a token.
     async fn token(&self, mechanism: &str) -> GrantedToken {
-        let wishes = Wishes {
+        let wishes = Sasl2Options {
             token: Some(mechanism.to_owned()),
             ..agent()
         };
@@ -107,7 +107,7 @@ impl Server {
 
     /// Logs in by token.
     async fn fast(&self, mechanism: &str, token: &str, used: TokenUse) -> Reply {
-        let wishes = Wishes {
+        let wishes = Sasl2Options {
             fast: Some(used),
             ..agent()
         };
@@ -135,11 +135,11 @@ fn juliet() -> BareJid {
     BareJid::parse("juliet@localhost").unwrap()
 }
 
-fn agent() -> Wishes {
-    Wishes {
+fn agent() -> Sasl2Options {
+    Sasl2Options {
         agent: Some(AGENT.to_owned()),
         software: Some("AwesomeXMPP".to_owned()),
-        ..Wishes::default()
+        ..Sasl2Options::default()
     }
 }
 
@@ -175,19 +175,19 @@ async fn a_client_that_names_itself_is_known_again_xep_0386() {
     let first = grants(agent()).await;
     assert!(first.client.is_some() && first.resource.is_some() && first.token.is_none());
     assert_eq!(first, grants(agent()).await);
-    let other = Wishes {
+    let other = Sasl2Options {
         agent: Some(AGENT.replace('d', "e")),
-        ..Wishes::default()
+        ..Sasl2Options::default()
     };
     assert_ne!(first.client, grants(other).await.client);
-    assert_eq!(grants(Wishes::default()).await, Grants::default());
+    assert_eq!(grants(Sasl2Options::default()).await, LoginGrants::default());
 }
 
 #[tokio::test]
 async fn the_header_of_the_stream_has_to_be_true_xep_0388() {
     let server = Server::new().await;
     let from = async |from: &str| {
-        let wishes = Wishes {
+        let wishes = Sasl2Options {
             from: Some(BareJid::parse(from).unwrap()),
             ..agent()
         };
@@ -235,7 +235,7 @@ async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0
         condition(server.fast(BOUND, "other", once()).await),
         refused
     );
-    let fast = Wishes {
+    let fast = Sasl2Options {
         fast: Some(once()),
         ..agent()
     };
@@ -244,7 +244,7 @@ async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0
         let (_, reply) = server.start(BOUND, &message, fast.clone()).await;
         assert_eq!(condition(reply), refused, "{name}");
     }
-    let other = Wishes {
+    let other = Sasl2Options {
         agent: Some(AGENT.replace('d', "e")),
         ..fast.clone()
     };
@@ -278,9 +278,9 @@ async fn whoever_has_a_token_says_so_and_who_it_is_xep_0484() {
     let message = initiate("juliet", &token, &[]);
     let (_, reply) = server.start(UNBOUND, &message, agent()).await;
     assert_eq!(condition(reply), SaslCondition::InvalidMechanism);
-    let nameless = Wishes {
+    let nameless = Sasl2Options {
         fast: Some(once()),
-        ..Wishes::default()
+        ..Sasl2Options::default()
     };
     let (_, reply) = server.start(UNBOUND, &message, nameless).await;
     assert_eq!(condition(reply), SaslCondition::MalformedRequest);
@@ -370,18 +370,18 @@ async fn a_count_is_good_once_xep_0484() {
 #[tokio::test]
 async fn nobody_gets_a_token_for_what_is_not_offered_or_without_a_name_xep_0484() {
     let server = Server::new().await;
-    let unknown = Wishes {
+    let unknown = Sasl2Options {
         token: Some("HT-SHA-256-UNIQ".to_owned()),
         ..agent()
     };
-    let nameless = Wishes {
+    let nameless = Sasl2Options {
         token: Some(UNBOUND.to_owned()),
-        ..Wishes::default()
+        ..Sasl2Options::default()
     };
     for wishes in [unknown, nameless] {
         assert_eq!(success(server.plain(wishes).await.1).grants.token, None);
     }
-    let guest = Wishes {
+    let guest = Sasl2Options {
         token: Some(UNBOUND.to_owned()),
         ..agent()
     };
@@ -407,10 +407,10 @@ async fn a_store_that_fails_gives_no_token_and_takes_none() {
 async fn an_account_has_as_many_clients_as_it_may() {
     let server = Server::with(|config| config.clients.per_account = 2).await;
     for client in ["a", "b", "c"] {
-        let wishes = Wishes {
+        let wishes = Sasl2Options {
             agent: Some(client.to_owned()),
             token: Some(UNBOUND.to_owned()),
-            ..Wishes::default()
+            ..Sasl2Options::default()
         };
         server.plain(wishes).await;
     }
@@ -477,14 +477,14 @@ async fn a_client_that_changed_the_password_itself_knows_it_xep_0494() {
     assert_eq!(revoked, Revocation::KnowsPassword);
 }
 
-fn upgrading(upgrades: &[&str]) -> Wishes {
-    Wishes {
+fn upgrading(upgrades: &[&str]) -> Sasl2Options {
+    Sasl2Options {
         upgrades: upgrades.iter().map(|&name| name.to_owned()).collect(),
         ..agent()
     }
 }
 
-/// What a client makes of its password for the task that it is given.
+/// Computes the client's reply to an upgrade task.
 fn salted(hash: ScramHash, asked: Reply) -> Element {
     let Reply::TaskData(asked) = asked else {
         panic!("{asked:?}");
@@ -516,7 +516,7 @@ async fn a_client_makes_the_keys_that_are_outdated_one_after_the_other_xep_0480(
     success(server.plain(wishes).await.1);
 }
 
-/// The account has what another server kept of it.
+/// Gives the account keys imported from another server.
 async fn came_from_elsewhere(server: &Server, kept: Credentials) {
     let set = server.store.set_credentials(&juliet(), kept).await;
     assert_eq!(set, Ok(true));
@@ -565,7 +565,7 @@ async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_
         },
     )
     .await;
-    let wishes = Wishes {
+    let wishes = Sasl2Options {
         token: Some(UNBOUND.to_owned()),
         ..upgrading(&["UPGR-SCRAM-SHA-256", "UPGR-SCRAM-SHA-512"])
     };
@@ -590,7 +590,7 @@ async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_
 async fn keys_are_made_by_who_knows_the_password_only_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
-    let wishes = Wishes {
+    let wishes = Sasl2Options {
         fast: Some(once()),
         ..upgrading(&["UPGR-SCRAM-SHA-256"])
     };

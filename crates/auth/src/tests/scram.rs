@@ -1,4 +1,4 @@
-//! SCRAM by the examples of its standards, and against those who tamper with it.
+//! Tests of SCRAM with the standards' examples and with tampered messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -91,8 +91,8 @@ fn the_example_of_rfc_7677_s3() {
     });
 }
 
-/// The server's part in the full example of XEP-0474. What the client answers is bound to data there that
-/// is not as long as that of a real session, and cannot be played.
+/// The server's part of the full example in XEP-0474. The client's reply cannot be replayed, because its channel
+/// binding data is shorter than a real session's.
 #[test]
 fn the_first_messages_of_the_example_of_xep_0474() {
     let (hash, facts) = (ScramHash::Sha1, tls());
@@ -167,7 +167,7 @@ fn a_wrong_password_or_an_unknown_user_is_an_invalid_proof() {
     let proof = wrong.last(&message).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
 
-    // Even one who knows the password that a decoy's keys happen to have.
+    // Even a client that knows the password for the decoy's keys is refused.
     let right = Client::new(hash, "juliet", PASSWORD);
     let server = ServerFirst::new(hash, &CLEAR, right.first().as_bytes()).unwrap();
     let (server, message) = server.answer(credentials().sha256, false, "nonce", None);
@@ -201,7 +201,7 @@ fn y_where_plus_was_offered_is_a_downgrade_by_rfc_5802_s6() {
     };
     let unseen = ServerFirst::new(ScramHash::Sha1, &offered, b"y,,n=juliet,r=abc");
     assert_eq!(unseen.unwrap_err(), ScramError::Downgrade);
-    // A client without channel binding is none.
+    // A client without channel binding is not a downgrade.
     ServerFirst::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
     // Where plus was not offered, the client is right.
     ServerFirst::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
@@ -268,7 +268,7 @@ fn a_client_that_is_bound_to_another_channel_is_refused() {
 #[test]
 fn a_header_changed_on_the_way_is_noticed() {
     let hash = ScramHash::Sha256;
-    // The client has sent `y`; somebody has made an `n` of it, so that the server does not object.
+    // The client sent `y`; an attacker changed it to `n`, so that the server does not object.
     let client = Client {
         gs2: "y,,".to_owned(),
         ..Client::new(hash, "juliet", PASSWORD)
@@ -337,7 +337,7 @@ fn lists_shortened_on_the_way_are_noticed_by_the_client_by_xep_0474() {
     let (_, message) = answer(&shortened, &told);
     assert!(shortened.last(&message).is_none(), "the client notices");
 
-    // Somebody changes the hash too, so that it fits what the client has seen: the proof is over it.
+    // The attacker also changes the hash to match what the client saw, but the proof covers the hash.
     let forged = STANDARD.encode(crate::scram::hash::h(
         hash,
         shortened.listed.as_ref().unwrap().as_bytes(),

@@ -1,29 +1,29 @@
-//! XEP-0388: what a login gets besides being a login: tokens (XEP-0484), and tasks to do first (XEP-0480).
+//! SASL2 extensions of a login (XEP-0388): FAST tokens (XEP-0484) and upgrade tasks (XEP-0480).
 
 use rookery_stanza::BareJid;
 use rookery_storage::{ScramHash, ScramKeys, StoreError};
 use rookery_stream::SaslCondition;
 use rookery_xml::Element;
 
-use crate::authenticator::{Authenticator, Refusal};
-use crate::clients::tokens::Refused;
-use crate::clients::{Arrival, TokenFailure};
+use crate::authenticator::{Authenticator, LoginFailure};
+use crate::clients::tokens::TokenRejection;
+use crate::clients::{ClientLogin, TokenFailure};
 use crate::exchange::{Outcome, Success};
 use crate::identity::Claim;
-use crate::login::{Login, Tasks};
+use crate::login::{Login, UpgradeTasks};
 use crate::mechanism::Mechanism;
 use crate::metrics::LoginResult;
 use crate::password::Salts;
 use crate::upgrade::{self, Upgrade};
 
 impl Authenticator {
-    /// Judges a client that logs in with a token (XEP-0484 §"Client authenticates using FAST").
+    /// Verifies a token login (XEP-0484 §"Client authenticates using FAST").
     pub(crate) async fn find_tokens(
         &self,
         login: &mut Login,
         claim: &Claim,
-    ) -> Result<Outcome, Refusal> {
-        let malformed = || Refusal::from(SaslCondition::MalformedRequest);
+    ) -> Result<Outcome, LoginFailure> {
+        let malformed = || LoginFailure::from(SaslCondition::MalformedRequest);
         let (Some(mechanism), Some(wishes)) = (login.mechanism(), login.wishes().cloned()) else {
             return Err(malformed());
         };
@@ -36,37 +36,37 @@ impl Authenticator {
         check_from(login, account)?;
         let clients = &self.inner.clients;
         let held = clients.hold(account, agent, mechanism.name()).await;
-        let held = held.map_err(|_| Refusal::temporary(LoginResult::StoreError))?;
-        let mut place = None;
+        let held = held.map_err(|_| LoginFailure::temporary(LoginResult::StoreError))?;
+        let mut slot = None;
         let outcome = login.with_exchange(|exchange, _| {
             let (outcome, found) = exchange.found_tokens(&held.tokens);
-            place = found;
+            slot = found;
             outcome
         });
-        // §"Server responsibilities": a token that was taken back or replaced is forgotten, and is told from none by nothing. So
-        // whoever has no good one is told the same, whether or not there is such an account.
-        let (Outcome::Success(mut success), Some(place)) = (outcome, place) else {
+        // §"Server responsibilities": a revoked or replaced token is deleted, so it looks like an unknown one. Every
+        // invalid token gets the same error, whether or not the account exists.
+        let (Outcome::Success(mut success), Some(slot)) = (outcome, slot) else {
             return Err(SaslCondition::CredentialsExpired.into());
         };
         let wanted = wanted_token(login);
-        let granted = clients.used(held, place, &wishes, wanted.as_deref()).await;
+        let granted = clients.used(held, slot, &wishes, wanted.as_deref()).await;
         success.grants = granted.map_err(|failure| match failure {
-            TokenFailure::Refused(Refused::Expired) => SaslCondition::CredentialsExpired.into(),
-            TokenFailure::Refused(Refused::Replayed) => SaslCondition::NotAuthorized.into(),
+            TokenFailure::Rejected(TokenRejection::Expired) => SaslCondition::CredentialsExpired.into(),
+            TokenFailure::Rejected(TokenRejection::Replayed) => SaslCondition::NotAuthorized.into(),
             TokenFailure::Store(error) => {
-                tracing::warn!(%account, %error, "a token was not taken");
-                Refusal::temporary(LoginResult::StoreError)
+                tracing::warn!(%account, %error, "token login failed: cannot update the client record");
+                LoginFailure::temporary(LoginResult::StoreError)
             }
         })?;
         Ok(Outcome::Success(success))
     }
 
-    /// Grants a client that logs in by XEP-0388 what it gets along with it.
+    /// Completes a successful SASL2 login: starts any upgrade tasks, or else issues the grants.
     pub(crate) async fn conclude(
         &self,
         login: &mut Login,
-        outcome: Result<Outcome, Refusal>,
-    ) -> Result<Outcome, Refusal> {
+        outcome: Result<Outcome, LoginFailure>,
+    ) -> Result<Outcome, LoginFailure> {
         let Ok(Outcome::Success(success)) = outcome else {
             return outcome;
         };
@@ -81,19 +81,19 @@ impl Authenticator {
         self.admit_client(login, success).await
     }
 
-    /// Has the client make the next of these keys, or lets it in when there are none left.
+    /// Starts the next upgrade task, or returns success if none is left.
     fn ask_for_keys(
         &self,
         login: &mut Login,
         mut success: Success,
         mut later: Vec<ScramHash>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, LoginFailure> {
         let Some(hash) = later.pop() else {
             return Ok(Outcome::Success(success));
         };
-        let salts = Salts::random().map_err(|_| Refusal::internal())?;
+        let salts = Salts::random().map_err(|_| LoginFailure::internal())?;
         let data = success.data.take();
-        login.set_tasks(Tasks {
+        login.set_tasks(UpgradeTasks {
             success,
             now: Upgrade::new(hash, salts.sha256, self.inner.iterations),
             later,
@@ -103,16 +103,16 @@ impl Authenticator {
         Ok(Outcome::Task { data, task })
     }
 
-    /// Keeps the keys that a client has made, and goes on (XEP-0480 §"Performing the upgrade"). Keys of a password
-    /// that was changed meanwhile are dropped.
+    /// Stores the keys from an upgrade task and continues (XEP-0480 §"Performing the upgrade"). Drops them if the
+    /// password has changed in the meantime.
     pub(crate) async fn keep_keys(
         &self,
         login: &mut Login,
-        tasks: Tasks,
+        tasks: UpgradeTasks,
         keys: ScramKeys,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, LoginFailure> {
         let (store, account) = (&self.inner.store, &tasks.success.account);
-        let failed = |_: StoreError| Refusal::temporary(LoginResult::StoreError);
+        let failed = |_: StoreError| LoginFailure::temporary(LoginResult::StoreError);
         let before = store.credentials(account).await.map_err(failed)?;
         if let Some(before) = before
             && login.known().salt.as_deref() == Some(before.salt())
@@ -121,7 +121,7 @@ impl Authenticator {
             let salt = after.salt().to_vec();
             let kept = store.replace_credentials(account, before, after).await;
             if kept.map_err(failed)? {
-                // It is the same password still.
+                // The salt may have changed, but the password has not.
                 login.know_salt(&salt);
             }
         }
@@ -131,17 +131,17 @@ impl Authenticator {
         self.ask_for_keys(login, tasks.success, tasks.later)
     }
 
-    /// Takes note of a client that has shown who it is, and gives it what it may have.
+    /// Records an authenticated client and issues its grants.
     async fn admit_client(
         &self,
         login: &mut Login,
         mut success: Success,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, LoginFailure> {
         let Some(wishes) = login.wishes() else {
             return Ok(Outcome::Success(success));
         };
         let token = wanted_token(login);
-        let arrival = Arrival {
+        let arrival = ClientLogin {
             account: &success.account,
             salt: login.known().salt.as_deref(),
             knows_password: success.mechanism.shows_password(),
@@ -153,9 +153,9 @@ impl Authenticator {
     }
 }
 
-/// Checks that the client is whom the header of its stream has named (XEP-0388 §"Initiation"). A domain alone names
-/// no account.
-fn check_from(login: &Login, account: &BareJid) -> Result<(), Refusal> {
+/// Checks that the account matches the `from` of the stream header (XEP-0388 §"Initiation"). A bare domain matches
+/// any of its accounts.
+fn check_from(login: &Login, account: &BareJid) -> Result<(), LoginFailure> {
     let from = login.wishes().and_then(|wishes| wishes.from.as_ref());
     let is_another = |from: &BareJid| {
         from != account && (from.local().is_some() || from.domain() != account.domain())
@@ -166,8 +166,8 @@ fn check_from(login: &Login, account: &BareJid) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The keys that the client is ready to make, the next one last: those that are outdated, for who has shown that it
-/// knows the password. Whoever has a token only must not get more than that.
+/// The outdated hashes that the client can upgrade, the next one last. Only password logins may upgrade: a token must
+/// not be enough to set new keys.
 fn wanted_upgrades(login: &Login, mechanism: Mechanism) -> Vec<ScramHash> {
     let Some(wishes) = login.wishes().filter(|_| mechanism.shows_password()) else {
         return Vec::new();
@@ -180,10 +180,10 @@ fn wanted_upgrades(login: &Login, mechanism: Mechanism) -> Vec<ScramHash> {
     outdated.copied().collect()
 }
 
-/// `<next/>`: the client begins the task that it was told to do.
-pub(crate) fn begin_task(login: &mut Login, task: &str) -> Result<Outcome, Refusal> {
+/// Handles `<next/>`, with which the client starts the requested task.
+pub(crate) fn begin_task(login: &mut Login, task: &str) -> Result<Outcome, LoginFailure> {
     let tasks = login.take_tasks();
-    let is_it = |tasks: &Tasks| upgrade::name(tasks.now.hash()) == task && !tasks.begun;
+    let is_it = |tasks: &UpgradeTasks| upgrade::name(tasks.now.hash()) == task && !tasks.begun;
     let Some(mut tasks) = tasks.filter(is_it) else {
         return Err(SaslCondition::MalformedRequest.into());
     };
@@ -193,11 +193,11 @@ pub(crate) fn begin_task(login: &mut Login, task: &str) -> Result<Outcome, Refus
     Ok(Outcome::TaskData(payload))
 }
 
-/// `<task-data/>`: the client has done it.
+/// Handles `<task-data/>`, with which the client completes the task.
 pub(crate) fn finish_task(
     login: &mut Login,
     payload: Option<&Element>,
-) -> Result<(Tasks, ScramKeys), Refusal> {
+) -> Result<(UpgradeTasks, ScramKeys), LoginFailure> {
     let Some(tasks) = login.take_tasks().filter(|tasks| tasks.begun) else {
         return Err(SaslCondition::MalformedRequest.into());
     };
@@ -205,7 +205,7 @@ pub(crate) fn finish_task(
     Ok((tasks, keys))
 }
 
-/// The mechanism that the client wants a token for, if it may have one.
+/// The mechanism for which the client requests a token, if it is offered.
 fn wanted_token(login: &Login) -> Option<String> {
     let wanted = login.wishes()?.token.as_deref()?;
     let offered = login.offer().tokens().iter();
