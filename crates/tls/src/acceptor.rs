@@ -1,4 +1,4 @@
-//! Makes TLS sessions with the certificates that are current.
+//! Creates TLS sessions with the current certificates.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use rustls::server::NoServerSessionStorage;
 
 use crate::error::TlsError;
 use crate::session::TlsSession;
-use crate::store::{CertificateStore, Loaded};
+use crate::store::{CertificateStore, CertificateSnapshot};
 
 /// Makes the sessions of one kind of listener. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -20,30 +20,30 @@ pub struct Acceptor {
 struct Inner {
     store: Arc<CertificateStore>,
     alpn: Vec<Vec<u8>>,
-    /// By the certificate for clients that name no host to TLS.
-    made: Mutex<Vec<Made>>,
+    /// Cached rustls configurations, one for each certificate used as the fallback without SNI.
+    made: Mutex<Vec<CachedConfig>>,
 }
 
-/// What rustls needs, and what it was made from.
+/// A rustls configuration and the certificates that it was built from.
 #[derive(Clone, Debug)]
-struct Made {
-    from: Arc<Loaded>,
+struct CachedConfig {
+    from: Arc<CertificateSnapshot>,
     config: Arc<ServerConfig>,
 }
 
 // === impl Acceptor ===
 
 impl Acceptor {
-    /// `alpn` are the application protocols on offer (XEP-0368 §3, rule 8: `xmpp-client`). A client that names
-    /// others only is refused (RFC 7301 §3.2), one that names none is welcome (rule 7 only says that a client should).
+    /// `alpn` lists the offered protocols (XEP-0368 §3, rule 8: `xmpp-client`). A client that names only others is
+    /// refused (RFC 7301 §3.2). One that sends no ALPN is accepted, because rule 7 is only a SHOULD.
     pub(crate) fn new(store: Arc<CertificateStore>, alpn: &[&str]) -> Self {
         let alpn = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         let made = Mutex::default();
         let acceptor = Self {
             inner: Arc::new(Inner { store, alpn, made }),
         };
-        // The first secret that a process draws takes some tenths of a second, which no client shall wait for.
-        // An error comes again with the first session, whose owner can tell.
+        // Warm up: the first secret that a process generates takes tenths of a second, and no client should wait for
+        // that. Any error recurs with the first real session, whose owner reports it.
         drop(acceptor.session());
         acceptor
     }
@@ -53,20 +53,20 @@ impl Acceptor {
         self.session_for(None)
     }
 
-    /// A session for a client that was told to proceed. Where it names no host to TLS, it gets the certificate of the
-    /// one that the header of its stream named (RFC 6120 §5.4.3.1, rule 4).
+    /// Creates a session after STARTTLS. A client that sends no SNI gets the certificate of `host`, the domain in its
+    /// stream header (RFC 6120 §5.4.3.1, rule 4).
     pub fn session_for(&self, host: Option<&str>) -> Result<TlsSession, TlsError> {
         let current = self.inner.store.loaded();
         let wanted = match host {
-            None => Loaded::clone(&current),
+            None => CertificateSnapshot::clone(&current),
             Some(host) => current.for_clients_of(host),
         };
-        let Made { from, config } = self.made(wanted)?;
+        let CachedConfig { from, config } = self.made(wanted)?;
         TlsSession::new(config, from)
     }
 
-    /// What there is for these certificates, or is made now. What was made of older ones goes.
-    fn made(&self, wanted: Loaded) -> Result<Made, TlsError> {
+    /// Returns the cached configuration for these certificates, or builds it and evicts outdated ones.
+    fn made(&self, wanted: CertificateSnapshot) -> Result<CachedConfig, TlsError> {
         let mut all = self.inner.made.lock();
         if let Some(made) = all.iter().find(|made| made.from.is_same(&wanted)) {
             return Ok(made.clone());
@@ -74,14 +74,14 @@ impl Acceptor {
         all.retain(|made| made.from.is_as_current_as(&wanted));
         let from = Arc::new(wanted);
         let config = Arc::new(self.config(&from)?);
-        let made = Made { from, config };
+        let made = CachedConfig { from, config };
         all.push(made.clone());
         Ok(made)
     }
 
-    fn config(&self, loaded: &Arc<Loaded>) -> Result<ServerConfig, rustls::Error> {
+    fn config(&self, loaded: &Arc<CertificateSnapshot>) -> Result<ServerConfig, rustls::Error> {
         let provider = Arc::clone(self.inner.store.provider());
-        let resolver: Arc<Loaded> = Arc::clone(loaded);
+        let resolver: Arc<CertificateSnapshot> = Arc::clone(loaded);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(self.inner.store.versions())?
             .with_client_cert_verifier(loaded.client_verifier())
@@ -89,10 +89,10 @@ impl Acceptor {
         config.alpn_protocols.clone_from(&self.inner.alpn);
         // RFC 9266 §2: `tls-exporter` is defined for TLS 1.2 only with an extended master secret.
         config.require_ems = true;
-        // The server's order counts, whatever a client is told to say; the store says which it is.
+        // Use the server's cipher suite order, which the certificate store defines.
         config.ignore_client_order = true;
-        // Tickets hold the state of a session that may be resumed: the server keeps none. Their keys go
-        // with this value, so that a new certificate or a new authority ends resumption.
+        // Resumption uses stateless tickets. Their keys belong to this configuration, so a new certificate or CA
+        // invalidates them.
         config.ticketer = rustls::crypto::aws_lc_rs::Ticketer::new()?;
         config.send_tls13_tickets = 1;
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -133,7 +133,7 @@ mod tests {
         HOSTS.into_iter().map(host).unzip()
     }
 
-    /// The handshake of a client that wants `host`, and does not say so unless `names` it.
+    /// Runs the handshake of a client for `host`, which it sends as SNI only if `names` is set.
     fn shake(session: &mut TlsSession, roots: &RootCertStore, host: &str, names: bool) -> bool {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider);

@@ -1,4 +1,4 @@
-//! A certificate chain with its key, put in order and checked, and what its certificates say (RFC 5280).
+//! Loads, orders and checks a certificate chain and its key, and parses the certificates (RFC 5280).
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -13,34 +13,34 @@ use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
 use crate::end_point::server_end_point;
 use crate::error::CertificateError;
-use crate::files::Contents;
-use crate::instead::Instead;
-use crate::pem::{self, Wanted};
+use crate::files::FileContents;
+use crate::actual_content::ActualContent;
+use crate::pem::{self, PemKind};
 
 /// A chain with its key.
 #[derive(Debug)]
-pub(crate) struct Pair {
+pub(crate) struct CertifiedChain {
     pub(crate) certified: Arc<CertifiedKey>,
-    /// What the own certificate says.
-    pub(crate) facts: Facts,
-    /// What the others say, in the order of the chain.
-    pub(crate) others: Vec<Facts>,
-    /// RFC 5929 §4, where it is defined.
+    /// Details of the leaf certificate.
+    pub(crate) facts: CertificateFields,
+    /// Details of the other certificates, in chain order.
+    pub(crate) others: Vec<CertificateFields>,
+    /// The `tls-server-end-point` channel binding, if it is defined (RFC 5929 §4).
     pub(crate) end_point: Option<Vec<u8>>,
 }
 
-/// What a certificate says.
+/// Fields parsed from a certificate.
 #[derive(Debug)]
-pub(crate) struct Facts {
+pub(crate) struct CertificateFields {
     /// DNS names, in lower case, and addresses of the subject.
     pub(crate) names: Vec<String>,
     pub(crate) not_before: ASN1Time,
     pub(crate) not_after: ASN1Time,
     pub(crate) subject: String,
     pub(crate) issuer: String,
-    /// Whether it is of version 1, in which certificates have no names for hosts.
+    /// Whether it is an X.509 version 1 certificate, which has no subject alternative names.
     pub(crate) is_version_1: bool,
-    /// Whether it says where on the web its issuer's certificate is.
+    /// Whether it has an HTTP URL for its issuer's certificate (Authority Information Access).
     pub(crate) has_issuer_on_web: bool,
     /// False if it has an extended key usage without `clientAuth`.
     pub(crate) allows_client_auth: bool,
@@ -49,13 +49,13 @@ pub(crate) struct Facts {
     public_key: Vec<u8>,
 }
 
-// === impl Pair ===
+// === impl CertifiedChain ===
 
-impl Pair {
+impl CertifiedChain {
     /// Makes a pair of the contents of a chain's file and a key's file, which may be the same.
     pub(crate) fn make(
         paths: &[PathBuf],
-        contents: &Contents,
+        contents: &FileContents,
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
         let [certificate, key, ..] = paths else {
@@ -68,13 +68,13 @@ impl Pair {
         let signing = signing_key(key, contents.get(1), provider)?;
         let mut read = Vec::new();
         for der in chain {
-            read.push((Facts::read(certificate, &der)?, der));
+            read.push((CertificateFields::read(certificate, &der)?, der));
         }
         let ordered = in_order(read, &*signing).ok_or_else(|| CertificateError::KeyMismatch {
             certificate: certificate.clone(),
             key: key.clone(),
         })?;
-        let (mut others, chain): (Vec<Facts>, Vec<_>) = ordered.into_iter().unzip();
+        let (mut others, chain): (Vec<CertificateFields>, Vec<_>) = ordered.into_iter().unzip();
         let end_point = chain.first().and_then(|own| server_end_point(own));
         Ok(Self {
             facts: others.remove(0),
@@ -85,16 +85,16 @@ impl Pair {
     }
 }
 
-// === impl Facts ===
+// === impl CertificateFields ===
 
-impl Facts {
-    /// Reads them from a certificate that came from the file `path`.
+impl CertificateFields {
+    /// Parses a certificate. `path` is used in errors.
     pub(crate) fn read(path: &Path, der: &[u8]) -> Result<Self, CertificateError> {
         let (_, certificate) =
             X509Certificate::from_der(der).map_err(|_| CertificateError::Unusable {
                 path: path.to_owned(),
-                wanted: Wanted::Certificate,
-                instead: Instead::Damaged,
+                wanted: PemKind::Certificate,
+                instead: ActualContent::Damaged,
             })?;
         let mut facts = Self {
             names: Vec::new(),
@@ -135,7 +135,7 @@ impl Facts {
         }
     }
 
-    /// Whether a client that expects `host`, in ASCII and lower case, finds it here (RFC 6125 §6.4).
+    /// Whether the certificate is valid for `host`, given in lower-case ASCII (RFC 6125 §6.4).
     pub(crate) fn cover(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
         self.names
@@ -143,7 +143,7 @@ impl Facts {
             .any(|name| name == host || (parent.is_some() && name.strip_prefix("*.") == parent))
     }
 
-    /// Whether its subject has issued `other`, as far as names and identifiers of keys say.
+    /// Whether this certificate issued `other`, going by names and key identifiers only.
     pub(crate) fn has_issued(&self, other: &Self) -> bool {
         let same_key = match (&self.key_id, &other.issuer_key_id) {
             (Some(own), Some(signer)) => own == signer,
@@ -153,12 +153,12 @@ impl Facts {
     }
 }
 
-/// The certificate of this key, who has issued it, who has issued that one (RFC 8446 §4.4.2), and then what is left: in
-/// whatever order they came, and each once. None: no certificate is for the key.
+/// Orders a chain: the leaf for `key`, its issuers in turn (RFC 8446 §4.4.2), then the rest without duplicates.
+/// Returns `None` if no certificate matches the key.
 fn in_order<T: PartialEq>(
-    mut rest: Vec<(Facts, T)>,
+    mut rest: Vec<(CertificateFields, T)>,
     key: &dyn SigningKey,
-) -> Option<Vec<(Facts, T)>> {
+) -> Option<Vec<(CertificateFields, T)>> {
     let own = match key.public_key() {
         Some(key) => rest
             .iter()
@@ -184,7 +184,7 @@ pub(crate) fn chain(
     path: &Path,
     file: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    pem::read(path, file, Wanted::Certificate)
+    pem::read(path, file, PemKind::Certificate)
 }
 
 fn signing_key(
@@ -192,9 +192,9 @@ fn signing_key(
     file: &[u8],
     provider: &CryptoProvider,
 ) -> Result<Arc<dyn SigningKey>, CertificateError> {
-    let keys: Vec<PrivateKeyDer<'static>> = pem::read(path, file, Wanted::Key)?;
+    let keys: Vec<PrivateKeyDer<'static>> = pem::read(path, file, PemKind::Key)?;
     let key = keys.into_iter().next();
-    // The library says no more than that it cannot use the key.
+    // The error of rustls carries no further detail.
     key.and_then(|key| provider.key_provider.load_private_key(key).ok())
         .ok_or_else(|| CertificateError::UnknownKey {
             path: path.to_owned(),

@@ -9,8 +9,8 @@ const XMPP_ADDRESS: &str = "1.3.6.1.5.5.7.8.5";
 
 /// The XMPP addresses in a certificate, given as DER, in their order there; not prepared or checked.
 ///
-/// The certificate has to be verified before. Which of the addresses counts is decided by RFC 6120
-/// §13.7.2.2.1 and XEP-0178 §2. A certificate that cannot be read has none.
+/// The caller must have verified the certificate. RFC 6120 §13.7.2.2.1 and XEP-0178 §2 decide which address
+/// applies. An unparsable certificate yields none.
 pub fn xmpp_addresses(certificate: &[u8]) -> Vec<String> {
     let Ok((_, parsed)) = X509Certificate::from_der(certificate) else {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Which certificates are accepted of those who connect: clients (RFC 6120 §13.7.2), and other nodes.
+//! Verifiers for the certificates of connecting clients (RFC 6120 §13.7.2) and cluster nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,25 +13,24 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, Sig
 
 use crate::certificate::chain;
 use crate::error::CertificateError;
-use crate::files::Contents;
-use crate::pem::{self, Wanted};
+use crate::files::FileContents;
+use crate::pem::{self, PemKind};
 
 /// Decides about a client's certificate during the handshake.
 pub(crate) type Verifier = Arc<dyn ClientCertVerifier>;
 
-/// Accepts who has a certificate that is made out to one name, and nobody else.
+/// Accepts only client certificates that are valid for one given name.
 #[derive(Debug)]
-struct SameName {
+struct NameVerifier {
     authorities: Verifier,
     name: ServerName<'static>,
 }
 
-/// Asks clients for a certificate but does not insist. One that is presented has to lead to an authority
-/// in the first file and must not be listed in the second, if there is one; else the handshake fails,
-/// which RFC 6120 §13.7.2.2.1 (sub-case 3) allows.
+/// Builds a verifier for optional client certificates. The handshake fails if a certificate does not chain to a CA in
+/// the first file or is revoked in the optional second file, as RFC 6120 §13.7.2.2.1 (sub-case 3) allows.
 pub(crate) fn verifier(
     paths: &[PathBuf],
-    contents: &Contents,
+    contents: &FileContents,
     provider: &Arc<CryptoProvider>,
 ) -> Result<Verifier, CertificateError> {
     let mut paths = paths.iter();
@@ -42,14 +41,14 @@ pub(crate) fn verifier(
     let mut blamed = ca;
     if let Some(path) = paths.next() {
         let lists: Vec<CertificateRevocationListDer<'static>> =
-            pem::read(path, contents.get(1), Wanted::RevocationList)?;
+            pem::read(path, contents.get(1), PemKind::RevocationList)?;
         builder = builder.with_crls(lists).allow_unknown_revocation_status();
         blamed.clone_from(path);
     }
     builder.build().map_err(|error| distrusted(&blamed, &error))
 }
 
-/// Insists on a certificate that leads to one of these authorities and is made out to this name.
+/// Builds a verifier that requires a certificate for `name` from one of these CAs.
 pub(crate) fn same_name(
     authorities: Arc<RootCertStore>,
     name: ServerName<'static>,
@@ -57,7 +56,7 @@ pub(crate) fn same_name(
 ) -> Result<Verifier, VerifierBuilderError> {
     let authorities =
         WebPkiClientVerifier::builder_with_provider(authorities, Arc::clone(provider)).build()?;
-    Ok(Arc::new(SameName { authorities, name }))
+    Ok(Arc::new(NameVerifier { authorities, name }))
 }
 
 /// Reads authorities from the PEM text of the file `path`: at least one.
@@ -71,7 +70,7 @@ pub(crate) fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, Certificat
     Ok(roots)
 }
 
-/// Authorities and revocation lists are public: what the library says about them can be told.
+/// Wraps a rustls error. Its text is safe to show, because CA certificates and revocation lists are public.
 pub(crate) fn distrusted(path: &Path, error: &dyn std::error::Error) -> CertificateError {
     CertificateError::Trust {
         path: path.to_owned(),
@@ -79,9 +78,9 @@ pub(crate) fn distrusted(path: &Path, error: &dyn std::error::Error) -> Certific
     }
 }
 
-// === impl SameName ===
+// === impl NameVerifier ===
 
-impl ClientCertVerifier for SameName {
+impl ClientCertVerifier for NameVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.authorities.root_hint_subjects()
     }

@@ -1,17 +1,17 @@
-//! `[tls]`: which files hold the certificates, and which versions of TLS are spoken.
+//! `[tls]`: certificate files and TLS versions.
 
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[tls]`: the certificate of every host that has none of its own, and what holds for all hosts.
+/// `[tls]`: the default certificate, and the TLS settings for all hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// PEM file with the certificate chain, the server's own certificate first. Absent: a certificate
-    /// for development is made in `data_dir`, which no client trusts by itself.
+    /// PEM file with the certificate chain, the server's certificate first. If unset, a development certificate is
+    /// generated in `data_dir`, which clients do not trust by default.
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,
@@ -21,7 +21,7 @@ pub struct Config {
     /// PEM file with the revocation lists of these authorities. A certificate that one of them lists is
     /// refused.
     pub client_crl: Option<PathBuf>,
-    /// The oldest version of TLS that is spoken: `1.2` or `1.3`.
+    /// The minimum TLS version: `1.2` or `1.3`.
     #[schemars(extend("x-reload" = false))]
     pub min_version: MinimumVersion,
 }
@@ -37,7 +37,7 @@ pub struct HostConfig {
     pub key: Option<PathBuf>,
 }
 
-/// The oldest version of TLS that is spoken.
+/// The minimum TLS version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum MinimumVersion {
     /// TLS 1.2 and 1.3.

@@ -1,4 +1,4 @@
-//! RFC 6698: DNS-Based Authentication of Named Entities (DANE): certificates that a domain publishes for its servers.
+//! DANE (RFC 6698): checks a server's certificate against the TLSA records of its domain.
 
 use std::sync::Arc;
 
@@ -8,38 +8,38 @@ use rustls::{Error, RootCertStore};
 use sha2::{Digest, Sha256, Sha512};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::servers::{ServerIdentity, Unproven};
+use crate::servers::{ServerIdentity, IdentityError};
 
-/// A record of type TLSA (§2.1) that says something we know.
+/// A TLSA record (§2.1) with supported parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Association {
+pub struct TlsaRecord {
     usage: Usage,
     selector: Selector,
     matching: Matching,
     data: Vec<u8>,
 }
 
-/// What has to be this certificate (§2.1.1, RFC 7218 §2.1).
+/// The certificate usage field (§2.1.1, RFC 7218 §2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Usage {
-    /// An authority that is trusted besides.
+    /// A CA certificate; PKIX validation must also pass.
     PkixTa,
-    /// The server's own, from an authority that is trusted besides.
+    /// The server's certificate; PKIX validation must also pass.
     PkixEe,
-    /// An authority, which nobody else has to trust.
+    /// A CA certificate that serves as the trust anchor.
     DaneTa,
-    /// The server's own, whatever it says.
+    /// The server's certificate, without further checks.
     DaneEe,
 }
 
-/// Which part of it is compared (§2.1.2).
+/// The selector field: which part of the certificate is compared (§2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Selector {
     Certificate,
     Key,
 }
 
-/// In which form (§2.1.3).
+/// The matching type field (§2.1.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Matching {
     Whole,
@@ -47,10 +47,10 @@ enum Matching {
     Sha512,
 }
 
-// === impl Association ===
+// === impl TlsaRecord ===
 
-impl Association {
-    /// None if nobody can use the record (§4.1).
+impl TlsaRecord {
+    /// Parses a record. Returns `None` if it is unusable (§4.1).
     pub fn new([usage, selector, matching]: [u8; 3], data: &[u8]) -> Option<Self> {
         Some(Self {
             usage: match usage {
@@ -95,43 +95,44 @@ impl Association {
 // === impl ServerIdentity ===
 
 impl ServerIdentity {
-    /// Whether the certificate is one of these, and made out to one of the names where that counts (RFC 7673 §4.2).
+    /// Checks that the certificate matches one of the records and, if the usage requires it, one of the names
+    /// (RFC 7673 §4.2).
     ///
     /// # Errors
-    /// Why it is not.
-    pub fn is_published(&self, as_one_of: &[Association], names: &[&str]) -> Result<(), Unproven> {
-        let (own, _) = self.chain.split_first().ok_or(Unproven::Absent)?;
+    /// Fails if there is no certificate or no record matches.
+    pub fn is_published(&self, as_one_of: &[TlsaRecord], names: &[&str]) -> Result<(), IdentityError> {
+        let (own, _) = self.chain.split_first().ok_or(IdentityError::Absent)?;
         let proves = |identity: &Self| names.iter().any(|name| identity.proves(name).is_ok());
-        let is_signed = |by: &Association| {
+        let is_signed = |by: &TlsaRecord| {
             let trusting = self.authority(by).and_then(|it| self.trusting(it).ok());
             trusting.is_some_and(|identity| proves(&identity))
         };
-        let is_it = |published: &Association| match published.usage {
+        let is_it = |published: &TlsaRecord| match published.usage {
             Usage::DaneEe => published.matches(own),
             Usage::PkixEe => published.matches(own) && proves(self),
             Usage::PkixTa => is_signed(published) && proves(self),
             Usage::DaneTa => is_signed(published),
         };
         let is_any = as_one_of.iter().any(is_it);
-        is_any.then_some(()).ok_or(Unproven::Unpublished)
+        is_any.then_some(()).ok_or(IdentityError::Unpublished)
     }
 
-    fn authority(&self, published: &Association) -> Option<&CertificateDer<'static>> {
+    fn authority(&self, published: &TlsaRecord) -> Option<&CertificateDer<'static>> {
         let mut authorities = self.chain.iter().skip(1);
         authorities.find(|authority| published.matches(authority))
     }
 
-    /// The same, judged by whether this authority has signed it.
+    /// Returns a copy that trusts only this CA.
     fn trusting(&self, authority: &CertificateDer<'static>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone())?;
         let provider = Arc::clone(&self.provider);
-        let judge = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
-        let judge = judge
+        let pkix_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider);
+        let pkix_verifier = pkix_verifier
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
         Ok(Self {
-            judge,
+            pkix_verifier,
             ..self.clone()
         })
     }
@@ -143,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    /// The certificate of a server behind that of its authority, which nobody trusts.
+    /// A server certificate chain from an untrusted CA.
     fn identity() -> ServerIdentity {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let [authority_key, key] = [(); 2].map(|()| KeyPair::generate().unwrap());
@@ -160,11 +161,11 @@ mod tests {
         others
             .add(params.self_signed(&other).unwrap().der().clone())
             .unwrap();
-        let judge = WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
+        let pkix_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
         ServerIdentity {
             chain: vec![own.der().clone(), root.der().clone()],
             unsupported: None,
-            judge: judge.build().unwrap(),
+            pkix_verifier: pkix_verifier.build().unwrap(),
             provider,
         }
     }
@@ -191,10 +192,10 @@ mod tests {
             ([1, 0, 0], own, "host.example", false),
             ([0, 0, 1], sha256(&authority), "host.example", false),
         ] {
-            let published = Association::new(record, &data).unwrap();
+            let published = TlsaRecord::new(record, &data).unwrap();
             let outcome = identity.is_published(&[published], &[name]);
             assert_eq!(outcome.is_ok(), is_it, "{record:?} {name}");
         }
-        assert_eq!(Association::new([4, 0, 0], &[]), None);
+        assert_eq!(TlsaRecord::new([4, 0, 0], &[]), None);
     }
 }

@@ -1,4 +1,4 @@
-//! An authority and a certificate for development, made when nothing else is configured.
+//! Generates a development CA and certificate when no certificate is configured.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -12,40 +12,40 @@ use rcgen::{
 };
 use rookery_lifecycle::Clock;
 
-use crate::certificate::{Facts, Pair, chain};
+use crate::certificate::{CertificateFields, CertifiedChain, chain};
 use crate::error::CertificateError;
-use crate::files::Contents;
+use crate::files::FileContents;
 use crate::source::ascii;
 
 const DAY: u64 = 24 * 60 * 60;
 const AUTHORITY_LIFE: u64 = 3650 * DAY;
 const LIFE: u64 = 365 * DAY;
-/// A certificate with less than this left is made again.
-const SPARE: u64 = 30 * DAY;
+/// A certificate with less validity left than this is regenerated.
+const RENEWAL_MARGIN: u64 = 30 * DAY;
 
-/// Where the files for development are.
+/// Paths of the development certificate, its key and its CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Development {
+pub struct DevelopmentFiles {
     /// The certificate chain, for [`Config::certificate`](crate::Config::certificate).
     pub certificate: PathBuf,
     /// Its key, for [`Config::key`](crate::Config::key).
     pub key: PathBuf,
     /// The authority's certificate: a client that trusts it accepts the server.
     pub ca: PathBuf,
-    /// Whether they were made just now.
+    /// Whether this call generated the files.
     pub made: bool,
 }
 
-/// Sees that `directory` holds a certificate for the hosts `names` which is valid for the next 30 days.
+/// Ensures that `directory` holds a certificate for the hosts `names` that is valid for the next 30 days.
 ///
-/// The authority's key stays when only the certificate has to be made again, so that clients that trust
-/// the authority go on doing so. Keys are readable by the server's user only.
+/// The CA key is reused when the certificate is regenerated, so clients that trust the CA keep working. Only the
+/// server's user can read the keys.
 pub fn ensure_development_certificate(
     directory: &Path,
     names: &[String],
     clock: &Clock,
-) -> Result<Development, CertificateError> {
-    let mut development = Development {
+) -> Result<DevelopmentFiles, CertificateError> {
+    let mut development = DevelopmentFiles {
         certificate: directory.join("certificate.pem"),
         key: directory.join("key.pem"),
         ca: directory.join("ca.pem"),
@@ -67,10 +67,10 @@ pub fn ensure_development_certificate(
     Ok(development)
 }
 
-// === impl Development ===
+// === impl DevelopmentFiles ===
 
-impl Development {
-    /// Whether the files are there, belong together, name exactly `names` (sorted), and last.
+impl DevelopmentFiles {
+    /// Whether the files exist, match each other, cover exactly `names` (sorted) and do not expire soon.
     fn is_good(&self, names: &[String], now: u64) -> bool {
         let (Ok(pair), Some(authority)) = (self.pair(), self.authority()) else {
             return false;
@@ -78,23 +78,23 @@ impl Development {
         let is_issuer = authority.has_issued(&pair.facts);
         let mut named = pair.facts.names;
         named.sort_unstable();
-        let until = i64::try_from(now + SPARE).unwrap_or(i64::MAX);
+        let until = i64::try_from(now + RENEWAL_MARGIN).unwrap_or(i64::MAX);
         named == names
             && pair.facts.not_after.timestamp() > until
             && authority.not_after.timestamp() > until
             && is_issuer
     }
 
-    fn pair(&self) -> Result<Pair, CertificateError> {
+    fn pair(&self) -> Result<CertifiedChain, CertificateError> {
         let paths = [self.certificate.clone(), self.key.clone()];
         let provider = rustls::crypto::aws_lc_rs::default_provider();
-        Pair::make(&paths, &Contents::read(&paths)?, &provider)
+        CertifiedChain::make(&paths, &FileContents::read(&paths)?, &provider)
     }
 
-    fn authority(&self) -> Option<Facts> {
-        let contents = Contents::read(std::slice::from_ref(&self.ca)).ok()?;
+    fn authority(&self) -> Option<CertificateFields> {
+        let contents = FileContents::read(std::slice::from_ref(&self.ca)).ok()?;
         let chain = chain(&self.ca, contents.get(0)).ok()?;
-        Facts::read(&self.ca, chain.first()?).ok()
+        CertificateFields::read(&self.ca, chain.first()?).ok()
     }
 
     fn make(&self, ca_key: &Path, names: Vec<String>, now: u64) -> Result<(), CertificateError> {
@@ -125,9 +125,9 @@ impl Development {
     }
 }
 
-/// The authority's key: the one that is there, else a new one.
+/// Loads the CA key, or generates one.
 fn authority_key(path: &Path) -> Result<KeyPair, CertificateError> {
-    let there = Contents::read(&[path.to_owned()]).ok();
+    let there = FileContents::read(&[path.to_owned()]).ok();
     let there = there.and_then(|contents| {
         let pem = std::str::from_utf8(contents.get(0)).ok()?;
         KeyPair::from_pem(pem).ok()
@@ -140,8 +140,8 @@ fn authority_key(path: &Path) -> Result<KeyPair, CertificateError> {
     Ok(key)
 }
 
-/// RFC 6120 §13.7.1.1 for authorities: a subject (here with something of the key, so that a client that
-/// trusts several can tell them apart), `cA`, and the key usage `digitalSignature`.
+/// CA parameters per RFC 6120 §13.7.1.1: a subject, `cA` and the key usage `digitalSignature`. The subject includes
+/// part of the key id, so that clients can tell several development CAs apart.
 fn authority_params(key: &KeyPair, now: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     let id = params.key_identifier(key);
@@ -167,7 +167,7 @@ fn valid_for(params: &mut CertificateParams, now: u64, life: u64) {
     params.not_after = epoch + Duration::from_secs(now.saturating_add(life));
 }
 
-/// Writes a file so that it is there in full or not at all.
+/// Writes a file atomically.
 fn write(path: &Path, mode: u32, contents: &str) -> Result<(), CertificateError> {
     let new = path.with_extension("new");
     let write = || -> io::Result<()> {
@@ -209,7 +209,7 @@ mod tests {
         names.iter().map(|&name| name.to_owned()).collect()
     }
 
-    fn ensure(directory: &Path, hosts: &[&str]) -> Development {
+    fn ensure(directory: &Path, hosts: &[&str]) -> DevelopmentFiles {
         ensure_development_certificate(directory, &names(hosts), &Clock::system()).unwrap()
     }
 
@@ -280,7 +280,7 @@ mod tests {
         let made = ensure(directory.path(), &["localhost"]);
         let hosts = names(&["localhost"]);
         let now = Clock::system().unix_millis() / 1000;
-        assert!(made.is_good(&hosts, now + LIFE - SPARE - 60));
-        assert!(!made.is_good(&hosts, now + LIFE - SPARE + 60));
+        assert!(made.is_good(&hosts, now + LIFE - RENEWAL_MARGIN - 60));
+        assert!(!made.is_good(&hosts, now + LIFE - RENEWAL_MARGIN + 60));
     }
 }

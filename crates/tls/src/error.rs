@@ -1,18 +1,18 @@
-//! What can be wrong with certificates, and with a TLS session.
+//! Certificate and TLS session errors.
 
 use std::io;
 use std::path::PathBuf;
 
 use rustls::AlertDescription;
 
-use crate::instead::Instead;
+use crate::actual_content::ActualContent;
 use crate::metrics::HandshakeResult;
-use crate::pem::Wanted;
+use crate::pem::PemKind;
 
 /// Why certificates could not be loaded. Each message names the file and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// A table names no certificate and there is no other to take.
+    /// A table names no certificate, and there is no fallback.
     #[error("{table}.certificate is not set: name a PEM file with the certificate chain")]
     NotConfigured {
         /// The configuration table.
@@ -31,7 +31,7 @@ pub enum CertificateError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// A file cannot be written.
@@ -39,11 +39,11 @@ pub enum CertificateError {
     Unwritable {
         /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
     /// A file is larger than any chain or key.
-    #[error("{path} is larger than {limit} bytes: it cannot be what it should hold")]
+    #[error("{path} is larger than {limit} bytes, too large for a certificate or key file; check the path")]
     TooLarge {
         /// The file.
         path: PathBuf,
@@ -51,25 +51,25 @@ pub enum CertificateError {
         limit: u64,
     },
     /// A file was written to while it was read.
-    #[error("{path} changes while it is read; it is tried again soon")]
+    #[error("{path} changed while it was being read; retrying shortly")]
     Unsettled {
         /// The file.
         path: PathBuf,
     },
-    /// A file holds something that is not what it should be. None of it is told: it may be a key.
+    /// A file has the wrong content. The message never quotes it, because it may be a key.
     #[error("{path} holds no {wanted} that can be read: {}", instead.advice(path, *wanted))]
     Unusable {
         /// The file.
         path: PathBuf,
-        /// What it should hold.
-        wanted: Wanted,
-        /// What it holds.
-        instead: Instead,
+        /// The expected content.
+        wanted: PemKind,
+        /// The actual content.
+        instead: ActualContent,
     },
     /// A key cannot be used.
     #[error(
-        "the key in {path} is damaged, or of a kind that is not supported: have a new one made, RSA with 2048 bits or more, \
-         ECDSA with P-256, P-384 or P-521, or Ed25519, and a certificate for it"
+        "the key in {path} is damaged or of an unsupported type: generate a new key (RSA with 2048 bits or more, \
+         ECDSA with P-256, P-384 or P-521, or Ed25519) and get a certificate for it"
     )]
     UnknownKey {
         /// The file.
@@ -80,10 +80,10 @@ pub enum CertificateError {
     Trust {
         /// The file.
         path: PathBuf,
-        /// What the TLS library says.
+        /// The error text from rustls.
         reason: String,
     },
-    /// The key is another certificate's.
+    /// The key does not match the certificate.
     #[error(
         "the key in {key} belongs to no certificate in {certificate}: name the key that the certificate was requested with. \
          Where they belong together, openssl pkey -pubout -in {key} prints the same as \
@@ -95,18 +95,18 @@ pub enum CertificateError {
         /// The key's file.
         key: PathBuf,
     },
-    /// A name is none that a certificate can have.
-    #[error("{table}.name {name:?} is no DNS name: write it like cluster.example.org")]
+    /// A configured name is not a valid DNS name.
+    #[error("{table}.name {name:?} is not a DNS name: use a name like cluster.example.org")]
     Name {
         /// The configuration table.
         table: String,
         /// The name.
         name: String,
     },
-    /// The certificate of a node is not made out to its cluster.
+    /// A node's certificate does not contain the cluster's name.
     #[error(
-        "{path} is made out to {names}, not to {wanted}, and the other nodes would refuse it: have that DNS name put into \
-         the certificates of all nodes, or set cluster.tls.name to one that all of them have"
+        "{path} is issued for {names}, not for {wanted}, so the other nodes would refuse it: add that DNS name to \
+         the certificates of all nodes, or set cluster.tls.name to a name that they all have"
     )]
     OtherName {
         /// The certificate's file.
@@ -117,14 +117,14 @@ pub enum CertificateError {
         wanted: String,
     },
     /// A certificate for development could not be made.
-    #[error("cannot make a certificate for development: {0}")]
+    #[error("cannot generate a development certificate: {0}")]
     Development(#[from] rcgen::Error),
     /// The TLS library refuses the configuration.
-    #[error("the TLS library refuses its configuration: {0}")]
+    #[error("invalid TLS configuration: {0}")]
     Library(#[from] rustls::Error),
 }
 
-/// Why a TLS session ended or did not start. What is left to send (an alert) is still to be taken.
+/// Why a TLS session failed. The caller should still send the pending output, which may hold an alert.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TlsError {
     /// The peer or its bytes violate TLS, or it sent a fatal alert.
@@ -138,7 +138,7 @@ pub enum TlsError {
 // === impl TlsError ===
 
 impl TlsError {
-    /// What the handshake that failed with this counts as.
+    /// The metric label for a handshake that failed with this error.
     pub fn handshake_result(&self) -> HandshakeResult {
         let Self::Protocol(error) = self else {
             return HandshakeResult::Other;
@@ -161,7 +161,7 @@ impl TlsError {
     }
 }
 
-/// Whether a client says with this alert that it does not accept our certificate.
+/// Whether the alert means that the client rejects our certificate.
 fn about_certificate(alert: AlertDescription) -> bool {
     matches!(
         alert,

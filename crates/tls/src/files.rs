@@ -1,4 +1,4 @@
-//! Files that belong together, read at one moment, and what was made of them.
+//! Reads related files as a consistent snapshot, and keeps the last valid value loaded from them.
 
 use std::fs::File;
 use std::io::Read;
@@ -10,38 +10,37 @@ use zeroize::Zeroizing;
 
 use crate::error::CertificateError;
 
-/// No chain, key or revocation list that makes sense is larger.
-const LIMIT: u64 = 4 * 1024 * 1024;
-/// How often files that change while they are read are read again.
+/// Maximum size of a chain, key or revocation list file, in bytes.
+const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
+/// Number of retries when files change while they are being read.
 const ATTEMPTS: usize = 4;
-/// Seconds after a change in which another one may leave no trace in the file's times.
-const RACY: i64 = 2;
+/// Seconds after a change during which a second change may not alter the file's timestamps.
+const TIMESTAMP_GRANULARITY: i64 = 2;
 
 /// The contents of some files, in the order of their paths. Wiped when dropped: one may be a key.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Contents(Vec<Zeroizing<Vec<u8>>>);
+pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 
-/// What was made of some files, kept for as long as what they hold instead is bad.
+/// A value loaded from files. It is kept if the files change to invalid content.
 #[derive(Debug)]
 pub(crate) struct LastGood<T> {
     paths: Vec<PathBuf>,
-    /// Before the contents were read, if it says enough to not read them again.
-    stamp: Option<Stamp>,
-    /// The contents that were last looked at; none when there were none.
+    /// File metadata from before the last read, if it is reliable enough to skip rereading.
+    stamp: Option<FileStamp>,
+    /// Digest of the contents last read, or `None` if that read failed.
     seen: Option<[u8; 32]>,
     pub(crate) value: T,
 }
 
-/// What changes when any of some files does: device, file, size, and seconds and nanoseconds of the last
-/// change of each.
+/// Metadata for change detection: device, inode, size and ctime (seconds, nanoseconds) of each file.
 #[derive(Debug, PartialEq, Eq)]
-struct Stamp(Vec<(u64, u64, u64, i64, i64)>);
+struct FileStamp(Vec<(u64, u64, u64, i64, i64)>);
 
-// === impl Contents ===
+// === impl FileContents ===
 
-impl Contents {
-    /// Reads the files until two readings in a row agree: a certificate and its key are not taken from
-    /// the two sides of a change, such as the swap of a Kubernetes volume's `..data` link.
+impl FileContents {
+    /// Reads the files until two consecutive reads agree, so that certificate and key never come from opposite sides
+    /// of an update, such as the swap of a Kubernetes volume's `..data` link.
     pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, CertificateError> {
         let mut last = Self::read_once(paths)?;
         for _ in 0..ATTEMPTS {
@@ -84,12 +83,12 @@ impl Contents {
 // === impl LastGood ===
 
 impl<T> LastGood<T> {
-    /// Makes the value for the first time.
+    /// Reads the files and builds the initial value.
     pub(crate) fn load(
         paths: Vec<PathBuf>,
-        make: impl FnOnce(&[PathBuf], &Contents) -> Result<T, CertificateError>,
+        make: impl FnOnce(&[PathBuf], &FileContents) -> Result<T, CertificateError>,
     ) -> Result<Self, CertificateError> {
-        let contents = Contents::read(&paths)?;
+        let contents = FileContents::read(&paths)?;
         Ok(Self {
             value: make(&paths, &contents)?,
             seen: Some(contents.digest()),
@@ -98,19 +97,19 @@ impl<T> LastGood<T> {
         })
     }
 
-    /// Makes the value again if the files have changed since they were last looked at. None: they have
-    /// not. An error leaves the value as it is, and is reported once. `now` is Unix time in seconds.
+    /// Rebuilds the value if the files have changed, and otherwise returns `None`. An error keeps the old value and
+    /// is reported once. `now` is Unix time in seconds.
     pub(crate) fn refresh(
         &mut self,
         now: i64,
-        make: impl FnOnce(&[PathBuf], &Contents) -> Result<T, CertificateError>,
+        make: impl FnOnce(&[PathBuf], &FileContents) -> Result<T, CertificateError>,
     ) -> Option<Result<(), CertificateError>> {
-        let stamp = Stamp::of(&self.paths);
+        let stamp = FileStamp::of(&self.paths);
         if stamp.is_some() && stamp == self.stamp {
             return None;
         }
         self.stamp = stamp.filter(|stamp| stamp.is_settled(now));
-        match Contents::read(&self.paths) {
+        match FileContents::read(&self.paths) {
             Err(error) => {
                 self.stamp = None;
                 self.seen.take().map(|_| Err(error))
@@ -131,9 +130,9 @@ impl<T> LastGood<T> {
     }
 }
 
-// === impl Stamp ===
+// === impl FileStamp ===
 
-impl Stamp {
+impl FileStamp {
     fn of(paths: &[PathBuf]) -> Option<Self> {
         paths
             .iter()
@@ -151,26 +150,26 @@ impl Stamp {
             .map(Self)
     }
 
-    /// Whether any later change shows.
+    /// Whether the files are old enough that any later change will alter the stamp.
     fn is_settled(&self, now: i64) -> bool {
         self.0
             .iter()
-            .all(|(.., changed, _)| changed.saturating_add(RACY) < now)
+            .all(|(.., changed, _)| changed.saturating_add(TIMESTAMP_GRANULARITY) < now)
     }
 }
 
 fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, CertificateError> {
     let mut contents = Zeroizing::new(Vec::new());
     File::open(path)
-        .and_then(|file| file.take(LIMIT + 1).read_to_end(&mut contents))
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut contents))
         .map_err(|source| CertificateError::Unreadable {
             path: path.to_owned(),
             source,
         })?;
-    if contents.len() as u64 > LIMIT {
+    if contents.len() as u64 > MAX_FILE_BYTES {
         return Err(CertificateError::TooLarge {
             path: path.to_owned(),
-            limit: LIMIT,
+            limit: MAX_FILE_BYTES,
         });
     }
     Ok(contents)
@@ -180,7 +179,7 @@ fn read(path: &Path) -> Result<Zeroizing<Vec<u8>>, CertificateError> {
 mod tests {
     use super::*;
 
-    fn text(paths: &[PathBuf], contents: &Contents) -> Result<String, CertificateError> {
+    fn text(paths: &[PathBuf], contents: &FileContents) -> Result<String, CertificateError> {
         String::from_utf8(contents.get(0).to_vec()).map_err(|_| CertificateError::Unsettled {
             path: paths[0].clone(),
         })
@@ -196,7 +195,7 @@ mod tests {
         for now in [changed, changed + 10] {
             assert!(kept.refresh(now, text).is_none());
             assert!(kept.refresh(now, text).is_none());
-            assert_eq!(kept.stamp.is_some(), now > changed + RACY);
+            assert_eq!(kept.stamp.is_some(), now > changed + TIMESTAMP_GRANULARITY);
             std::fs::write(&path, format!("it was written at {now}")).unwrap();
             assert!(matches!(kept.refresh(now, text), Some(Ok(()))));
             let new = directory.path().join("new");

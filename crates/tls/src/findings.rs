@@ -1,27 +1,27 @@
-//! What clients may not like about a certificate that is in use all the same.
+//! Warnings about certificates that load, but that clients may refuse.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use rookery_lifecycle::Clock;
 
-use crate::certificate::{Facts, Pair};
+use crate::certificate::{CertificateFields, CertifiedChain};
 use crate::config::{Config, HostConfig};
 use crate::error::CertificateError;
-use crate::source::{Source, ascii, pair_paths};
+use crate::source::{CertificateSource, ascii, pair_paths};
 
-/// Something about a certificate that its user should know.
+/// A warning about a certificate, for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether it is sure that clients, or other nodes, refuse the certificate; else that depends on whom they trust.
+    /// Whether clients or other nodes will certainly refuse the certificate. Otherwise it depends on their trusted CAs.
     pub is_certain: bool,
     /// The certificate's file.
     pub path: PathBuf,
-    /// What is the matter with it, and what to do.
+    /// The problem and how to fix it.
     pub text: String,
 }
 
-/// What clients of these hosts may not like about the certificates that the configuration names, where it names any.
+/// Checks the configured certificates for problems that clients of these hosts may hit.
 ///
 /// # Errors
 /// When a certificate cannot be used.
@@ -48,7 +48,7 @@ pub fn uncovered_services(
 ) -> Result<Vec<Finding>, CertificateError> {
     let sources = load_sources(default, hosts)?;
     let finding = |domain: String| {
-        let covers = |source: &Source| source.pair.value.facts.cover(&domain);
+        let covers = |source: &CertificateSource| source.pair.value.facts.cover(&domain);
         if sources.iter().any(covers) {
             return None;
         }
@@ -71,31 +71,31 @@ pub fn uncovered_services(
 fn load_sources(
     default: &Config,
     hosts: &[(String, HostConfig)],
-) -> Result<Vec<Source>, CertificateError> {
+) -> Result<Vec<CertificateSource>, CertificateError> {
     let provider = rustls::crypto::aws_lc_rs::default_provider();
     let (mut sources, mut others) = (Vec::new(), Vec::new());
     for (host, config) in hosts {
         let (table, host) = (format!("host[{host}].tls"), ascii(host));
         match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
-            Some(paths) => sources.push(Source::load(table, vec![host], paths, &provider)?),
+            Some(paths) => sources.push(CertificateSource::load(table, vec![host], paths, &provider)?),
             None => others.push(host),
         }
     }
     if let Some(paths) = pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-        sources.push(Source::load("tls".to_owned(), others, paths, &provider)?);
+        sources.push(CertificateSource::load("tls".to_owned(), others, paths, &provider)?);
     }
     Ok(sources)
 }
 
-/// Warns of what is certain.
+/// Logs a warning for each certain finding.
 pub(crate) fn log(table: &str, findings: &[Finding]) {
     for finding in findings.iter().filter(|finding| finding.is_certain) {
         tracing::warn!(table, "{finding}");
     }
 }
 
-/// Everything about the certificate in `path` that is not good for these hosts at this time, in Unix seconds.
-pub(crate) fn about(path: &Path, pair: &Pair, hosts: &[String], now: i64) -> Vec<Finding> {
+/// Checks the certificate in `path` for these hosts at `now`, in Unix seconds.
+pub(crate) fn about(path: &Path, pair: &CertifiedChain, hosts: &[String], now: i64) -> Vec<Finding> {
     let facts = &pair.facts;
     let certain = |text| Finding {
         is_certain: true,
@@ -112,16 +112,16 @@ pub(crate) fn about(path: &Path, pair: &Pair, hosts: &[String], now: i64) -> Vec
     });
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
     let strange = hosts.into_iter().filter(|host| !facts.cover(host));
-    let strange = strange.map(|host| strange_to(host, facts));
+    let strange = strange.map(|host| name_mismatch(host, facts));
     let texts = expired.into_iter().chain(early).chain(strange);
     texts.map(certain).chain(incomplete(path, pair)).collect()
 }
 
-fn strange_to(host: &str, facts: &Facts) -> String {
+fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
     let names = facts.names.join(", ");
     if facts.is_version_1 {
         format!(
-            "is of version 1, which has no names for hosts, and clients of {host} refuse it: have one \
+            "is an X.509 version 1 certificate without host names, so clients of {host} refuse it: have one \
              issued with subjectAltName = DNS:{host} (openssl x509 -req takes that from -extfile)"
         )
     } else if names.is_empty() {
@@ -131,7 +131,7 @@ fn strange_to(host: &str, facts: &Facts) -> String {
         )
     } else {
         format!(
-            "is made out to {names} and not to {host}, whose clients refuse it: have one issued that \
+            "is issued for {names}, not for {host}, so its clients refuse it: have one issued that \
              names {host}"
         )
     }
@@ -139,18 +139,17 @@ fn strange_to(host: &str, facts: &Facts) -> String {
 
 /// Whether the certificate of the issuer is missing.
 ///
-/// A file need not hold the authority that clients trust, and which one that is cannot be seen from
-/// here. But another authority in the file would be there for nothing. And the certificate says where on
-/// the web its issuer's is only if clients may lack that: authorities of the public issue certificates
-/// for hosts with an intermediate one always.
-fn incomplete(path: &Path, pair: &Pair) -> Option<Finding> {
+/// The file need not contain the root CA, and the server cannot know which roots clients trust. Two signs make the
+/// finding certain: the file contains an unrelated CA, or the certificate has a URL for its issuer. Public CAs add
+/// that URL, and always issue host certificates through an intermediate.
+fn incomplete(path: &Path, pair: &CertifiedChain) -> Option<Finding> {
     let own = &pair.facts;
-    // Itself, or whoever follows: the chain is in order.
+    // The chain is ordered, so the issuer is either the certificate itself or the next one.
     let mut issuers = std::iter::once(own).chain(pair.others.first());
     if issuers.any(|issuer| issuer.has_issued(own)) {
         return None;
     }
-    let is_for_nothing = |other: &Facts| other.subject != own.subject;
+    let is_for_nothing = |other: &CertificateFields| other.subject != own.subject;
     let is_certain = own.has_issuer_on_web || pair.others.iter().any(is_for_nothing);
     let issuer = &own.issuer;
     let text = if is_certain {

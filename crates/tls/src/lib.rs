@@ -1,14 +1,13 @@
 //! TLS for streams: certificates with reload, SNI, and sessions without I/O, over rustls.
 //!
-//! * [`CertificateStore`] holds what [`Config`] and [`HostConfig`] name, and keeps it current ([`watch`]).
-//! * [`Acceptor`] makes a [`TlsSession`] for each connection, with what is current then.
-//! * [`TlsSession`] takes ciphertext in and gives plaintext out, and the other way round. Whoever owns
-//!   the socket moves the bytes.
-//! * [`findings`] says what clients may not like about the certificates.
-//! * [`clean_pem`] reads files for other libraries as this one does.
-//! * [`ServerTls`] is for streams with other servers.
-//! * [`NodeTls`] is how the nodes of a cluster know each other.
-//! * [`server_end_point`] and [`xmpp_addresses`] read what SASL needs from certificates.
+//! * [`CertificateStore`] holds the certificates from [`Config`] and [`HostConfig`], and reloads them ([`watch`]).
+//! * [`Acceptor`] creates a [`TlsSession`] with the current certificates for each connection.
+//! * [`TlsSession`] converts between ciphertext and plaintext. The owner of the socket does the I/O.
+//! * [`findings`] reports certificate problems that clients may hit.
+//! * [`clean_pem`] normalises PEM files for other libraries.
+//! * [`ServerTls`] secures server-to-server streams.
+//! * [`NodeTls`] provides mutual TLS between cluster nodes.
+//! * [`server_end_point`] and [`xmpp_addresses`] extract the certificate data that SASL needs.
 //!
 //! This crate does not know what a stream is: it never looks at the plaintext.
 
@@ -23,7 +22,7 @@ mod end_point;
 mod error;
 mod files;
 mod findings;
-mod instead;
+mod actual_content;
 mod metrics;
 mod nodes;
 mod peer_verifier;
@@ -40,16 +39,16 @@ mod tests;
 pub use acceptor::Acceptor;
 pub use client_identity::xmpp_addresses;
 pub use config::{Config, HostConfig, MinimumVersion};
-pub use dane::Association;
-pub use development::{Development, ensure_development_certificate};
+pub use dane::TlsaRecord;
+pub use development::{DevelopmentFiles, ensure_development_certificate};
 pub use end_point::server_end_point;
 pub use error::{CertificateError, TlsError};
 pub use findings::{Finding, findings, uncovered_services};
-pub use instead::Instead;
+pub use actual_content::ActualContent;
 pub use metrics::{HandshakeResult, ReloadResult};
 pub use nodes::{NodeConfig, NodeStream, NodeTls};
-pub use pem::{Wanted, clean_pem};
-pub use servers::{ServerIdentity, ServerTls, Unproven};
+pub use pem::{PemKind, clean_pem};
+pub use servers::{ServerIdentity, ServerTls, IdentityError};
 pub use session::{TlsInfo, TlsSession};
 pub use source::ascii;
 pub use store::{CertificateInfo, CertificateStore, ReloadReport};

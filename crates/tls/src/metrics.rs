@@ -1,4 +1,4 @@
-//! What is measured about certificates, and the labels of handshakes for those who count them.
+//! Certificate metrics, and the labels for TLS handshake results.
 
 use rookery_telemetry::{CounterFamily, FileKind, Gauge, Growing, Registry, Reloads, label};
 
@@ -23,11 +23,11 @@ label! {
 }
 
 label! {
-    /// What became of files that changed.
+    /// Result of reloading changed certificate files.
     pub enum ReloadResult("result") {
         /// They are in use.
         Ok = "ok",
-        /// They are bad; what was loaded before stays in use.
+        /// They are invalid. The previous files stay in use.
         Error = "error",
     }
 }
@@ -47,30 +47,30 @@ impl Metrics {
         Self {
             not_after: registry.growing(
                 "tls_certificate_not_after_timestamp_seconds",
-                "When does each loaded certificate expire, by the table of the configuration that names it?",
+                "Expiry time of each loaded certificate, by its configuration table.",
                 "certificate",
             ),
             reloads: registry.counters(
                 "tls_certificate_reloads_total",
-                "Did rotation reach the process?",
+                "Reloads of changed certificate files, by result.",
             ),
             files: Reloads::of(registry),
         }
     }
 
-    /// These certificates are loaded, each by its table, and expire then, in Unix seconds. If there are too many for a series of
-    /// their own, those that expire first have one.
+    /// Sets the expiry time, in Unix seconds, of each table's certificate. If there are too many for one series each,
+    /// those that expire first get one.
     pub(crate) fn expire(&self, mut certificates: Vec<(&str, i64)>) {
         certificates.sort_by_key(|(_, not_after)| *not_after);
         self.not_after.set_all(&certificates);
     }
 
-    /// Everything that was found is in use, since `now`, in Unix seconds.
+    /// Records that all certificate files were loaded at `now`, in Unix seconds.
     pub(crate) fn all_good(&self, now: i64) {
         self.files.all_good(FileKind::Certificates, now);
     }
 
-    /// Something that was found is not in use.
+    /// Records that a certificate file was rejected.
     pub(crate) fn something_bad(&self) {
         self.files.something_bad(FileKind::Certificates);
     }

@@ -1,6 +1,6 @@
-//! TLS between the nodes of a cluster: each shows the other a certificate that is made out to the cluster.
+//! Mutual TLS between cluster nodes. Each presents a certificate for the cluster's name.
 //!
-//! Unlike that of streams it moves the bytes itself: what carries calls between nodes wants sockets.
+//! Unlike `TlsSession`, this does its own I/O, because the RPC transport between nodes needs sockets.
 
 use std::fmt;
 use std::io;
@@ -21,31 +21,31 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use crate::certificate::{Facts, Pair};
+use crate::certificate::{CertificateFields, CertifiedChain};
 use crate::client_trust::{distrusted, roots, same_name};
 use crate::error::CertificateError;
-use crate::files::{Contents, LastGood};
+use crate::files::{FileContents, LastGood};
 use crate::findings::{self, Finding};
 use crate::source::ascii;
 
 /// The table of the configuration.
 pub(crate) const TABLE: &str = "cluster.tls";
 
-/// What carries calls between nodes (RFC 9113 §3.2).
+/// ALPN id of HTTP/2, which carries the calls between nodes (RFC 9113 §3.2).
 const HTTP2: &[u8] = b"h2";
 
-/// `[cluster.tls]`: how the nodes know each other. All three files, or none.
+/// `[cluster.tls]`: mutual TLS between the nodes. Set all three files or none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct NodeConfig {
-    /// PEM file with the certificate chain that this node shows the others, its own certificate first.
+    /// PEM file with the certificate chain that this node presents, its own certificate first.
     pub certificate: Option<PathBuf>,
     /// PEM file with the private key of the certificate.
     pub key: Option<PathBuf>,
-    /// PEM file with the authorities that sign the certificates of the nodes. While one takes the place of another, both.
+    /// PEM file with the CAs that sign the nodes' certificates. During a CA rotation, include the old and the new one.
     pub ca: Option<PathBuf>,
-    /// The DNS name that the certificates of all nodes of this cluster are made out to, and no other certificate of these
-    /// authorities. It does not have to exist.
+    /// The DNS name in the certificates of all nodes of this cluster. These CAs must issue no other certificate for
+    /// it. It does not have to resolve.
     pub name: String,
 }
 
@@ -55,30 +55,30 @@ pub struct NodeTls {
     inner: Arc<Inner>,
 }
 
-/// A connection that another node has made.
+/// An incoming TLS connection from another node.
 pub type NodeStream = server::TlsStream<TcpStream>;
 
 struct Inner {
     provider: Arc<CryptoProvider>,
     name: ServerName<'static>,
-    files: Mutex<LastGood<Arc<Sides>>>,
-    current: RwLock<Arc<Sides>>,
+    files: Mutex<LastGood<Arc<NodeTlsConfigs>>>,
+    current: RwLock<Arc<NodeTlsConfigs>>,
 }
 
-/// What a node needs to be called, and to call.
+/// The rustls configurations for incoming and outgoing node connections.
 #[derive(Debug)]
-struct Sides {
-    called: Arc<ServerConfig>,
-    calling: Arc<ClientConfig>,
-    facts: Facts,
-    /// Why the other nodes will refuse this one, as it was when the files were read.
+struct NodeTlsConfigs {
+    server_config: Arc<ServerConfig>,
+    client_config: Arc<ClientConfig>,
+    facts: CertificateFields,
+    /// Reasons why the other nodes will refuse this certificate, as of the last load.
     findings: Vec<Finding>,
 }
 
 // === impl NodeConfig ===
 
 impl NodeConfig {
-    /// Certificate, key and authorities; nothing when none of them is set.
+    /// Paths of the certificate, key and CA files, or `None` if none is set.
     fn paths(&self) -> Result<Option<[PathBuf; 3]>, CertificateError> {
         let missing = match (&self.certificate, &self.key, &self.ca) {
             (None, None, None) => return Ok(None),
@@ -110,7 +110,7 @@ impl Default for NodeConfig {
 // === impl NodeTls ===
 
 impl NodeTls {
-    /// Loads what the configuration names; nothing when it names nothing.
+    /// Loads the configured files. Returns `None` if none is set.
     ///
     /// # Errors
     /// When a file cannot be used, or the other nodes would refuse the certificate for its name.
@@ -125,7 +125,7 @@ impl NodeTls {
         })?;
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let files = LastGood::load(paths.to_vec(), |paths, contents| {
-            Sides::make(paths, contents, &name, &provider).map(Arc::new)
+            NodeTlsConfigs::make(paths, contents, &name, &provider).map(Arc::new)
         })?;
         findings::log(TABLE, &files.value.findings);
         let inner = Inner {
@@ -139,12 +139,12 @@ impl NodeTls {
         }))
     }
 
-    /// Takes changed files into use, for connections from now on. None: they have not changed. Blocks on files.
+    /// Reloads changed files for new connections. Returns `None` if nothing changed. Blocks on file I/O.
     pub(crate) fn refresh(&self, now: i64) -> Option<Result<(), CertificateError>> {
         let Inner { provider, name, .. } = &*self.inner;
         let mut files = self.inner.files.lock();
         let refreshed = files.refresh(now, |paths, contents| {
-            Sides::make(paths, contents, name, provider).map(Arc::new)
+            NodeTlsConfigs::make(paths, contents, name, provider).map(Arc::new)
         });
         if matches!(refreshed, Some(Ok(()))) {
             findings::log(TABLE, &files.value.findings);
@@ -153,7 +153,7 @@ impl NodeTls {
         refreshed
     }
 
-    /// Why the other nodes will refuse this one, as far as that can be seen from here.
+    /// Reasons why the other nodes will refuse this node's certificate, as far as they can be detected locally.
     pub fn findings(&self) -> Vec<Finding> {
         self.current().findings.clone()
     }
@@ -163,26 +163,26 @@ impl NodeTls {
         self.current().facts.not_after.timestamp()
     }
 
-    /// Takes a connection of another node.
+    /// Performs the server handshake with another node.
     ///
     /// # Errors
-    /// When it is none: its certificate is of another authority, or not made out to this cluster.
+    /// Fails if the peer's certificate is from another CA or lacks the cluster's name.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<NodeStream> {
-        let config = Arc::clone(&self.current().called);
+        let config = Arc::clone(&self.current().server_config);
         TlsAcceptor::from(config).accept(socket).await
     }
 
-    /// Makes sure that another node is at the other end. Whether that takes this one for a node shows when it answers.
+    /// Performs the client handshake with another node. A rejection of our certificate shows only on the first read.
     ///
     /// # Errors
-    /// When it is none.
+    /// Fails if the peer is not a node of this cluster.
     pub async fn connect(&self, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
-        let config = Arc::clone(&self.current().calling);
+        let config = Arc::clone(&self.current().client_config);
         let name = self.inner.name.clone();
         TlsConnector::from(config).connect(name, socket).await
     }
 
-    fn current(&self) -> Arc<Sides> {
+    fn current(&self) -> Arc<NodeTlsConfigs> {
         Arc::clone(&self.inner.current.read())
     }
 }
@@ -193,13 +193,13 @@ impl fmt::Debug for NodeTls {
     }
 }
 
-// === impl Sides ===
+// === impl NodeTlsConfigs ===
 
-impl Sides {
-    /// Makes them of the contents of the three files.
+impl NodeTlsConfigs {
+    /// Builds both configurations from the contents of the three files.
     fn make(
         paths: &[PathBuf],
-        contents: &Contents,
+        contents: &FileContents,
         name: &ServerName<'static>,
         provider: &Arc<CryptoProvider>,
     ) -> Result<Self, CertificateError> {
@@ -208,7 +208,7 @@ impl Sides {
                 table: TABLE.to_owned(),
             });
         };
-        let pair = Pair::make(&[certificate.clone(), key.clone()], contents, provider)?;
+        let pair = CertifiedChain::make(&[certificate.clone(), key.clone()], contents, provider)?;
         let wanted = name.to_str();
         if !pair.facts.cover(&wanted) {
             return Err(CertificateError::OtherName {
@@ -230,22 +230,22 @@ impl Sides {
                 ca.display()
             ),
         });
-        let mut called = ServerConfig::builder_with_provider(Arc::clone(provider))
+        let mut server_config = ServerConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&[&TLS13])?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(resolver);
-        let mut calling = ClientConfig::builder_with_provider(Arc::clone(provider))
+        let mut client_config = ClientConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&[&TLS13])?
             .with_root_certificates(authorities)
             .with_client_cert_resolver(own);
-        called.alpn_protocols = vec![HTTP2.to_vec()];
-        calling.alpn_protocols = vec![HTTP2.to_vec()];
-        // Connections between nodes are few and long: each proves anew who is there.
-        called.send_tls13_tickets = 0;
-        calling.resumption = Resumption::disabled();
+        server_config.alpn_protocols = vec![HTTP2.to_vec()];
+        client_config.alpn_protocols = vec![HTTP2.to_vec()];
+        // Node connections are few and long-lived, so disable resumption and authenticate each one in full.
+        server_config.send_tls13_tickets = 0;
+        client_config.resumption = Resumption::disabled();
         Ok(Self {
-            called: Arc::new(called),
-            calling: Arc::new(calling),
+            server_config: Arc::new(server_config),
+            client_config: Arc::new(client_config),
             facts: pair.facts,
             findings: findings.into_iter().collect(),
         })
@@ -254,7 +254,7 @@ impl Sides {
 
 /// Why a node with these authorities refuses this certificate, if it does.
 fn refusal(
-    pair: &Pair,
+    pair: &CertifiedChain,
     authorities: &Arc<RootCertStore>,
     name: &ServerName<'static>,
     provider: &Arc<CryptoProvider>,

@@ -1,7 +1,8 @@
 //! Verifier for handshakes with other servers. It accepts any certificate, which is judged after the handshake.
 //!
-//! rustls cannot check the handshake signature of some certificates that servers still use: X.509 version 1, an unknown critical
-//! extension, an RSA key below 2048 bits. Such a peer is treated like one without a certificate, so it can still use dialback.
+//! rustls cannot check the handshake signature of some certificates that servers still use: X.509 version 1, an
+//! unknown critical extension, an RSA key below 2048 bits. Such a peer is treated like one without a certificate, so
+//! it can still use dialback.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,4 +1,4 @@
-//! Reads the PEM blocks of a file, also when line ends were changed or lost on its way here.
+//! Reads the PEM blocks of a file, tolerating changed or missing line breaks.
 
 use std::fmt;
 use std::path::Path;
@@ -7,11 +7,11 @@ use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
 use crate::error::CertificateError;
-use crate::instead::Instead;
+use crate::actual_content::ActualContent;
 
-/// What is looked for in a file.
+/// The kind of PEM block expected in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum PemKind {
     /// Certificates.
     Certificate,
     /// A private key.
@@ -25,53 +25,53 @@ pub enum Wanted {
 pub(crate) struct Block<'a> {
     pub(crate) label: &'a str,
     pub(crate) body: &'a str,
-    /// Whether its end is there.
+    /// Whether the block has its end marker.
     is_whole: bool,
 }
 
-/// Everything of one kind in the file `path`, in the order of the file: at least one.
+/// Parses all blocks of one kind, in file order. Fails if there is none.
 pub(crate) fn read<T: PemObject>(
     path: &Path,
     file: &[u8],
-    wanted: Wanted,
+    wanted: PemKind,
 ) -> Result<Vec<T>, CertificateError> {
     let pem = clean_pem(path, file, wanted)?;
     let read: Result<Vec<T>, _> = T::pem_slice_iter(pem.as_bytes()).collect();
-    // The library's errors are not passed on: they quote what they cannot read.
-    read.map_err(|_| wanted.missing(path, Instead::Damaged))
+    // Drop the parser's error, because it quotes the input, which may be a key.
+    read.map_err(|_| wanted.missing(path, ActualContent::Damaged))
 }
 
-/// Everything of one kind in the file `path`, as PEM that any library reads.
+/// Extracts all blocks of one kind as well-formed PEM that any library can read.
 ///
 /// # Errors
-/// When there is nothing of the kind, or only a part of it. The error shows nothing of the file.
+/// Fails if no such block exists or one is truncated. The error never quotes the file.
 pub fn clean_pem(
     path: &Path,
     file: &[u8],
-    wanted: Wanted,
+    wanted: PemKind,
 ) -> Result<Zeroizing<String>, CertificateError> {
     let text = text(file);
-    // Long enough from the beginning, so that no part of a key is left where it was.
+    // Allocate enough up front, so that no reallocation leaves a copy of the key in memory.
     let mut pem = Zeroizing::new(String::with_capacity(2 * text.len()));
     for block in blocks(&text).filter(|block| wanted.labels().contains(&block.label)) {
         if block.is_encrypted() {
-            return Err(wanted.missing(path, Instead::EncryptedKey));
+            return Err(wanted.missing(path, ActualContent::EncryptedKey));
         }
         if !block.is_whole {
-            return Err(wanted.missing(path, Instead::Torn));
+            return Err(wanted.missing(path, ActualContent::Truncated));
         }
         pem.extend(["-----BEGIN ", block.label, "-----\n"]);
-        // Two characters for each line end are what JSON and shells leave behind.
+        // JSON and shells leave a literal `\n` for each line break.
         pem.extend(block.body.split("\\n"));
         pem.extend(["\n-----END ", block.label, "-----\n"]);
     }
     if pem.is_empty() {
-        return Err(wanted.missing(path, Instead::of(file, &text)));
+        return Err(wanted.missing(path, ActualContent::of(file, &text)));
     }
     Ok(pem)
 }
 
-/// PEM is ASCII. Without all else there is no byte order mark, and UTF-16, which PowerShell writes, is plain text.
+/// Keeps only the non-NUL ASCII bytes. This strips a byte order mark and decodes UTF-16, which PowerShell writes.
 fn text(file: &[u8]) -> Zeroizing<String> {
     let mut text = Zeroizing::new(String::with_capacity(file.len()));
     let ascii = file.iter().filter(|byte| (1..=127).contains(*byte));
@@ -79,13 +79,13 @@ fn text(file: &[u8]) -> Zeroizing<String> {
     text
 }
 
-/// The blocks, which need no line ends: five dashes are on both sides of each marker and nowhere else.
+/// Splits text into blocks without relying on line breaks: five dashes surround each marker and occur nowhere else.
 pub(crate) fn blocks(text: &str) -> impl Iterator<Item = Block<'_>> {
     let mut parts = text.split("-----");
     std::iter::from_fn(move || {
         let label = parts.find_map(|part| part.strip_prefix("BEGIN "))?;
         let body = parts.next().unwrap_or_default();
-        // Not taken: where the end is missing, this may be the beginning of the next block.
+        // Only peek: if the end marker is missing, this may be the start of the next block.
         let end = parts.clone().next().unwrap_or_default();
         Some(Block {
             label,
@@ -95,9 +95,9 @@ pub(crate) fn blocks(text: &str) -> impl Iterator<Item = Block<'_>> {
     })
 }
 
-// === impl Wanted ===
+// === impl PemKind ===
 
-impl fmt::Display for Wanted {
+impl fmt::Display for PemKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Certificate => "certificate",
@@ -107,8 +107,8 @@ impl fmt::Display for Wanted {
     }
 }
 
-impl Wanted {
-    /// What its blocks may be called, the usual name first.
+impl PemKind {
+    /// The accepted PEM labels, the usual one first.
     pub(crate) fn labels(self) -> &'static [&'static str] {
         match self {
             Self::Certificate => &["CERTIFICATE"],
@@ -117,7 +117,7 @@ impl Wanted {
         }
     }
 
-    fn missing(self, path: &Path, instead: Instead) -> CertificateError {
+    fn missing(self, path: &Path, instead: ActualContent) -> CertificateError {
         CertificateError::Unusable {
             path: path.to_owned(),
             wanted: self,
@@ -129,7 +129,7 @@ impl Wanted {
 // === impl Block ===
 
 impl Block<'_> {
-    /// Whether it is a key with a passphrase: by its label, or by a line before the key, as OpenSSL once wrote it.
+    /// Whether the block is an encrypted key, going by its label or by OpenSSL's legacy `Proc-Type` header.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.label == "ENCRYPTED PRIVATE KEY" || self.body.contains("4,ENCRYPTED")
     }

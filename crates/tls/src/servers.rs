@@ -1,7 +1,7 @@
 //! TLS with other servers (RFC 6120 §13.7.2, RFC 7590).
 //!
-//! Whoever is there shows a certificate, or none, and is judged after the handshake: what proves nothing may still come from the
-//! right server, which then proves itself in another way (XEP-0220).
+//! The peer's certificate, if any, is verified after the handshake. A server without a valid one may still
+//! authenticate by dialback (XEP-0220).
 
 use std::fmt;
 use std::io;
@@ -32,42 +32,42 @@ const ALPN: &[u8] = b"xmpp-server";
 pub struct ServerTls {
     store: Arc<CertificateStore>,
     provider: Arc<CryptoProvider>,
-    judge: Arc<WebPkiServerVerifier>,
+    pkix_verifier: Arc<WebPkiServerVerifier>,
 }
 
-/// The certificate that another server has shown.
+/// The certificate chain that a remote server presented.
 #[derive(Clone)]
 pub struct ServerIdentity {
     /// Empty unless the peer has proved that it holds the key.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     /// Why the peer's handshake signature could not be checked.
     pub(crate) unsupported: Option<Error>,
-    pub(crate) judge: Arc<WebPkiServerVerifier>,
+    pub(crate) pkix_verifier: Arc<WebPkiServerVerifier>,
     pub(crate) provider: Arc<CryptoProvider>,
 }
 
-/// Why a certificate does not prove a domain.
+/// Why a remote server's certificate does not authenticate a domain.
 #[derive(Debug, thiserror::Error)]
-pub enum Unproven {
-    /// There is none.
+pub enum IdentityError {
+    /// The server presented no certificate.
     #[error("it shows no certificate")]
     Absent,
     /// Its format or key is not supported.
     #[error("it is too old or unusual to be checked: {0}")]
     Unsupported(Error),
-    /// No certificate can be for such a name.
-    #[error("the domain is no name for a certificate")]
+    /// The domain is not a valid DNS name.
+    #[error("the domain is not a valid DNS name")]
     Name,
-    /// The domain has published others (RFC 6698).
-    #[error("it is none of those that the domain publishes")]
+    /// The certificate matches none of the domain's TLSA records (RFC 6698).
+    #[error("it matches none of the domain's TLSA records")]
     Unpublished,
     /// It is not valid for the domain.
-    #[error("{}", plainly(.0))]
+    #[error("{}", describe_error(.0))]
     Invalid(Error),
 }
 
-/// The usual faults of a certificate, in an operator's words.
-fn plainly(error: &Error) -> String {
+/// Describes common certificate errors for operators.
+fn describe_error(error: &Error) -> String {
     use rustls::CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
     match error {
         Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
@@ -81,9 +81,9 @@ fn plainly(error: &Error) -> String {
     }
 }
 
-/// Shows the certificate of the domain that speaks.
+/// Presents the local domain's certificate as the client certificate.
 #[derive(Debug)]
-struct Own(Arc<CertifiedKey>);
+struct OwnCertificate(Arc<CertifiedKey>);
 
 // === impl ServerTls ===
 
@@ -100,13 +100,13 @@ impl ServerTls {
         let system = PathBuf::from("/etc/ssl/certs");
         let path = authorities.unwrap_or(&system);
         let trusted = trusted(authorities)?;
-        let judge =
+        let pkix_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
-        let judge = judge.build().map_err(|error| distrusted(path, &error))?;
+        let pkix_verifier = pkix_verifier.build().map_err(|error| distrusted(path, &error))?;
         Ok(Self {
             store: Arc::clone(store),
             provider,
-            judge,
+            pkix_verifier,
         })
     }
 
@@ -120,8 +120,8 @@ impl ServerTls {
 
     /// Accepts TLS from another server. `is_direct`: the connection begins with TLS (XEP-0368).
     ///
-    /// `domain` is the `to` of the stream header before STARTTLS. It selects the certificate for a peer that sends no SNI, as
-    /// Prosody 0.12 does (RFC 6120 §5.4.3.1).
+    /// `domain` is the `to` of the stream header before STARTTLS. It selects the certificate for a peer that sends no
+    /// SNI, as Prosody 0.12 does (RFC 6120 §5.4.3.1).
     ///
     /// # Errors
     /// The handshake fails.
@@ -159,10 +159,10 @@ impl ServerTls {
         loaded.pair(Some(&ascii(domain))).facts.allows_client_auth
     }
 
-    /// Begins TLS with the server of `remote`, and shows the certificate of `local`.
+    /// Performs the client handshake with the server of `remote`, presenting the certificate of `local`.
     ///
     /// # Errors
-    /// When there is no TLS with it.
+    /// The handshake fails.
     pub async fn connect(
         &self,
         socket: TcpStream,
@@ -172,7 +172,7 @@ impl ServerTls {
     ) -> io::Result<(client::TlsStream<TcpStream>, ServerIdentity)> {
         let name = ServerName::try_from(ascii(remote)).map_err(io::Error::other)?;
         let pair = Arc::clone(self.store.loaded().pair(Some(&ascii(local))));
-        let own: Arc<dyn ResolvesClientCert> = Arc::new(Own(Arc::clone(&pair.certified)));
+        let own: Arc<dyn ResolvesClientCert> = Arc::new(OwnCertificate(Arc::clone(&pair.certified)));
         let verifier = PeerVerifier::new(&self.provider);
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.store.versions())
@@ -199,7 +199,7 @@ impl ServerTls {
         ServerIdentity {
             unsupported: signature.and_then(Result::err),
             chain: chain.unwrap_or_default().to_vec(),
-            judge: Arc::clone(&self.judge),
+            pkix_verifier: Arc::clone(&self.pkix_verifier),
             provider: Arc::clone(&self.provider),
         }
     }
@@ -214,11 +214,11 @@ fn trusted(authorities: Option<&Path>) -> Result<RootCertStore, CertificateError
     roots(path, &pem)
 }
 
-/// The authorities that the system trusts. Where it has none, no certificate proves anything.
+/// Loads the system's trusted CAs. If there are none, no certificate is valid.
 fn of_system() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in &found.errors {
-        tracing::warn!(%error, "an authority that the system trusts cannot be read");
+        tracing::warn!(%error, "cannot read a CA certificate from the system trust store");
     }
     let mut trusted = RootCertStore::empty();
     trusted.add_parsable_certificates(found.certs);
@@ -234,21 +234,21 @@ impl fmt::Debug for ServerTls {
 // === impl ServerIdentity ===
 
 impl ServerIdentity {
-    /// Whether the certificate is valid now and made out to this domain (RFC 9525 §6). Certificates of servers count for both
-    /// sides: few authorities make others.
+    /// Checks that the certificate is currently valid for this domain (RFC 9525 §6). A server certificate is accepted
+    /// in both directions, because few CAs issue client certificates.
     ///
     /// # Errors
-    /// Why it proves nothing.
-    pub fn proves(&self, domain: &str) -> Result<(), Unproven> {
+    /// Returns the reason why it is not.
+    pub fn proves(&self, domain: &str) -> Result<(), IdentityError> {
         if let Some(error) = &self.unsupported {
-            return Err(Unproven::Unsupported(error.clone()));
+            return Err(IdentityError::Unsupported(error.clone()));
         }
-        let (own, others) = self.chain.split_first().ok_or(Unproven::Absent)?;
-        let name = ServerName::try_from(ascii(domain)).map_err(|_| Unproven::Name)?;
+        let (own, others) = self.chain.split_first().ok_or(IdentityError::Absent)?;
+        let name = ServerName::try_from(ascii(domain)).map_err(|_| IdentityError::Name)?;
         let verified = self
-            .judge
+            .pkix_verifier
             .verify_server_cert(own, others, &name, &[], UnixTime::now());
-        verified.map(drop).map_err(Unproven::Invalid)
+        verified.map(drop).map_err(IdentityError::Invalid)
     }
 }
 
@@ -260,9 +260,9 @@ impl fmt::Debug for ServerIdentity {
     }
 }
 
-// === impl Own ===
+// === impl OwnCertificate ===
 
-impl ResolvesClientCert for Own {
+impl ResolvesClientCert for OwnCertificate {
     fn resolve(
         &self,
         _root_hint_subjects: &[&[u8]],

@@ -8,19 +8,19 @@ use rustls::{HandshakeKind, ProtocolVersion, ServerConfig, ServerConnection};
 
 use crate::client_identity::xmpp_addresses;
 use crate::error::TlsError;
-use crate::store::Loaded;
+use crate::store::CertificateSnapshot;
 
-/// The server's side of one TLS session. Whoever owns the socket moves the bytes.
+/// The server side of one TLS session. The owner of the socket does the I/O.
 ///
-/// What is given to [`send`](Self::send) stays here, encrypted, until [`take_output`](Self::take_output):
-/// a caller that takes the output after each batch, and stops making batches while the socket does not
-/// take them, keeps it empty. At rest a session holds nothing but its keys and a buffer of 4 KiB.
+/// [`send`](Self::send) buffers ciphertext until [`take_output`](Self::take_output). To keep that buffer empty, take
+/// the output after each batch and stop sending while the socket is blocked. An idle session holds only its keys and
+/// a 4 KiB buffer.
 #[derive(Debug)]
 pub struct TlsSession {
     connection: ServerConnection,
-    /// The certificates; none where HTTP has begun the session.
-    loaded: Option<Arc<Loaded>>,
-    /// What is to be sent is of no use before the next thing that is sent.
+    /// The certificates, or `None` if the HTTP listener did the handshake.
+    loaded: Option<Arc<CertificateSnapshot>>,
+    /// Whether the pending output (session tickets) can wait for the next write.
     can_wait: bool,
     peer_closed: bool,
 }
@@ -49,7 +49,7 @@ pub struct TlsInfo {
 // === impl TlsSession ===
 
 impl TlsSession {
-    pub(crate) fn new(config: Arc<ServerConfig>, loaded: Arc<Loaded>) -> Result<Self, TlsError> {
+    pub(crate) fn new(config: Arc<ServerConfig>, loaded: Arc<CertificateSnapshot>) -> Result<Self, TlsError> {
         let mut connection = ServerConnection::new(config)?;
         // The caller bounds what it sends; a second bound here could only cut a batch in two.
         connection.set_buffer_limit(None);
@@ -61,7 +61,7 @@ impl TlsSession {
         })
     }
 
-    /// Goes on with a session whose handshake is complete. What has been decrypted of it is appended to `plaintext`.
+    /// Takes over an established session. Appends any data that is already decrypted to `plaintext`.
     pub fn taken_over(mut connection: ServerConnection, plaintext: &mut BytesMut) -> Self {
         connection.set_buffer_limit(None);
         let mut session = Self {
@@ -95,7 +95,7 @@ impl TlsSession {
             self.take_plaintext(plaintext);
             self.peer_closed |= processed?.peer_has_closed();
         }
-        // Of TLS 1.3 only tickets follow the client's Finished (RFC 8446 §4.6.1); of TLS 1.2 the server's own.
+        // After the client's Finished, TLS 1.3 sends only tickets (RFC 8446 §4.6.1). TLS 1.2 sends its own Finished.
         let is_complete = was_handshaking && !self.is_handshaking();
         self.can_wait = is_complete && self.version() == "1.3";
         Ok(())
@@ -112,15 +112,15 @@ impl TlsSession {
             .map_err(|error| TlsError::Protocol(rustls::Error::General(error.to_string())))
     }
 
-    /// Appends to `out` what the socket is to send at once: handshake, alerts. Tickets wait for the first thing
-    /// that is said, and travel with it.
+    /// Appends the output that must be sent at once: handshake messages and alerts. Session tickets are held back
+    /// and sent with the first application data.
     pub fn take_urgent_output(&mut self, out: &mut Vec<u8>) {
         if !self.can_wait {
             self.take_output(out);
         }
     }
 
-    /// Appends to `out` what the socket is to send: handshake, tickets, ciphertext, alerts.
+    /// Appends all pending output: handshake messages, tickets, ciphertext and alerts.
     pub fn take_output(&mut self, out: &mut Vec<u8>) {
         while self.connection.wants_write() {
             if self.connection.write_tls(out).is_err() {
@@ -139,8 +139,8 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
-    /// Whether the next thing to arrive makes keys be exchanged and signed for, which is most of what a handshake
-    /// costs: of TLS 1.3 that is the `ClientHello` alone, unless another one was asked for (RFC 8446 §4.1.4).
+    /// Whether the next input triggers the key exchange and signature, the expensive part of a handshake. In TLS 1.3
+    /// that is only the `ClientHello`, or a requested retry of it (RFC 8446 §4.1.4).
     pub fn awaits_key_exchange(&self) -> bool {
         use HandshakeKind::{Full, Resumed};
         let is_through = self.version() == "1.3"

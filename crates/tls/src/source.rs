@@ -1,28 +1,28 @@
-//! One certificate of the configuration, and who uses it.
+//! A configured certificate and the hosts that use it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-use crate::certificate::Pair;
+use crate::certificate::CertifiedChain;
 use crate::error::CertificateError;
 use crate::files::LastGood;
 use crate::findings::{self, Finding};
 use crate::store::CertificateInfo;
 
-/// One certificate and who uses it.
+/// A configured certificate and the hosts that use it.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct CertificateSource {
     pub(crate) table: String,
     /// In ASCII and lower case.
     pub(crate) hosts: Vec<String>,
-    pub(crate) pair: LastGood<Arc<Pair>>,
+    pub(crate) pair: LastGood<Arc<CertifiedChain>>,
 }
 
-// === impl Source ===
+// === impl CertificateSource ===
 
-impl Source {
+impl CertificateSource {
     pub(crate) fn load(
         table: String,
         hosts: Vec<String>,
@@ -30,7 +30,7 @@ impl Source {
         provider: &CryptoProvider,
     ) -> Result<Self, CertificateError> {
         let pair = LastGood::load(paths, |paths, contents| {
-            Pair::make(paths, contents, provider).map(Arc::new)
+            CertifiedChain::make(paths, contents, provider).map(Arc::new)
         })?;
         Ok(Self { table, hosts, pair })
     }
@@ -44,13 +44,13 @@ impl Source {
         }
     }
 
-    /// What clients of its hosts may not like, at this time in Unix seconds.
+    /// Checks the certificate for its hosts at `now`, in Unix seconds.
     pub(crate) fn findings(&self, now: i64) -> Vec<Finding> {
         let path = self.pair.paths().first().cloned().unwrap_or_default();
         findings::about(&path, &self.pair.value, &self.hosts, now)
     }
 
-    /// Says what is in use, and warns of what clients will not accept.
+    /// Logs the loaded certificate and warns of problems that make clients refuse it.
     pub(crate) fn log(&self, now: i64) {
         let facts = &self.pair.value.facts;
         let CertificateInfo {
@@ -80,7 +80,7 @@ pub(crate) fn pair_paths(
     })
 }
 
-/// A host as it stands in certificates and in SNI: ASCII and lower case (RFC 5890 §2.3.2.1).
+/// Converts a host to its form in certificates and SNI: lower-case ASCII (RFC 5890 §2.3.2.1).
 pub fn ascii(host: &str) -> String {
     idna::domain_to_ascii(host).unwrap_or_else(|_| host.to_ascii_lowercase())
 }

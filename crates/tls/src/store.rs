@@ -1,4 +1,4 @@
-//! The certificates of all hosts, kept current, and the choice among them by SNI (RFC 6066 §3).
+//! Certificate store: loads and reloads the certificates of all hosts, and selects one by SNI (RFC 6066 §3).
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -13,14 +13,14 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 
 use crate::acceptor::Acceptor;
-use crate::certificate::Pair;
+use crate::certificate::CertifiedChain;
 use crate::client_trust::{Verifier, verifier};
 use crate::config::{Config, HostConfig, MinimumVersion};
 use crate::error::CertificateError;
 use crate::files::LastGood;
 use crate::metrics::{Metrics, ReloadResult};
 use crate::nodes::{self, NodeTls};
-use crate::source::{Source, ascii, pair_paths};
+use crate::source::{CertificateSource, ascii, pair_paths};
 
 /// Holds the certificates that the configuration names, and reloads them.
 #[derive(Debug)]
@@ -29,72 +29,72 @@ pub struct CertificateStore {
     min_version: MinimumVersion,
     clock: Clock,
     metrics: Metrics,
-    files: Mutex<Files>,
-    current: RwLock<Arc<Loaded>>,
+    files: Mutex<CertificateFiles>,
+    current: RwLock<Arc<CertificateSnapshot>>,
 }
 
-/// One certificate in use, for people.
+/// Summary of a loaded certificate, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
     /// The configuration table that names it.
     pub table: String,
     /// The file with its chain.
     pub path: PathBuf,
-    /// The DNS names and addresses that it is made out to.
+    /// The DNS names and IP addresses that it is issued for.
     pub names: Vec<String>,
     /// When it expires, in seconds since 1970-01-01T00:00:00Z.
     pub not_after: i64,
 }
 
-/// What a reload did. Files that have not changed since the last look are not in it.
+/// Result of a reload. Unchanged files are not listed.
 #[derive(Debug, Default)]
 pub struct ReloadReport {
     /// The tables whose new files are in use.
     pub changed: Vec<String>,
-    /// The tables whose new files are bad, and why; what was loaded before stays in use.
+    /// The tables whose new files are invalid, with the errors. Their previous files stay in use.
     pub refused: Vec<(String, CertificateError)>,
 }
 
-/// All certificates as they were at one moment; never changes. Cheap to clone.
+/// An immutable snapshot of all certificates. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Loaded {
-    names: Arc<Names>,
-    /// For clients that name no host to TLS, or none that we know.
-    fallback: Arc<Pair>,
+pub(crate) struct CertificateSnapshot {
+    names: Arc<NameIndex>,
+    /// The certificate for clients that send no SNI or an unknown name.
+    fallback: Arc<CertifiedChain>,
     client_verifier: Verifier,
 }
 
-/// The certificates that are current whenever somebody asks.
+/// Resolves each handshake against the store's current snapshot.
 #[derive(Debug)]
-struct Current(Arc<CertificateStore>);
+struct CurrentResolver(Arc<CertificateStore>);
 
-/// Which certificate is whose.
+/// Certificates indexed by host name.
 #[derive(Debug, Default)]
-struct Names {
-    exact: HashMap<String, Arc<Pair>>,
-    /// By what follows `*.` in their names.
-    wildcard: HashMap<String, Arc<Pair>>,
+struct NameIndex {
+    exact: HashMap<String, Arc<CertifiedChain>>,
+    /// Keyed by the part of the name after `*.`.
+    wildcard: HashMap<String, Arc<CertifiedChain>>,
 }
 
-/// The files, what they held when they were last looked at, and what is in use of it.
+/// The configured certificate files and their reload state.
 #[derive(Debug)]
-struct Files {
+struct CertificateFiles {
     /// The settings that name them.
     named: (Config, Vec<(String, HostConfig)>),
-    /// At least one. The last one is for clients that name no host, or none that we know.
-    sources: Vec<Source>,
+    /// Never empty. The last one is the fallback for a missing or unknown SNI name.
+    sources: Vec<CertificateSource>,
     client_trust: Option<LastGood<Verifier>>,
     nodes: Option<NodeTls>,
-    /// What was found last and cannot be used, by its table.
+    /// The tables whose latest files are invalid.
     bad: BTreeSet<String>,
 }
 
 const CLIENT_TRUST: &str = "tls.client_ca";
 
-/// The cryptography, with its cipher suites in the order in which the server prefers them.
+/// Builds the crypto provider, with the cipher suites in the server's order of preference.
 ///
-/// With TLS 1.3 that is AES-128-GCM first, which every peer speaks (RFC 8446 §9.1). A handshake hashes much:
-/// processors have instructions for its SHA-256, but seldom for the SHA-384 that AES-256-GCM comes with.
+/// For TLS 1.3, AES-128-GCM comes first. Every peer supports it (RFC 8446 §9.1), and CPUs accelerate its SHA-256
+/// but rarely the SHA-384 of AES-256-GCM, which matters because a handshake does much hashing.
 fn provider() -> CryptoProvider {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider
@@ -115,7 +115,7 @@ impl CertificateStore {
         registry: &Registry,
     ) -> Result<Arc<Self>, CertificateError> {
         let provider = Arc::new(provider());
-        let files = Files::load(default, hosts, &provider)?;
+        let files = CertificateFiles::load(default, hosts, &provider)?;
         let current = RwLock::new(Arc::new(files.loaded()?));
         let store = Self {
             min_version: default.min_version,
@@ -129,19 +129,19 @@ impl CertificateStore {
         Ok(Arc::new(store))
     }
 
-    /// Whether everything can be loaded that the configuration names.
+    /// Checks that all configured files can be loaded.
     ///
     /// # Errors
-    /// What cannot be.
+    /// Returns the first load error.
     pub fn check(default: &Config, hosts: &[(String, HostConfig)]) -> Result<(), CertificateError> {
-        let files = Files::load(default, hosts, &Arc::new(provider()))?;
+        let files = CertificateFiles::load(default, hosts, &Arc::new(provider()))?;
         files.loaded().map(drop)
     }
 
-    /// From now on the files are in use that these settings name. The oldest version of TLS stays.
+    /// Switches to the files that these settings name. The minimum TLS version does not change.
     ///
     /// # Errors
-    /// One of them is bad; all that was loaded before stays in use.
+    /// Fails if a file is invalid. The previous certificates stay in use.
     pub fn configure(
         &self,
         default: &Config,
@@ -151,18 +151,18 @@ impl CertificateStore {
         if files.named.0 == *default && files.named.1 == hosts {
             return Ok(());
         }
-        let mut new = Files::load(default, hosts, &self.provider)?;
+        let mut new = CertificateFiles::load(default, hosts, &self.provider)?;
         *self.current.write() = Arc::new(new.loaded()?);
         new.nodes = files.nodes.take();
-        // These settings do not name the files of the nodes: bad ones stay bad.
+        // These settings do not cover the cluster's TLS files, so keep their error state.
         new.bad.extend(files.bad.take(nodes::TABLE));
         *files = new;
         self.begin(&files);
         Ok(())
     }
 
-    /// Everything was loaded for the first time.
-    fn begin(&self, files: &Files) {
+    /// Logs newly loaded certificates and updates the metrics.
+    fn begin(&self, files: &CertificateFiles) {
         for source in &files.sources {
             source.log(self.now());
         }
@@ -178,14 +178,14 @@ impl CertificateStore {
         Acceptor::new(Arc::clone(self), alpn)
     }
 
-    /// Looks at all files and takes those that have changed into use, for sessions from now on. Bad ones
-    /// are reported, logged and counted once; what was loaded before stays in use. Blocks on files.
+    /// Reloads changed files for new sessions. Invalid files are reported, logged and counted once, and the previous
+    /// ones stay in use. Blocks on file I/O.
     pub fn reload(&self) -> ReloadReport {
         let mut files = self.files.lock();
         let mut report = ReloadReport::default();
         for source in &mut files.sources {
             let refreshed = source.pair.refresh(self.now(), |paths, contents| {
-                Pair::make(paths, contents, &self.provider).map(Arc::new)
+                CertifiedChain::make(paths, contents, &self.provider).map(Arc::new)
             });
             if matches!(refreshed, Some(Ok(()))) {
                 source.log(self.now());
@@ -208,12 +208,12 @@ impl CertificateStore {
             }
             self.measure(&files);
         }
-        report.tell(&self.metrics);
-        self.judge(&mut files, &report);
+        report.log_and_count(&self.metrics);
+        self.update_reload_status(&mut files, &report);
         report
     }
 
-    /// Keeps the certificate for the other nodes current with the rest.
+    /// Includes the cluster's TLS files in reloads and metrics.
     pub fn look_after(&self, nodes: NodeTls) {
         let mut files = self.files.lock();
         files.nodes = Some(nodes);
@@ -222,19 +222,19 @@ impl CertificateStore {
 
     /// The certificates in use.
     pub fn certificates(&self) -> Vec<CertificateInfo> {
-        self.files.lock().sources.iter().map(Source::info).collect()
+        self.files.lock().sources.iter().map(CertificateSource::info).collect()
     }
 
-    pub(crate) fn loaded(&self) -> Arc<Loaded> {
+    pub(crate) fn loaded(&self) -> Arc<CertificateSnapshot> {
         Arc::clone(&self.current.read())
     }
 
-    /// What an HTTP server needs: it shows whichever certificates are current.
+    /// Builds a rustls configuration for HTTPS that always presents the current certificates.
     ///
     /// # Errors
-    /// When rustls does not like the provider or the versions.
+    /// Fails if rustls rejects the provider or the versions.
     pub fn https(self: &Arc<Self>) -> Result<rustls::ServerConfig, rustls::Error> {
-        let current: Arc<dyn ResolvesServerCert> = Arc::new(Current(Arc::clone(self)));
+        let current: Arc<dyn ResolvesServerCert> = Arc::new(CurrentResolver(Arc::clone(self)));
         let config = rustls::ServerConfig::builder_with_provider(Arc::clone(&self.provider));
         let config = config.with_protocol_versions(self.versions())?;
         Ok(config.with_no_client_auth().with_cert_resolver(current))
@@ -244,7 +244,7 @@ impl CertificateStore {
         &self.provider
     }
 
-    /// The versions of TLS that are spoken.
+    /// The enabled TLS versions.
     pub(crate) fn versions(&self) -> &'static [&'static rustls::SupportedProtocolVersion] {
         const NEWEST: &[&rustls::SupportedProtocolVersion] = &[&rustls::version::TLS13];
         match self.min_version {
@@ -257,8 +257,8 @@ impl CertificateStore {
         self.clock.unix_seconds()
     }
 
-    /// Says whether everything that was found is in use.
-    fn judge(&self, files: &mut Files, report: &ReloadReport) {
+    /// Updates the set of invalid tables and the reload status metric.
+    fn update_reload_status(&self, files: &mut CertificateFiles, report: &ReloadReport) {
         files.bad.retain(|table| !report.changed.contains(table));
         let refused = report.refused.iter().map(|(table, _)| table.clone());
         files.bad.extend(refused);
@@ -269,8 +269,8 @@ impl CertificateStore {
         }
     }
 
-    fn measure(&self, files: &Files) {
-        let infos: Vec<_> = files.sources.iter().map(Source::info).collect();
+    fn measure(&self, files: &CertificateFiles) {
+        let infos: Vec<_> = files.sources.iter().map(CertificateSource::info).collect();
         let own = infos.iter().map(|info| (&*info.table, info.not_after));
         let nodes = files.nodes.iter();
         let nodes = nodes.map(|nodes| (nodes::TABLE, nodes.not_after()));
@@ -278,12 +278,11 @@ impl CertificateStore {
     }
 }
 
-// === impl Loaded ===
+// === impl CertificateSnapshot ===
 
-impl Loaded {
-    /// The pair for the host that a client asks for: the host's own, one with this name, one with a
-    /// wildcard for it, the default.
-    pub(crate) fn pair(&self, sni: Option<&str>) -> &Arc<Pair> {
+impl CertificateSnapshot {
+    /// Selects the certificate for an SNI name: the host's own, then an exact match, then a wildcard, then the default.
+    pub(crate) fn pair(&self, sni: Option<&str>) -> &Arc<CertifiedChain> {
         let exact = sni.and_then(|host| self.names.exact.get(host));
         let wildcard = || {
             let (_, parent) = sni?.split_once('.')?;
@@ -292,7 +291,7 @@ impl Loaded {
         exact.or_else(wildcard).unwrap_or(&self.fallback)
     }
 
-    /// The same for clients that have named this host already, and need not do so to TLS.
+    /// Returns a copy whose fallback is the certificate of `host`, for clients that send no SNI after STARTTLS.
     pub(crate) fn for_clients_of(&self, host: &str) -> Self {
         Self {
             fallback: Arc::clone(self.pair(Some(&ascii(host)))),
@@ -315,21 +314,21 @@ impl Loaded {
     }
 }
 
-impl ResolvesServerCert for Current {
+impl ResolvesServerCert for CurrentResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         self.0.loaded().resolve(hello)
     }
 }
 
-impl ResolvesServerCert for Loaded {
+impl ResolvesServerCert for CertificateSnapshot {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(Arc::clone(&self.pair(hello.server_name()).certified))
     }
 }
 
-// === impl Files ===
+// === impl CertificateFiles ===
 
-impl Files {
+impl CertificateFiles {
     fn load(
         default: &Config,
         hosts: &[(String, HostConfig)],
@@ -341,12 +340,12 @@ impl Files {
             let table = format!("host[{host}].tls");
             let host = ascii(host);
             match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
-                Some(paths) => sources.push(Source::load(table, vec![host], paths, provider)?),
+                Some(paths) => sources.push(CertificateSource::load(table, vec![host], paths, provider)?),
                 None => others.push(host),
             }
         }
         match pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-            Some(paths) => sources.push(Source::load("tls".to_owned(), others, paths, provider)?),
+            Some(paths) => sources.push(CertificateSource::load("tls".to_owned(), others, paths, provider)?),
             None if others.is_empty() && !sources.is_empty() => sources.rotate_left(1),
             None => {
                 return Err(CertificateError::NotConfigured {
@@ -368,18 +367,18 @@ impl Files {
         })
     }
 
-    fn loaded(&self) -> Result<Loaded, CertificateError> {
+    fn loaded(&self) -> Result<CertificateSnapshot, CertificateError> {
         let fallback = self.sources.last().map(|source| &source.pair.value);
         let fallback = fallback.ok_or_else(|| CertificateError::NotConfigured {
             table: "tls".to_owned(),
         })?;
-        let mut names = Names::default();
-        for Source { hosts, pair, .. } in &self.sources {
+        let mut names = NameIndex::default();
+        for CertificateSource { hosts, pair, .. } in &self.sources {
             for host in hosts {
                 names.exact.insert(host.clone(), Arc::clone(&pair.value));
             }
         }
-        for Source { pair, .. } in &self.sources {
+        for CertificateSource { pair, .. } in &self.sources {
             for name in &pair.value.facts.names {
                 let (map, name) = match name.strip_prefix("*.") {
                     Some(parent) => (&mut names.wildcard, parent),
@@ -389,7 +388,7 @@ impl Files {
                     .or_insert_with(|| Arc::clone(&pair.value));
             }
         }
-        Ok(Loaded {
+        Ok(CertificateSnapshot {
             names: Arc::new(names),
             fallback: Arc::clone(fallback),
             client_verifier: match &self.client_trust {
@@ -411,13 +410,13 @@ impl ReloadReport {
         }
     }
 
-    fn tell(&self, metrics: &Metrics) {
+    fn log_and_count(&self, metrics: &Metrics) {
         for table in &self.changed {
-            tracing::info!(table, "new files are in use");
+            tracing::info!(table, "TLS files reloaded");
             metrics.reloads.of(ReloadResult::Ok).increment();
         }
         for (table, error) in &self.refused {
-            tracing::error!(table, %error, "new files are bad; what was loaded before stays in use");
+            tracing::error!(table, %error, "cannot reload TLS files; the previous ones stay in use");
             metrics.reloads.of(ReloadResult::Error).increment();
         }
     }

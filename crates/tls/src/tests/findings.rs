@@ -1,4 +1,4 @@
-//! What is said about certificates that can be used, and that clients may refuse.
+//! Warnings about certificates that load, but that clients may refuse.
 
 use rcgen::{CertificateParams, CustomExtension, DnType, IsCa, KeyPair, date_time_ymd};
 use rookery_lifecycle::Clock;
@@ -35,7 +35,7 @@ fn intermediate(root: &Authority) -> (Authority, String) {
     (Authority { params, key }, certificate)
 }
 
-/// What is found about a certificate with this chain, which example.net uses.
+/// The findings for a certificate of example.net with this chain.
 fn found(own: &Issued, chain: &[&str]) -> Vec<Finding> {
     let directory = Directory::new();
     let config = directory.default(own);
@@ -80,7 +80,7 @@ fn a_certificate_that_no_client_accepts_now_is_told() {
 fn a_certificate_for_others_is_told_with_the_host() {
     let root = Authority::new();
     let others = root.issue(&["example.org", "www.example.net"]);
-    let words = "is made out to example.org, www.example.net and not to example.net";
+    let words = "is issued for example.org, www.example.net, not for example.net";
     warned(&found(&others, &[&root.pem()]), words);
     warned(&found(&root.issue(&[]), &[&root.pem()]), "names no host");
     assert_eq!(
@@ -100,7 +100,7 @@ fn a_certificate_of_version_1_works_and_is_told() {
     };
     let hosts = [("example.net".to_owned(), HostConfig::default())];
     let findings = findings(&config, &hosts, &Clock::system()).unwrap();
-    assert!(findings[0].text.contains("is of version 1"), "{findings:?}");
+    assert!(findings[0].text.contains("X.509 version 1"), "{findings:?}");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_chain_with_a_gap_is_told() {
         [],
         "whom clients trust need not be there"
     );
-    // Of no authority of the public, but the root would be of no use if nothing were missing.
+    // Not from a public CA, but the root in the file is unrelated unless an intermediate is missing.
     warned(
         &found(&middle.issue(&["example.net"]), &[&root.pem()]),
         words,
@@ -130,7 +130,7 @@ fn private_authorities_and_certificates_signed_by_themselves_are_no_fault() {
     assert_eq!(found(&own, &[&certificate]), []);
     assert_eq!(found(&own, &[&certificate, &root.pem()]), []);
     assert_eq!(found(&root.issue(&["example.net"]), &[&root.pem()]), []);
-    // Whether clients trust whoever has signed it cannot be seen.
+    // The server cannot know whether clients trust the issuer.
     let [
         Finding {
             is_certain: false, ..

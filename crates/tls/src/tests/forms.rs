@@ -1,15 +1,15 @@
-//! Files as people, their tools and their systems make them.
+//! Certificate and key files in the formats that real users and tools produce.
 
 use std::path::PathBuf;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 
 use super::{Authority, Directory, Issued};
-use crate::certificate::Pair;
-use crate::files::Contents;
-use crate::{CertificateError, Instead};
+use crate::certificate::CertifiedChain;
+use crate::files::FileContents;
+use crate::{CertificateError, ActualContent};
 
-/// What certbot writes: the host's certificate, that of an intermediate authority, and the key.
+/// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
 struct Fullchain {
     own: Issued,
     /// In the right order, up to the root.
@@ -39,13 +39,13 @@ impl Fullchain {
     }
 }
 
-fn make(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Pair, CertificateError> {
+fn make(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<CertifiedChain, CertificateError> {
     let directory = Directory::new();
     let paths: [PathBuf; 2] = ["chain.pem", "key.pem"].map(|name| directory.path(name));
     std::fs::write(&paths[0], certificate).unwrap();
     std::fs::write(&paths[1], key).unwrap();
     let provider = rustls::crypto::aws_lc_rs::default_provider();
-    Pair::make(&paths, &Contents::read(&paths)?, &provider)
+    CertifiedChain::make(&paths, &FileContents::read(&paths)?, &provider)
 }
 
 fn utf_16(text: &str) -> Vec<u8> {
@@ -53,7 +53,7 @@ fn utf_16(text: &str) -> Vec<u8> {
     units.flat_map(u16::to_le_bytes).collect()
 }
 
-/// Everything that happens to a PEM file on its way, and leaves it readable.
+/// Variations of a PEM file that must remain readable.
 fn harmless(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let one_line = text.replace('\n', "");
     let changed = [
@@ -107,8 +107,8 @@ fn a_chain_is_sent_in_order_and_each_certificate_once_s4_4_2() {
     }
 }
 
-/// What the error says a file holds instead.
-fn instead(made: Result<Pair, CertificateError>) -> (Instead, String) {
+/// Extracts the actual content and the message from the error.
+fn instead(made: Result<CertifiedChain, CertificateError>) -> (ActualContent, String) {
     let error = made.unwrap_err();
     let text = error.to_string();
     match error {
@@ -128,17 +128,17 @@ fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
     let torn = chain.rsplit_once("-----END").unwrap().0;
     let damaged = chain.replacen("MII", "M!I", 1);
     for (file, expected, words) in [
-        (Vec::new(), Instead::Nothing, "it is empty"),
-        (der, Instead::Binary, "openssl x509 -inform der -in "),
-        (pkcs_12, Instead::Pkcs12, "openssl pkcs12 -nodes -in "),
-        (pkcs_7, Instead::Pkcs7 { is_text: false }, "openssl pkcs7 "),
-        (request.into(), Instead::Request, "a request"),
-        (key.clone().into(), Instead::Key, "mixed up"),
-        (torn.into(), Instead::Torn, "has no end"),
-        (damaged.into(), Instead::Damaged, "is damaged"),
+        (Vec::new(), ActualContent::Nothing, "it is empty"),
+        (der, ActualContent::Binary, "openssl x509 -inform der -in "),
+        (pkcs_12, ActualContent::Pkcs12, "openssl pkcs12 -nodes -in "),
+        (pkcs_7, ActualContent::Pkcs7 { is_text: false }, "openssl pkcs7 "),
+        (request.into(), ActualContent::Request, "signing request"),
+        (key.clone().into(), ActualContent::Key, "mixed up"),
+        (torn.into(), ActualContent::Truncated, "has no end"),
+        (damaged.into(), ActualContent::Damaged, "is damaged"),
         (
             b"hello".into(),
-            Instead::Other,
+            ActualContent::Other,
             "-----BEGIN CERTIFICATE-----",
         ),
     ] {
@@ -151,10 +151,10 @@ fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
     let line = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\nMIIB\n";
     let line = format!("{line}-----END RSA PRIVATE KEY-----\n");
     for (file, expected, words) in [
-        (der, Instead::Binary, "openssl pkey -inform der -in "),
-        (label.into(), Instead::EncryptedKey, "openssl pkey -in "),
-        (line.into(), Instead::EncryptedKey, "has a passphrase"),
-        (chain.clone().into(), Instead::Certificate, "mixed up"),
+        (der, ActualContent::Binary, "openssl pkey -inform der -in "),
+        (label.into(), ActualContent::EncryptedKey, "openssl pkey -in "),
+        (line.into(), ActualContent::EncryptedKey, "has a passphrase"),
+        (chain.clone().into(), ActualContent::Certificate, "mixed up"),
     ] {
         let (found, text) = instead(make(&chain, file));
         assert_eq!(found, expected, "{text}");

@@ -296,7 +296,7 @@ fn close_notify_is_told_from_a_cut_connection() {
     assert!(plaintext.is_empty());
 }
 
-/// Whether each of the client's flights makes keys be exchanged, as the session announces it.
+/// For each flight of the client, whether the session expects a key exchange.
 fn exchanges(config: rustls::ClientConfig, acceptor: &Acceptor) -> Vec<bool> {
     let mut client = connect(config, "example.net");
     let mut session = acceptor.session().unwrap();

@@ -1,4 +1,4 @@
-//! Bytes that mean harm: they end in an error, never in a panic.
+//! Malicious input must cause an error, never a panic.
 
 use std::sync::Arc;
 

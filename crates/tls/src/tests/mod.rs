@@ -1,4 +1,4 @@
-//! Tests of the crate as a whole, and what they are made with: authorities, files, a client.
+//! Tests of the whole crate, and their helpers: CAs, files and a client.
 
 mod choice;
 mod client_certificates;
@@ -37,7 +37,7 @@ struct Issued {
     key: KeyPair,
 }
 
-/// A directory with certificates in it, gone in the end.
+/// A temporary directory for certificates.
 struct Directory(TempDir);
 
 // === impl Authority ===
@@ -174,7 +174,7 @@ fn connect(config: impl Into<Arc<ClientConfig>>, host: &str) -> ClientConnection
     ClientConnection::new(config.into(), name).unwrap()
 }
 
-/// Moves what the client has to say to the session. Gives the plaintext.
+/// Passes the client's output to the session. Returns the plaintext.
 fn to_session(
     client: &mut ClientConnection,
     session: &mut TlsSession,
@@ -188,7 +188,7 @@ fn to_session(
     Ok(plaintext.to_vec())
 }
 
-/// Moves what the session has to say to the client. Gives the plaintext.
+/// Passes the session's output to the client. Returns the plaintext.
 fn to_client(
     session: &mut TlsSession,
     client: &mut ClientConnection,

@@ -10,7 +10,7 @@ use crate::{NodeConfig, NodeTls};
 
 const CLUSTER: &str = "verona.example";
 
-/// What a node has on its disk: its certificate, and whom it trusts.
+/// A node's files: its certificate and its trusted CAs.
 fn files(directory: &Directory, issued: &Issued, authorities: &[&Authority]) -> NodeConfig {
     let pair = directory.put("node", issued);
     let authorities: String = authorities.iter().map(|one| one.pem()).collect();
@@ -28,13 +28,13 @@ fn node(issued: &Issued, authorities: &[&Authority]) -> NodeTls {
     NodeTls::load(&config).unwrap().unwrap()
 }
 
-/// One node calls another: what each makes of it.
+/// Connects one node to another, and returns the result on each side.
 async fn call(caller: &NodeTls, called: &NodeTls) -> (io::Result<()>, io::Result<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let calling = async {
         let mut stream = caller.connect(TcpStream::connect(address).await?).await?;
-        // Whether it is taken for a node shows with the first answer (RFC 8446 §4.4.2.4).
+        // A rejected client certificate shows only with the first reply (RFC 8446 §4.4.2.4).
         stream.read_u8().await.map(drop)
     };
     let taking = async {
@@ -86,7 +86,7 @@ async fn a_certificate_of_the_same_authority_for_something_else_is_refused() {
         &[&authority],
     );
     let refused = NodeTls::load(&config).unwrap_err().to_string();
-    let words = "is made out to padua.example, not to verona.example";
+    let words = "is issued for padua.example, not for verona.example";
     assert!(refused.contains(words), "{refused}");
     config.name = "padua.example".to_owned();
     let stranger = NodeTls::load(&config).unwrap().unwrap();
@@ -94,7 +94,7 @@ async fn a_certificate_of_the_same_authority_for_something_else_is_refused() {
     let (called, _) = call(&own, &stranger).await;
     let words = said(called);
     assert!(words.contains("not valid for name"), "{words}");
-    // Whom it calls is made out to both, so that it is for that one to refuse.
+    // The server's certificate has both names, so only the server can be the one to refuse.
     let both = node(&authority.issue(&[CLUSTER, "padua.example"]), &[&authority]);
     let (called, taken) = call(&stranger, &both).await;
     assert!(said(taken).contains("not valid for name"));

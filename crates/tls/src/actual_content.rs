@@ -1,18 +1,18 @@
-//! What a file holds instead of what it should, and what to do about it: in words of our own, with nothing out of the
+//! Classifies the content of an unusable certificate or key file and advises on a fix. The advice never quotes the
 //! file, which may be a key.
 
 use std::path::Path;
 
-use crate::pem::{Block, Wanted, blocks};
+use crate::pem::{Block, PemKind, blocks};
 
-/// What a file holds instead.
+/// The content found in a file instead of the expected PEM block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instead {
-    /// Nothing.
+pub enum ActualContent {
+    /// The file is empty.
     Nothing,
-    /// The beginning of a block without its end.
-    Torn,
-    /// A block with something in it that cannot be read.
+    /// A PEM block without an end marker.
+    Truncated,
+    /// A PEM block whose content cannot be parsed.
     Damaged,
     /// A key with a passphrase.
     EncryptedKey,
@@ -20,25 +20,25 @@ pub enum Instead {
     Key,
     /// A certificate.
     Certificate,
-    /// A request, of which an authority makes a certificate.
+    /// A certificate signing request.
     Request,
     /// Certificate and key in one binary file.
     Pkcs12,
-    /// Certificates in the form that some authorities send, as text or binary.
+    /// A PKCS#7 certificate bundle, as text or binary.
     Pkcs7 {
         /// Whether it is text.
         is_text: bool,
     },
-    /// The right thing in binary form, as far as can be told.
+    /// DER data, probably of the expected kind.
     Binary,
     /// Anything else.
     Other,
 }
 
-// === impl Instead ===
+// === impl ActualContent ===
 
-impl Instead {
-    /// Looks what is there; `text` is what of the file is text.
+impl ActualContent {
+    /// Classifies a file. `text` is its ASCII content.
     pub(crate) fn of(file: &[u8], text: &str) -> Self {
         match blocks(text).find_map(Self::of_block) {
             Some(block) => block,
@@ -59,7 +59,7 @@ impl Instead {
         }
     }
 
-    /// What begins like everything in DER that is long: a sequence whose length has a length.
+    /// Classifies a file that starts with a DER sequence of long-form length.
     fn of_binary(file: &[u8]) -> Self {
         let begins = |bytes: &[u8]| {
             let beginning = file.get(..24).unwrap_or(file);
@@ -75,16 +75,16 @@ impl Instead {
         }
     }
 
-    /// What is the matter with the file `path`, and what to do.
-    pub(crate) fn advice(self, path: &Path, wanted: Wanted) -> String {
+    /// Describes the problem with the file `path` and how to fix it.
+    pub(crate) fn advice(self, path: &Path, wanted: PemKind) -> String {
         let new = path.with_extension("new.pem");
         let files = format!("-in {} -out {}", path.display(), new.display());
         match self {
             Self::Nothing => "it is empty".to_owned(),
-            Self::Torn => "a block in it has no end; copy the whole file again".to_owned(),
+            Self::Truncated => "a block in it has no end; copy the whole file again".to_owned(),
             Self::Damaged => "a block in it is damaged; copy the whole file again".to_owned(),
             Self::EncryptedKey => format!(
-                "the key has a passphrase, which nobody can type when the server starts; write it \
+                "the key has a passphrase, which the server cannot prompt for; write it \
                  without one: openssl pkey {files}"
             ),
             Self::Key => "it holds a private key; have the two files been mixed up?".to_owned(),
@@ -92,7 +92,7 @@ impl Instead {
                 "it holds a certificate; have the two files been mixed up?".to_owned()
             }
             Self::Request => {
-                "it holds a request; name the certificate that the authority has made of it"
+                "it holds a certificate signing request; use the certificate that the CA issued for it"
                     .to_owned()
             }
             Self::Pkcs12 => format!(
@@ -106,9 +106,9 @@ impl Instead {
             }
             Self::Binary => {
                 let command = match wanted {
-                    Wanted::Certificate => "x509",
-                    Wanted::Key => "pkey",
-                    Wanted::RevocationList => "crl",
+                    PemKind::Certificate => "x509",
+                    PemKind::Key => "pkey",
+                    PemKind::RevocationList => "crl",
                 };
                 format!(
                     "it is binary (DER); write it as PEM: openssl {command} -inform der {files}"
