@@ -1,5 +1,4 @@
-//! The administration interface: the operations of `rookery_admin` by HTTP, for the server's own user on a local socket,
-//! and for others with a token.
+//! HTTP API for the operations of `rookery_admin`: on a local socket for the server's user, and over TCP with a token.
 
 use std::any::Any;
 use std::net::IpAddr;
@@ -18,32 +17,32 @@ use serde_json::{Map, Value};
 use tokio::sync::oneshot;
 
 /// How long a request may take to arrive.
-const PATIENCE: Duration = Duration::from_secs(60);
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 label! {
-    /// Why somebody is turned away.
+    /// Why a request was denied.
     enum Denial("reason") {
-        /// He shows no token.
+        /// The request has no token.
         NoToken = "no_token",
-        /// He shows one that is not known.
+        /// The token is unknown.
         UnknownToken = "unknown_token",
-        /// He reached the socket, and is not the server's user.
+        /// The peer on the local socket is not the server's user.
         OtherUser = "other_user",
     }
 }
 
-/// The interface. It answers from the start of the server on, and does something once it was given the operations.
+/// The administration API. It responds during startup, but runs operations only after [`open`](Self::open).
 #[derive(Clone, Debug)]
 pub struct Administration {
     operations: Arc<OnceLock<Operations>>,
     tokens: Settings<Tokens>,
-    /// What is asked for runs here, and goes on when whoever asked has gone.
+    /// Runs the operations, so that they complete even if the caller disconnects.
     scope: TaskScope,
     denied: CounterFamily<Denial>,
     wait: WaitStatus,
 }
 
-/// The user at the other end of a connection to the socket, and the one whose server it is.
+/// User ids of the peer on the local socket and of the server.
 #[derive(Clone, Copy, Debug)]
 struct LocalUser {
     id: Option<u32>,
@@ -53,11 +52,11 @@ struct LocalUser {
 // === impl Administration ===
 
 impl Administration {
-    /// An interface for those who have these tokens.
+    /// Creates an API that accepts these tokens.
     pub fn new(tokens: Tokens, scope: TaskScope, registry: &Registry) -> Self {
         let denied = registry.counters(
             "admin_denied_total",
-            "Who is turned away from administration?",
+            "Denied administration requests, by reason.",
         );
         Self {
             operations: Arc::default(),
@@ -68,30 +67,30 @@ impl Administration {
         }
     }
 
-    /// Until it is opened, its refusals say what the start is waiting for.
+    /// Sets the startup status that error responses report until the API is opened.
     pub fn showing(self, wait: WaitStatus) -> Self {
         Self { wait, ..self }
     }
 
-    /// From now on these have access, and nobody else.
+    /// Replaces the accepted tokens.
     pub fn admit(&self, tokens: Tokens) {
         self.tokens.set(tokens);
     }
 
-    /// From now on operations are carried out.
+    /// Starts serving operations.
     pub fn open(&self, operations: Operations) {
         if self.operations.set(operations).is_err() {
             tracing::error!("administration was opened twice");
         }
     }
 
-    /// Who asks.
+    /// Authenticates the caller.
     fn actor(&self, request: &HttpRequest) -> Result<Actor, HttpResponse> {
         if let Some(user) = request.conn_data::<LocalUser>() {
             if user.id.is_some_and(|id| id == user.owner || id == 0) {
                 return Ok(Actor::local());
             }
-            tracing::warn!(user = ?user.id, "another user was turned away from the administration socket");
+            tracing::warn!(user = ?user.id, "administration socket: access denied to a user other than the server's");
             return Err(self.deny(
                 Denial::OtherUser,
                 "this socket is for the user that runs the server",
@@ -105,7 +104,7 @@ impl Administration {
             let missing = if tokens.is_empty() {
                 "there are no tokens: `rookery admin token` makes one for [[admin.token]]"
             } else {
-                "show a token: `Authorization: Bearer ...`"
+                "missing token: send `Authorization: Bearer ...`"
             };
             return Err(self.deny(Denial::NoToken, missing));
         };
@@ -136,35 +135,35 @@ impl Administration {
         let (done, outcome) = oneshot::channel();
         let task = async move {
             let response = operations.perform(&actor, request).await;
-            // Whoever asked may have gone.
+            // The caller may have disconnected.
             drop(done.send(response));
         };
         match self.scope.spawn("administration", task) {
             Ok(()) => outcome
                 .await
-                .unwrap_or_else(|_| failed("the server is ending")),
-            Err(ScopeClosed::Ended) => failed("the server is ending"),
-            Err(ScopeClosed::Full) => failed("too much is asked for at once; try again"),
+                .unwrap_or_else(|_| failed("the server is shutting down")),
+            Err(ScopeClosed::Ended) => failed("the server is shutting down"),
+            Err(ScopeClosed::Full) => failed("too many concurrent requests; try again"),
         }
     }
 }
 
-/// Takes note of who connects, if that is by the socket of this owner.
-pub(crate) fn greet(connection: &dyn Any, owner: u32, data: &mut Extensions) {
+/// Records the peer's user id if the connection is on the local socket.
+pub(crate) fn record_local_user(connection: &dyn Any, owner: u32, data: &mut Extensions) {
     if let Some(stream) = connection.downcast_ref::<UnixStream>() {
         let id = stream.peer_cred().map(|peer| peer.uid()).ok();
         data.insert(LocalUser { id, owner });
     }
 }
 
-/// Where the interface is.
+/// Registers the routes of the API.
 pub(crate) fn routes(config: &mut web::ServiceConfig) {
     config
         .route(&format!("{PATH}openapi.json"), web::get().to(describe))
         .route(&format!("{PATH}{{operation}}"), web::route().to(ask));
 }
 
-/// The description is no secret.
+/// Serves the OpenAPI document, which needs no authentication.
 async fn describe() -> HttpResponse {
     HttpResponse::Ok().json(openapi::document())
 }
@@ -181,7 +180,7 @@ async fn ask(
     let refused = |status, reason: String| answer(status, &Response::Refused { reason });
     let name = http.match_info().query("operation");
     let Some(operation) = Operation::named(name) else {
-        let reason = format!("there is no operation {name}; {PATH}openapi.json has all");
+        let reason = format!("there is no operation {name}; see {PATH}openapi.json");
         return refused(StatusCode::NOT_FOUND, reason);
     };
     let method = if operation.changes() {
@@ -190,7 +189,7 @@ async fn ask(
         Method::GET
     };
     if http.method() != method {
-        let reason = format!("{name} is asked for with {method}");
+        let reason = format!("{name} requires the method {method}");
         return refused(StatusCode::METHOD_NOT_ALLOWED, reason);
     }
     let fields = if operation.changes() {
@@ -212,9 +211,9 @@ async fn ask(
     }
 }
 
-/// The fields of something that changes.
+/// Reads the parameters of a mutating operation from the JSON body.
 async fn body(payload: web::Payload) -> Result<Map<String, Value>, String> {
-    let read = tokio::time::timeout(PATIENCE, payload.to_bytes_limited(LONGEST_BODY)).await;
+    let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(LONGEST_BODY)).await;
     let read = read.map_err(|_| "the request did not arrive in time".to_owned())?;
     let read = read.map_err(|_| format!("the request has more than {LONGEST_BODY} bytes"))?;
     let bytes = read.map_err(|error| error.to_string())?;
@@ -222,10 +221,10 @@ async fn body(payload: web::Payload) -> Result<Map<String, Value>, String> {
         return Ok(Map::new());
     }
     serde_json::from_slice(&bytes)
-        .map_err(|error| format!("the request is no JSON object: {error}"))
+        .map_err(|error| format!("the request is not a JSON object: {error}"))
 }
 
-/// The fields of a question.
+/// Reads the parameters of a read-only operation from the query string.
 fn query(http: &HttpRequest) -> Result<Map<String, Value>, String> {
     let pairs = web::Query::<Vec<(String, String)>>::from_query(http.query_string());
     let pairs = pairs.map_err(|error| error.to_string())?.into_inner();

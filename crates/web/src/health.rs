@@ -1,4 +1,4 @@
-//! What a node says about itself.
+//! Health of a node: lifecycle state, readiness gates and thread heartbeats.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,19 +10,19 @@ use tokio::time::Instant;
 
 use crate::heartbeats::Heartbeats;
 
-/// Whoever sends clients here or elsewhere asks more often than that whether the node is ready.
-const OFTEN: Duration = Duration::from_secs(60);
+/// A load balancer is assumed to probe readiness at least this often.
+const PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 label! {
     /// The state of the node.
     pub enum State("state") {
         /// It is getting ready.
         Starting = "starting",
-        /// It has all that is its own, and looks for the other nodes of its cluster.
+        /// It has started locally and is looking for the other nodes of its cluster.
         Joining = "joining",
         /// It serves.
         Serving = "serving",
-        /// It was told to end.
+        /// It was asked to shut down.
         Draining = "draining",
         /// It has ended.
         Stopped = "stopped",
@@ -30,7 +30,7 @@ label! {
 }
 
 label! {
-    /// What must be the case for the node to be ready.
+    /// A condition for the node to be ready.
     pub enum Gate("gate") {
         /// The configuration is in use.
         Config = "config",
@@ -38,17 +38,17 @@ label! {
         Store = "store",
         /// All listeners are bound.
         Listeners = "listeners",
-        /// The node follows the others of its cluster, if it has one.
+        /// The node is in step with its cluster, if it has one.
         Cluster = "cluster",
         /// There is a certificate that is valid now.
         Certificate = "certificate",
-        /// The node was not told to end.
+        /// The node was not asked to shut down.
         NotDraining = "not_draining",
     }
 }
 
 label! {
-    /// A part of the start.
+    /// A startup phase.
     pub enum Phase("phase") {
         /// Loading certificates.
         Certificate = "certificate",
@@ -63,13 +63,13 @@ label! {
     }
 }
 
-/// What a node says about itself. Cheap to clone; all clones are the same node's.
+/// Health of a node. Clones are cheap and share state.
 #[derive(Clone, Debug)]
 pub struct Health {
     inner: Arc<Inner>,
 }
 
-// What the metrics show is the state: there is no second copy that could differ.
+// The gauges are the only copy of the state, so the metrics and the probes cannot disagree.
 #[derive(Debug)]
 struct Inner {
     state: GaugeFamily<State>,
@@ -78,18 +78,18 @@ struct Inner {
     heartbeats: Heartbeats,
     failure: OnceLock<&'static str>,
     wait: WaitStatus,
-    /// When somebody last asked whether the node is ready.
+    /// Time of the last readiness probe.
     asked: Mutex<Option<Instant>>,
 }
 
 // === impl Health ===
 
 impl Health {
-    /// A node that is starting, with all gates shut but the one that only the end shuts.
+    /// Creates the health of a starting node, with all gates shut except `NotDraining`.
     pub fn new(registry: &Registry, heartbeats: Heartbeats) -> Self {
-        let state = registry.gauges("lifecycle_state", "Which state is the node in?");
-        let gates = registry.gauges("ready", "Which readiness gate is shut?");
-        let startup = registry.seconds("startup_duration_seconds", "Where did start-up time go?");
+        let state = registry.gauges("lifecycle_state", "1 for the node's current state.");
+        let gates = registry.gauges("ready", "1 if the readiness gate is open, 0 if it is shut.");
+        let startup = registry.seconds("startup_duration_seconds", "Startup time, by phase.");
         let inner = Inner {
             state,
             gates,
@@ -119,7 +119,7 @@ impl Health {
         self.inner.gates.of(gate).set(i64::from(open));
     }
 
-    /// Says how long a part of the start took.
+    /// Records the duration of a startup phase.
     pub fn took(&self, phase: Phase, duration: Duration) {
         self.inner.startup.of(phase).set(duration);
     }
@@ -147,25 +147,25 @@ impl Health {
         is_well && self.state() == State::Serving && self.gates().all(|(_, open)| open)
     }
 
-    /// Somebody asks whether the node is ready.
+    /// Records a readiness probe.
     pub(crate) fn ask(&self, now: Instant) {
         *self.inner.asked.lock() = Some(now);
     }
 
-    /// Whether somebody may be sending clients here as long as the node is ready: he has asked within the last minute.
+    /// Whether readiness was probed within the last minute, which suggests that a load balancer sends clients here.
     pub fn is_watched(&self, now: Instant) -> bool {
         let asked = *self.inner.asked.lock();
-        asked.is_some_and(|asked| now.duration_since(asked) < OFTEN)
+        asked.is_some_and(|asked| now.duration_since(asked) < PROBE_WINDOW)
     }
 
-    /// Says why the process has to be started again.
+    /// Records a fatal failure that requires a restart.
     pub fn fail(&self, why: &'static str) {
         if self.inner.failure.set(why).is_ok() {
-            tracing::error!(why, "this process has to be started again");
+            tracing::error!(why, "fatal failure: this process must be restarted");
         }
     }
 
-    /// Why the process has to be started again, if it has.
+    /// The fatal failure that requires a restart, if any.
     pub fn failure(&self) -> Option<&'static str> {
         self.inner.failure.get().copied()
     }
@@ -183,7 +183,7 @@ impl Health {
         closed.map(|(gate, _)| gate.value().to_owned()).collect()
     }
 
-    /// The beat of the threads.
+    /// The thread heartbeats.
     pub fn heartbeats(&self) -> &Heartbeats {
         &self.inner.heartbeats
     }
@@ -224,7 +224,7 @@ mod tests {
         assert!(!health.is_watched(Instant::now()));
         health.ask(Instant::now());
         assert!(health.is_watched(Instant::now()));
-        tokio::time::advance(OFTEN).await;
+        tokio::time::advance(PROBE_WINDOW).await;
         assert!(!health.is_watched(Instant::now()));
     }
 

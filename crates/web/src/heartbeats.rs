@@ -1,4 +1,4 @@
-//! The beat of the threads: one that is blocked stops beating.
+//! Thread heartbeats, which detect blocked threads.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// A thread that has not beaten for so long is taken for blocked.
-const LATE: Duration = Duration::from_secs(15);
+/// A thread without a heartbeat for this long counts as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(15);
 
-/// When each thread beat last. Cheap to clone.
+/// Time of each thread's last heartbeat. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Heartbeats {
     started: Instant,
@@ -20,7 +20,7 @@ pub struct Heartbeats {
 // === impl Heartbeats ===
 
 impl Heartbeats {
-    /// These threads, all of which have beaten just now.
+    /// Tracks these threads, each with a first heartbeat at `now`.
     pub fn new(threads: impl IntoIterator<Item = String>, now: Instant) -> Self {
         let threads = threads.into_iter().map(|name| (name, AtomicU64::new(0)));
         Self {
@@ -29,18 +29,18 @@ impl Heartbeats {
         }
     }
 
-    /// The thread at this place is alive.
+    /// Records a heartbeat of the thread with this index.
     pub fn beat(&self, thread: usize, now: Instant) {
         if let Some((_, last)) = self.threads.get(thread) {
             last.store(self.millis(now), Ordering::Relaxed);
         }
     }
 
-    /// The threads that have not beaten for 15 seconds.
+    /// The threads without a heartbeat in the last 15 seconds.
     pub fn late(&self, now: Instant) -> Vec<&str> {
         let (now, late) = (
             self.millis(now),
-            u64::try_from(LATE.as_millis()).unwrap_or(u64::MAX),
+            u64::try_from(BLOCKED_AFTER.as_millis()).unwrap_or(u64::MAX),
         );
         let is_late = |last: &AtomicU64| now.saturating_sub(last.load(Ordering::Relaxed)) > late;
         let threads = self.threads.iter().filter(|(_, last)| is_late(last));
@@ -60,7 +60,7 @@ mod tests {
     async fn a_thread_that_stops_beating_is_late_after_15_seconds() {
         let threads = ["arbiter-0".to_owned(), "arbiter-1".to_owned()];
         let heartbeats = Heartbeats::new(threads, Instant::now());
-        tokio::time::advance(LATE).await;
+        tokio::time::advance(BLOCKED_AFTER).await;
         assert!(heartbeats.late(Instant::now()).is_empty());
         heartbeats.beat(1, Instant::now());
         tokio::time::advance(Duration::from_millis(1)).await;

@@ -1,12 +1,12 @@
-//! HTTP edges, over actix-web: what operators and their tools see of a node, and what clients do that speak HTTP.
+//! HTTP listeners, built on actix-web: one for operators and monitoring, and one for web clients.
 //!
-//! * [`Health`] is what a node says about itself: its state, its readiness gates, the beat of its threads.
-//! * [`listen`] answers `/metrics`, `/livez`, `/readyz` and `/startupz` from it and from the registry;
-//! * [`Administration`] is the way to the operations of `rookery_admin`, there and on the local [`Socket`].
-//! * [`serve`] answers clients, and carries their streams;
-//! * [`process`] is what the kernel says about the process.
+//! * [`Health`] holds a node's state, readiness gates and thread heartbeats.
+//! * [`listen`] serves `/metrics`, `/livez`, `/readyz` and `/startupz`.
+//! * [`Administration`] serves the operations of `rookery_admin`, on that listener and on the local [`Socket`].
+//! * [`serve`] serves web clients and carries their streams.
+//! * [`process`] reads the process metrics from the kernel.
 //!
-//! This crate does not know what the gates stand for: whoever opens and shuts them does.
+//! This crate only reports the readiness gates. Its callers open and shut them.
 
 mod administration;
 mod clients;
@@ -21,8 +21,8 @@ mod socket;
 
 pub use administration::Administration;
 pub use clients::{
-    AcmeClient, AcmeConfig, AcmeError, Binding, Challenges, HttpListener, Issued, NoPlace,
-    OtherNodes, Place, Streams, Upgraded, WebLimits, WebListener, WebMetrics, WebSources, serve,
+    AcmeClient, AcmeConfig, AcmeError, Binding, Challenges, HttpListener, IssuedCertificate, NotAdmitted,
+    BoshForwarder, StreamPermit, Streams, Upgraded, WebLimits, WebListener, WebMetrics, WebSources, serve,
     write_private,
 };
 pub use health::{Gate, Health, Phase, State};

@@ -8,8 +8,8 @@ use socket2::{Domain, Protocol, Socket, Type};
 /// How many connections may wait until they are accepted.
 const BACKLOG: i32 = 1024;
 
-/// Listens on one of the addresses of a listener. An address of IPv6 takes connections of IPv4 too, as the system has it, unless the
-/// listener has an address of IPv4 for them at the same port.
+/// Binds one address of a listener. An IPv6 socket keeps the system's dual-stack default, unless the listener also
+/// has an IPv4 address with the same port.
 pub(crate) fn bind(address: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListener> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;

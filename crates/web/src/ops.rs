@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::administration::{self, Administration};
 use crate::health::Health;
 use crate::listening;
-use crate::probes::{self, Answer};
+use crate::probes::{self, ProbeResult};
 use crate::socket::{Socket, SocketFile};
 
 /// Few connections, and none for long: scrapes and probes are short.
@@ -24,9 +24,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
 const STOP_SECONDS: u64 = 2;
 
-/// `[listener.ops]`: metrics, probes and administration over HTTP, for operators and their tools: `/metrics`, `/livez`,
-/// `/readyz`, `/readyz?verbose`, `/startupz`, and `/admin/v1` for those who have one of `[[admin.token]]`. Nothing is
-/// encrypted here; keep it off public addresses.
+/// `[listener.ops]`: metrics, probes and administration over HTTP.
+///
+/// Serves `/metrics`, `/livez`, `/readyz`, `/readyz?verbose`, `/startupz`, and `/admin/v1`, which needs a token from
+/// `[[admin.token]]`. The traffic is not encrypted, so keep it off public addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct OpsListener {
@@ -45,7 +46,7 @@ pub struct Ops {
 /// Why the listener could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum OpsError {
-    /// An address is not to be had.
+    /// An address cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The local socket cannot be used.
@@ -53,16 +54,16 @@ pub enum OpsError {
     Socket(io::Error),
 }
 
-/// What the answers are made from.
+/// Dependencies of the operations listener.
 #[derive(Clone, Debug)]
 pub struct Sources {
     /// The metrics.
     pub registry: Registry,
-    /// What the node says about itself.
+    /// The node's health.
     pub health: Health,
     /// The clock.
     pub clock: Clock,
-    /// What operators can do.
+    /// The administration API.
     pub administration: Administration,
 }
 
@@ -99,7 +100,7 @@ pub fn listen(
             .route("/startupz", read().to(started))
             .configure(administration::routes)
     })
-    .on_connect(move |connection, data| administration::greet(connection, owner, data))
+    .on_connect(move |connection, data| administration::record_local_user(connection, owner, data))
     .workers(1)
     .disable_signals()
     .max_connections(CONNECTIONS)
@@ -118,7 +119,7 @@ pub fn listen(
     scope
         .spawn("ops", async move {
             if let Err(error) = server.await {
-                tracing::error!(%error, "the listener for operators has ended");
+                tracing::error!(%error, "the ops listener failed");
             }
         })
         .map_err(ListenError::from)?;
@@ -147,13 +148,13 @@ impl Ops {
         &self.addresses
     }
 
-    /// Stops listening and waits for the answers that are on their way.
+    /// Stops listening and waits for the responses in progress.
     pub async fn stop(self) {
         self.server.stop(true).await;
     }
 }
 
-/// Requests that only read.
+/// A route that matches GET and HEAD.
 fn read() -> Route {
     web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
 }
@@ -182,8 +183,8 @@ async fn started(sources: web::Data<Sources>) -> HttpResponse {
     answer(probes::started(&sources.health))
 }
 
-fn answer(answer: Answer) -> HttpResponse {
-    let mut response = if answer.well {
+fn answer(answer: ProbeResult) -> HttpResponse {
+    let mut response = if answer.is_ok {
         HttpResponse::Ok()
     } else {
         HttpResponse::ServiceUnavailable()

@@ -1,4 +1,4 @@
-//! What each probe answers. A probe depends on nothing outside of the process.
+//! Responses of the health probes. A probe depends on nothing outside the process.
 
 use rookery_telemetry::{Label, Registry};
 use tokio::time::Instant;
@@ -6,10 +6,10 @@ use tokio::time::Instant;
 use crate::health::{Health, State};
 use crate::{process, series};
 
-/// An answer: whether all is well, and a text for whoever looks.
+/// Result of a probe: success or failure, and a human-readable text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) well: bool,
+pub(crate) struct ProbeResult {
+    pub(crate) is_ok: bool,
     pub(crate) text: String,
 }
 
@@ -21,38 +21,37 @@ pub(crate) fn metrics(registry: &Registry) -> String {
     text
 }
 
-/// Whether the process works at all; if not, it is to be killed and started again. No thread is
-/// blocked, and nothing has failed for good.
-pub(crate) fn live(health: &Health, now: Instant) -> Answer {
+/// Liveness: no thread is blocked and no fatal failure has occurred. Otherwise the process should be restarted.
+pub(crate) fn live(health: &Health, now: Instant) -> ProbeResult {
     if let Some(failure) = health.failure() {
         let text = format!("failed: {failure}\n");
-        return Answer { well: false, text };
+        return ProbeResult { is_ok: false, text };
     }
     let late = health.late(now);
     if late.is_empty() {
-        return Answer {
-            well: true,
+        return ProbeResult {
+            is_ok: true,
             text: "alive\n".to_owned(),
         };
     }
-    Answer {
-        well: false,
+    ProbeResult {
+        is_ok: false,
         text: format!("blocked: {}\n", late.join(", ")),
     }
 }
 
-/// Whether the start is over, as far as it depends on nobody else: a node that waits for others must not be killed for it.
-pub(crate) fn started(health: &Health) -> Answer {
+/// Startup: the local part of the start is complete. A node must not be killed while it waits for other nodes.
+pub(crate) fn started(health: &Health) -> ProbeResult {
     let state = health.state();
-    Answer {
-        well: state != State::Starting,
+    ProbeResult {
+        is_ok: state != State::Starting,
         text: format!("{}\n", state.value()),
     }
 }
 
-/// Whether clients may be sent here.
-pub(crate) fn ready(health: &Health, verbose: bool) -> Answer {
-    let well = health.is_ready();
+/// Readiness: the node can accept clients.
+pub(crate) fn ready(health: &Health, verbose: bool) -> ProbeResult {
+    let is_ok = health.is_ready();
     let mut lines: Vec<String> = Vec::new();
     if verbose {
         lines.push(format!("state {}", health.state().value()));
@@ -68,9 +67,9 @@ pub(crate) fn ready(health: &Health, verbose: bool) -> Answer {
     if let Some(failure) = health.failure() {
         lines.push(format!("failed: {failure}"));
     }
-    lines.push(if well { "ready\n" } else { "not ready\n" }.to_owned());
-    Answer {
-        well,
+    lines.push(if is_ok { "ready\n" } else { "not ready\n" }.to_owned());
+    ProbeResult {
+        is_ok,
         text: lines.join("\n"),
     }
 }
@@ -91,13 +90,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn liveness_names_the_blocked_thread() {
         let health = health();
-        assert!(live(&health, Instant::now()).well);
+        assert!(live(&health, Instant::now()).is_ok);
         tokio::time::advance(Duration::from_secs(16)).await;
         let answer = live(&health, Instant::now());
         assert_eq!(
             answer,
-            Answer {
-                well: false,
+            ProbeResult {
+                is_ok: false,
                 text: "blocked: arbiter-0\n".to_owned()
             }
         );
@@ -108,7 +107,7 @@ mod tests {
         let health = health();
         health.fail("the disk is gone");
         let answer = live(&health, Instant::now());
-        assert!(!answer.well);
+        assert!(!answer.is_ok);
         assert_eq!(answer.text, "failed: the disk is gone\n");
     }
 
@@ -119,10 +118,10 @@ mod tests {
         for (gate, _) in health.gates() {
             health.set(gate, true);
         }
-        assert!(ready(&health, false).well);
+        assert!(ready(&health, false).is_ok);
         health.fail("the others have given it up");
         let answer = ready(&health, false);
-        assert!(!answer.well);
+        assert!(!answer.is_ok);
         assert!(answer.text.contains("failed: the others have given it up"));
     }
 
@@ -144,8 +143,8 @@ mod tests {
         health.set(Gate::Store, true);
         assert_eq!(
             ready(&health, false),
-            Answer {
-                well: true,
+            ProbeResult {
+                is_ok: true,
                 text: "ready\n".to_owned()
             }
         );
@@ -154,13 +153,13 @@ mod tests {
     #[tokio::test]
     async fn the_start_is_over_once_the_node_waits_for_nothing_of_its_own() {
         let health = health();
-        assert!(!started(&health).well);
+        assert!(!started(&health).is_ok);
         health.enter(State::Joining);
-        assert!(started(&health).well, "others may be away for long");
-        assert!(!ready(&health, false).well);
+        assert!(started(&health).is_ok, "others may be away for long");
+        assert!(!ready(&health, false).is_ok);
         health.enter(State::Serving);
-        assert!(started(&health).well);
+        assert!(started(&health).is_ok);
         health.enter(State::Draining);
-        assert!(started(&health).well, "a node that drains has started");
+        assert!(started(&health).is_ok, "a node that drains has started");
     }
 }

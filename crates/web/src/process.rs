@@ -1,5 +1,4 @@
-//! What the kernel says about the process: the `process_*` metrics by which every Prometheus client
-//! library describes its process. Read from `/proc` at each scrape.
+//! The standard Prometheus `process_*` metrics, read from `/proc` at each scrape.
 
 use std::fmt::Write;
 use std::fs;
@@ -11,55 +10,55 @@ pub struct Metric {
     pub name: &'static str,
     /// `counter` or `gauge`.
     pub kind: &'static str,
-    /// What question it answers.
+    /// Its help text.
     pub help: &'static str,
 }
 
 const CPU: Metric = Metric {
     name: "process_cpu_seconds_total",
     kind: "counter",
-    help: "How much processor time was used, by user and system together?",
+    help: "Total user and system CPU time, in seconds.",
 };
 const RESIDENT: Metric = Metric {
     name: "process_resident_memory_bytes",
     kind: "gauge",
-    help: "How much memory is in use?",
+    help: "Resident memory size, in bytes.",
 };
 const VIRTUAL: Metric = Metric {
     name: "process_virtual_memory_bytes",
     kind: "gauge",
-    help: "How much address space is mapped?",
+    help: "Virtual memory size, in bytes.",
 };
 const THREADS: Metric = Metric {
     name: "process_threads",
     kind: "gauge",
-    help: "How many threads are there?",
+    help: "Number of threads.",
 };
 const OPEN_FILES: Metric = Metric {
     name: "process_open_fds",
     kind: "gauge",
-    help: "How many files and sockets are open?",
+    help: "Number of open file descriptors.",
 };
-const MOST_FILES: Metric = Metric {
+const MAX_FILES: Metric = Metric {
     name: "process_max_fds",
     kind: "gauge",
-    help: "How many may be open?",
+    help: "Maximum number of open file descriptors.",
 };
 const STARTED: Metric = Metric {
     name: "process_start_time_seconds",
     kind: "gauge",
-    help: "When did the process start, in seconds since 1970?",
+    help: "Start time of the process, in seconds since the Unix epoch.",
 };
 
-/// All of them.
+/// All process metrics.
 pub const METRICS: [Metric; 7] = [
-    CPU, MOST_FILES, OPEN_FILES, RESIDENT, STARTED, THREADS, VIRTUAL,
+    CPU, MAX_FILES, OPEN_FILES, RESIDENT, STARTED, THREADS, VIRTUAL,
 ];
 
 /// Linux counts processor time in hundredths of a second on every architecture that we build for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// The text of all metrics that the kernel gives.
+/// Renders the available process metrics in the Prometheus text format.
 pub fn render() -> String {
     let mut text = String::new();
     let mut write = |metric: Metric, value: Option<f64>| {
@@ -81,7 +80,7 @@ pub fn render() -> String {
             .zip(ticks(&stat, 15))
             .and_then(|(a, b)| Some(a? + b)),
     );
-    write(MOST_FILES, most_files());
+    write(MAX_FILES, max_files());
     write(OPEN_FILES, open_files());
     write(RESIDENT, kibibytes(&status, "VmRSS:"));
     write(
@@ -117,7 +116,7 @@ fn open_files() -> Option<f64> {
     Some(f64::from(count))
 }
 
-fn most_files() -> Option<f64> {
+fn max_files() -> Option<f64> {
     field(
         &fs::read_to_string("/proc/self/limits").ok()?,
         "Max open files",

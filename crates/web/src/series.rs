@@ -1,17 +1,17 @@
-//! How many series a node exposes: what it costs whoever stores them.
+//! Counts the metric series that a node exposes, which determines their storage cost.
 
 use std::fmt::Write;
 
 use crate::process::Metric;
 
-/// The metric.
+/// The gauge that reports the number of series.
 pub const SERIES: Metric = Metric {
     name: "rookery_metrics_series",
     kind: "gauge",
-    help: "How many series does the node expose?",
+    help: "Number of metric series that the node exposes.",
 };
 
-/// Counts the series of a text, and adds their number to it, as one of them.
+/// Appends the number of series in `text`, including the appended one.
 pub(crate) fn append(text: &mut String) {
     let Metric { name, kind, help } = SERIES;
     let is_sample = |line: &&str| !line.is_empty() && !line.starts_with('#');

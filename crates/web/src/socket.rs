@@ -1,4 +1,4 @@
-//! The local socket, for the server's own user.
+//! The Unix socket for administration by the server's own user.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -6,10 +6,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
-/// What a path of a socket can hold on Linux.
-const LONGEST_PATH: usize = 107;
+/// Maximum length of a Unix socket path on Linux, in bytes.
+const MAX_PATH_BYTES: usize = 107;
 
-/// A socket that nobody is served by yet. Its file is removed with it.
+/// A bound Unix socket that is not served yet. Dropping it removes its file.
 #[derive(Debug)]
 pub struct Socket {
     pub(crate) listener: UnixListener,
@@ -17,7 +17,7 @@ pub struct Socket {
     pub(crate) file: SocketFile,
 }
 
-/// The file by which a socket is found.
+/// Removes the socket's file on drop.
 #[derive(Debug)]
 pub(crate) struct SocketFile(PathBuf);
 
@@ -26,7 +26,7 @@ pub(crate) struct SocketFile(PathBuf);
 pub enum SocketError {
     /// The path is too long for a socket.
     #[error(
-        "the path of the administration socket {} is longer than {LONGEST_PATH} bytes; set admin.socket to a shorter one",
+        "the path of the administration socket {} is longer than {MAX_PATH_BYTES} bytes; set admin.socket to a shorter one",
         .0.display()
     )]
     TooLong(PathBuf),
@@ -35,7 +35,7 @@ pub enum SocketError {
     Io {
         /// The socket.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -43,13 +43,13 @@ pub enum SocketError {
 // === impl Socket ===
 
 impl Socket {
-    /// Listens on `path`. A socket that an earlier process left there is replaced, so the caller makes sure that no
-    /// other server runs: whoever holds the store does.
+    /// Listens on `path`, replacing a socket left by an earlier process. The caller must ensure that no other server
+    /// is running, which holding the store guarantees.
     ///
     /// # Errors
-    /// When the path cannot be one of a socket, or the system refuses.
+    /// Fails if the path is too long or a system call fails.
     pub fn bind(path: &Path) -> Result<Self, SocketError> {
-        if path.as_os_str().len() > LONGEST_PATH {
+        if path.as_os_str().len() > MAX_PATH_BYTES {
             return Err(SocketError::TooLong(path.to_owned()));
         }
         let bind = || {
@@ -77,7 +77,7 @@ impl Socket {
 impl Drop for SocketFile {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_file(&self.0) {
-            tracing::debug!(%error, "the administration socket was gone");
+            tracing::debug!(%error, "cannot remove the administration socket");
         }
     }
 }

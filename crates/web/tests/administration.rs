@@ -31,7 +31,7 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-/// Whose sessions were ended.
+/// Records the accounts whose sessions were ended.
 #[derive(Debug)]
 struct Ended(mpsc::Sender<BareJid>);
 
@@ -46,7 +46,7 @@ impl Sessions for Ended {
     }
 }
 
-/// A cluster of three, and what it was told to do.
+/// A fake three-node cluster that records the commands it receives.
 #[derive(Debug)]
 struct Told(mpsc::Sender<String>);
 
@@ -176,7 +176,7 @@ impl Node {
             .unwrap()
     }
 
-    /// Asks by TCP: status and answer.
+    /// Sends a request over TCP. Returns the status and the response.
     fn ask(&self, token: Option<&str>, method: &str, path: &str, body: &str) -> (u16, Value) {
         let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
         let request = format!(
@@ -332,7 +332,7 @@ fn a_server_that_stopped_is_told_apart_from_one_that_is_silent() {
     node.runtime.block_on(node.ops.stop());
     assert!(Client::connect(&path).unwrap().is_none());
     assert!(!path.exists());
-    // What a killed server leaves behind.
+    // A stale socket file, as a killed server leaves it.
     drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
     assert!(Client::connect(&path).unwrap().is_none());
     assert!(UnixStream::connect(&path).is_err());

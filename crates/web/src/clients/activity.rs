@@ -1,6 +1,7 @@
 //! Per-connection state shared by the socket, the request handlers and the timeout.
 //!
-//! actix-http times only the first request head of a connection, and stops its keep-alive timer at the first byte of the next.
+//! actix-http times only the first request head of a connection, and stops its keep-alive timer at the first byte of
+//! the next.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -15,7 +16,7 @@ use super::admission::AddressPermit;
 /// How long after the last byte of a response was written the next request head must be complete.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// The same for a connection that counts as unauthenticated.
+/// The idle timeout for a connection that counts as unauthenticated.
 const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]

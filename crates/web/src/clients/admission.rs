@@ -42,7 +42,7 @@ pub(super) struct Admission {
     metrics: WebMetrics,
 }
 
-/// What is counted.
+/// Identifies a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Key {
     Connections,

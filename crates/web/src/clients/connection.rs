@@ -1,4 +1,4 @@
-//! The connections of the listener, with TLS or without.
+//! Accepts and serves the connections of the HTTP listener, with or without TLS.
 
 use std::io;
 use std::net::SocketAddr;
@@ -24,24 +24,24 @@ use tokio_rustls::server::TlsStream;
 
 use super::activity::{Activity, IDLE_TIMEOUT};
 use super::metrics::Rejection;
-use super::{Clients, handshake, plain};
+use super::{HttpContext, handshake, plain};
 
 /// How long the handshake of TLS may take.
-const HANDSHAKE: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the first request head may take, and how long closing a connection may take.
-const REQUEST: Duration = Duration::from_secs(10);
-const DISCONNECT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The mark of a request that came by HTTPS.
+/// Connection data that marks a request as received over HTTPS.
 pub(super) struct Https;
 
 /// A client's connection.
 pub(super) struct Connection {
     socket: Socket,
     activity: Rc<Activity>,
-    /// Whether the last write found the socket full. Reading pauses meanwhile: actix would otherwise buffer the responses to
-    /// any number of pipelined requests.
+    /// Whether the last write found the socket full. Reading pauses meanwhile: actix would otherwise buffer the
+    /// responses to any number of pipelined requests.
     is_write_blocked: bool,
 }
 
@@ -50,12 +50,12 @@ enum Socket {
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-/// What HTTP begins with.
+/// The input of actix's HTTP service: connection, protocol and peer address.
 type Accepted = (Connection, Protocol, Option<SocketAddr>);
 
-/// What one thread does with each connection of a listener.
+/// Builds the per-thread service that handles a listener's connections.
 pub(super) fn service(
-    clients: &web::Data<Clients>,
+    clients: &web::Data<HttpContext>,
     tls: Option<TlsAcceptor>,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = DispatchError, InitError = ()>
 + use<> {
@@ -65,9 +65,9 @@ pub(super) fn service(
         .configure(move |config| routes.routes(config))
         .wrap(from_fn(admit_request));
     let http = HttpService::build()
-        .client_request_timeout(REQUEST)
+        .client_request_timeout(REQUEST_TIMEOUT)
         .keep_alive(IDLE_TIMEOUT)
-        .client_disconnect_timeout(DISCONNECT)
+        .client_disconnect_timeout(DISCONNECT_TIMEOUT)
         .on_connect_ext(|connection: &Connection, data| {
             data.insert(Rc::clone(&connection.activity));
             if matches!(connection.socket, Socket::Tls(_)) {
@@ -91,9 +91,9 @@ pub(super) fn service(
     })
 }
 
-/// Serves one connection within the limits. A refused connection is closed without a response, since one could need TLS.
+/// Serves one connection within the limits. A refused connection gets no response, since that could need TLS.
 async fn serve(
-    clients: web::Data<Clients>,
+    clients: web::Data<HttpContext>,
     http: Rc<impl Service<Accepted, Response = (), Error = DispatchError>>,
     socket: TcpStream,
     tls: Option<TlsAcceptor>,
@@ -128,7 +128,7 @@ async fn serve(
 
 /// Runs around every handler. Behind a trusted proxy, the limits of an address can apply only here.
 async fn admit_request(
-    clients: web::Data<Clients>,
+    clients: web::Data<HttpContext>,
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, actix_web::Error> {
@@ -153,13 +153,13 @@ async fn admit_request(
 // === impl Socket ===
 
 impl Socket {
-    /// Begins TLS, where there is an acceptor for it.
+    /// Performs the TLS handshake, if `tls` is set.
     async fn accept(socket: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Self> {
         socket.set_nodelay(true)?;
         let Some(acceptor) = tls else {
             return Ok(Self::Plain(socket));
         };
-        let accepted = tokio::time::timeout(HANDSHAKE, acceptor.accept(socket)).await?;
+        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket)).await?;
         Ok(Self::Tls(Box::new(accepted?)))
     }
 }
@@ -167,7 +167,7 @@ impl Socket {
 // === impl Connection ===
 
 impl Connection {
-    /// Takes the connection away from HTTP. What has come already is in `received`.
+    /// Extracts the socket and TLS session for an upgrade. Appends already decrypted data to `received`.
     pub(super) fn into_parts(
         self,
         received: &mut BytesMut,

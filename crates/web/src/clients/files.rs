@@ -1,7 +1,7 @@
-//! XEP-0363, the part over HTTP: files are put where their slots are, and got from there by whoever knows the address.
+//! HTTP side of file upload (XEP-0363): PUT to a slot, and GET for anyone who knows the URL.
 //!
-//! Anybody may have put anything there. So a browser shows nothing but pictures, sound, films and plain text, guesses nothing, and runs
-//! nothing of it.
+//! Uploads are untrusted. Response headers let a browser display only images, audio, video and plain text, and
+//! forbid content sniffing and scripts.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,13 +19,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::activity::Activity;
-use super::{Clients, plain};
+use super::{HttpContext, plain};
 
-/// How long the next piece of a file may take.
-const PIECE: Duration = Duration::from_secs(30);
+/// Timeout for the next chunk of an upload.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What browsers may show, by the endings of names: none of it can do anything.
-const SHOWN: &[(&str, &str)] = &[
+/// File extensions that browsers may display inline, with their content types. None can contain active content.
+const INLINE_TYPES: &[(&str, &str)] = &[
     ("aac", "audio/aac"),
     ("apng", "image/apng"),
     ("avif", "image/avif"),
@@ -53,7 +53,7 @@ const SHOWN: &[(&str, &str)] = &[
     ("webp", "image/webp"),
 ];
 
-/// The query of an address that a file is put at.
+/// The query parameters of an upload URL.
 #[derive(Deserialize)]
 pub(super) struct Query {
     size: u64,
@@ -63,13 +63,13 @@ pub(super) struct Query {
     signature: String,
 }
 
-/// Where a file is: what the server made of it, and its name.
+/// Path parameters of a file URL: the server-generated id and the file name.
 type Address = web::Path<(String, String)>;
 
 /// The uploads in progress.
 ///
-/// Each runs in a task of its own, because actix drops a handler when its connection is reset, and an upload has to remove the
-/// parts that it has written.
+/// Each runs in its own task, because actix drops a handler when its connection is reset, and an upload has to remove
+/// the parts that it has written.
 #[derive(Clone, Debug, Default)]
 pub(super) struct UploadTasks {
     tasks: TaskTracker,
@@ -88,9 +88,9 @@ impl UploadTasks {
     }
 }
 
-/// Takes a file ("Upload").
+/// Receives an upload (§"Upload").
 pub(super) async fn put(
-    clients: web::Data<Clients>,
+    clients: web::Data<HttpContext>,
     files: web::Data<Files>,
     address: Address,
     query: Result<web::Query<Query>, actix_web::Error>,
@@ -98,27 +98,27 @@ pub(super) async fn put(
     payload: web::Payload,
 ) -> HttpResponse {
     let Ok(web::Query(query)) = query else {
-        return shared(plain(
+        return with_cors(plain(
             StatusCode::FORBIDDEN,
-            "the address is not one of a slot",
+            "the URL is not an upload slot",
         ));
     };
-    let said = |name: header::HeaderName| {
+    let header_value = |name: header::HeaderName| {
         let value = request.headers().get(name)?;
         value.to_str().ok()
     };
-    let length = said(header::CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok());
+    let length = header_value(header::CONTENT_LENGTH).and_then(|length| length.parse::<u64>().ok());
     if length != Some(query.size) {
-        let text = "the file has to have the length that was announced, and to say so";
-        return shared(plain(StatusCode::BAD_REQUEST, text));
+        let text = "Content-Length must equal the size requested for the slot";
+        return with_cors(plain(StatusCode::BAD_REQUEST, text));
     }
-    let content_type = said(header::CONTENT_TYPE).unwrap_or_default();
+    let content_type = header_value(header::CONTENT_TYPE).unwrap_or_default();
     if !query.content_type.is_empty()
         && !content_type.is_empty()
         && !is_same_type(content_type, &query.content_type)
     {
-        let text = "the file has another type than was announced";
-        return shared(plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
+        let text = "Content-Type differs from the type requested for the slot";
+        return with_cors(plain(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
     }
     let Query {
         size,
@@ -140,37 +140,37 @@ pub(super) async fn put(
     let (status, text) = match received.unwrap_or(Err(PutError::Unavailable)) {
         Err(PutError::Length) if stopping.is_cancelled() => status(&PutError::Unavailable),
         Err(error) => status(&error),
-        Ok(()) => (StatusCode::CREATED, "it is there"),
+        Ok(()) => (StatusCode::CREATED, "file stored"),
     };
-    shared(plain(status, text))
+    with_cors(plain(status, text))
 }
 
 /// The response to a failed upload.
 fn status(error: &PutError) -> (StatusCode, &'static str) {
     match error {
-        PutError::NotAllowed => (StatusCode::FORBIDDEN, "the slot is over, or none"),
-        PutError::Exists => (StatusCode::CONFLICT, "there is a file already"),
+        PutError::NotAllowed => (StatusCode::FORBIDDEN, "the slot is expired or invalid"),
+        PutError::Exists => (StatusCode::CONFLICT, "the file already exists"),
         PutError::Length | PutError::OutOfRange { .. } => {
-            (StatusCode::BAD_REQUEST, "the file broke off")
+            (StatusCode::BAD_REQUEST, "the upload is incomplete")
         }
         PutError::Quota => (
             StatusCode::INSUFFICIENT_STORAGE,
-            "you have no room for this file",
+            "the file exceeds your upload quota",
         ),
         PutError::Busy => (StatusCode::TOO_MANY_REQUESTS, "too many uploads at once"),
         PutError::Store(_) | PutError::Unavailable => {
-            (StatusCode::SERVICE_UNAVAILABLE, "it cannot be kept now")
+            (StatusCode::SERVICE_UNAVAILABLE, "file storage unavailable")
         }
     }
 }
 
-/// The pieces of a body, until one does not come in time. The stream is first polled once the slot is verified.
+/// Streams the body's chunks, with a timeout for each. The stream is first polled once the slot is verified.
 fn in_time(payload: web::Payload, activity: Rc<Activity>) -> impl Stream<Item = Result<Bytes, ()>> {
     futures_util::stream::unfold(Some(payload), move |payload| {
         activity.authenticate();
         async {
             let mut payload = payload?;
-            match timeout(PIECE, payload.next()).await {
+            match timeout(CHUNK_TIMEOUT, payload.next()).await {
                 Ok(Some(Ok(piece))) => Some((Ok(piece), Some(payload))),
                 Ok(None) => None,
                 Ok(Some(Err(_))) | Err(_) => Some((Err(()), None)),
@@ -191,7 +191,7 @@ fn is_same_type(one: &str, other: &str) -> bool {
     essence(one) == essence(other)
 }
 
-/// Gives a file, or a part of it.
+/// Serves a file or a byte range of it.
 pub(super) async fn get(
     files: web::Data<Files>,
     address: Address,
@@ -203,17 +203,17 @@ pub(super) async fn get(
     let found = match files.find(&address.0, wanted).await {
         Ok(Some(found)) => found,
         Ok(None) => {
-            return shared(plain(
+            return with_cors(plain(
                 StatusCode::NOT_FOUND,
                 "there is no such file (any more)",
             ));
         }
         Err(PutError::OutOfRange { size }) => return out_of_range(size),
         Err(error) => {
-            tracing::error!(%error, "a file cannot be read");
-            return shared(plain(
+            tracing::error!(%error, "cannot read an uploaded file");
+            return with_cors(plain(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "it cannot be read now",
+                "file storage unavailable",
             ));
         }
     };
@@ -236,39 +236,39 @@ pub(super) async fn get(
         ))
         .no_chunking(range.end - range.start);
     if request.method() == Method::HEAD {
-        // An empty body would say that the file is empty.
+        // An empty body would report a length of zero.
         return response.streaming(futures_util::stream::empty::<Result<Bytes, PutError>>());
     }
     response.streaming(bytes)
 }
 
-/// RFC 9110 §14.1.2: a part that is not there.
+/// Builds the response to an unsatisfiable range (RFC 9110 §14.1.2).
 fn out_of_range(size: u64) -> HttpResponse {
     let mut response = HttpResponse::RangeNotSatisfiable();
     response.insert_header((header::CONTENT_RANGE, format!("bytes */{size}")));
-    shared(response.finish())
+    with_cors(response.finish())
 }
 
-/// What browsers are told of a file, so that none does harm.
+/// Sets the content type, disposition and security headers of a download.
 fn describe(response: &mut HttpResponseBuilder, name: &str) {
     let ending = name
         .rsplit_once('.')
         .map(|(_, ending)| ending.to_ascii_lowercase());
-    let shown = SHOWN
+    let shown = INLINE_TYPES
         .iter()
         .find(|(known, _)| ending.as_deref() == Some(*known));
-    let (way, content_type) = match shown {
+    let (disposition, content_type) = match shown {
         Some((_, content_type)) => ("inline", *content_type),
         None => ("attachment", "application/octet-stream"),
     };
     let name = percent_decode_str(name).decode_utf8_lossy();
-    // RFC 6266 §4.3: nothing that somebody has written stands for anything but itself.
+    // RFC 6266 §4.3: percent-encode the user-supplied name, so that no character has a special meaning.
     let name = utf8_percent_encode(&name, NON_ALPHANUMERIC);
     response
         .content_type(content_type)
         .insert_header((
             header::CONTENT_DISPOSITION,
-            format!("{way}; filename*=UTF-8''{name}"),
+            format!("{disposition}; filename*=UTF-8''{name}"),
         ))
         .insert_header((header::ACCEPT_RANGES, "bytes"))
         .insert_header((
@@ -288,7 +288,7 @@ fn describe(response: &mut HttpResponseBuilder, name: &str) {
         ));
 }
 
-/// The one part that `Range` asks for. Several, or what cannot be read, get the whole file (RFC 9110 §14.2).
+/// Parses a single byte range. Multiple or invalid ranges yield `None`, which serves the whole file (RFC 9110 §14.2).
 fn part(range: &str) -> Option<Part> {
     let (first, last) = range.strip_prefix("bytes=")?.trim().split_once('-')?;
     match (first.trim(), last.trim()) {
@@ -301,7 +301,7 @@ fn part(range: &str) -> Option<Part> {
     }
 }
 
-/// What a browser asks before it sends a file to another origin.
+/// Answers a CORS preflight request.
 pub(super) async fn preflight() -> HttpResponse {
     let mut response = HttpResponse::NoContent();
     response
@@ -314,11 +314,11 @@ pub(super) async fn preflight() -> HttpResponse {
             "Authorization, Content-Type, Range",
         ))
         .insert_header((header::ACCESS_CONTROL_MAX_AGE, "86400"));
-    shared(response.finish())
+    with_cors(response.finish())
 }
 
-/// Scripts of any origin may read the answer.
-fn shared(mut response: HttpResponse) -> HttpResponse {
+/// Adds the CORS header that lets any origin read the response.
+fn with_cors(mut response: HttpResponse) -> HttpResponse {
     let headers = response.headers_mut();
     headers.insert(
         header::ACCESS_CONTROL_ALLOW_ORIGIN,

@@ -1,23 +1,23 @@
-//! RFC 7239: Forwarded HTTP Extension. Who a request is from when proxies have passed it on, and how it came to the first of them.
+//! Forwarded HTTP Extension (RFC 7239): finds the client address and scheme of a proxied request.
 //!
-//! Each proxy adds what it has seen at the end. What stands before the word of one that is not trusted may be anybody's invention.
+//! Each proxy appends one entry. Entries before the last untrusted hop may be forged.
 
 use std::net::{IpAddr, SocketAddr};
 
 use rookery_lifecycle::AddressRange;
 
-/// Whence a request comes.
+/// Client address and scheme of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
     pub(super) client: IpAddr,
-    /// It came by HTTPS, as far as trusted proxies say.
+    /// Whether the client used HTTPS, according to trusted proxies.
     pub(super) is_https: bool,
 }
 
-/// What a proxy says of a request that it passes on.
+/// One proxy's entry in the forwarding headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Hop {
-    /// Who made the request; `None` if that is not said.
+    /// The address that the proxy received the request from, if it is given.
     client: Option<IpAddr>,
     is_https: bool,
 }
@@ -36,7 +36,7 @@ pub(super) struct Headers<'a> {
 // === impl Origin ===
 
 impl Origin {
-    /// Of a request that `peer` has sent, by HTTPS or not.
+    /// Determines the origin of a request from `peer`, following trusted proxies.
     pub(super) fn of(
         (peer, is_https): (IpAddr, bool),
         headers: Headers<'_>,
@@ -66,8 +66,8 @@ impl Origin {
 // === impl Headers ===
 
 impl Headers<'_> {
-    /// What the proxies say, the last one last. `None` if the standard's header and the older ones disagree about the last hop: most
-    /// proxies write one of them, and pass on what a client invents in the other.
+    /// Returns the hops, the nearest proxy last. `None` if `Forwarded` and `X-Forwarded-*` disagree about the last hop:
+    /// most proxies write only one of them, and pass on a client's forgery of the other.
     fn hops(self) -> Option<Vec<Hop>> {
         let older = self.older();
         if self.forwarded.trim().is_empty() {
@@ -77,13 +77,13 @@ impl Headers<'_> {
         (older.is_empty() || older.last() == hops.last()).then_some(hops)
     }
 
-    /// What the headers say that are older than the standard.
+    /// Parses the hops from the `X-Forwarded-*` headers.
     fn older(self) -> Vec<Hop> {
         let protocols: Vec<&str> = self.forwarded_proto.split(',').map(str::trim).collect();
         let clients: Vec<&str> = self.forwarded_for.split(',').map(str::trim).collect();
         let count = clients.len();
         let hop = |(at, client): (usize, &str)| {
-            // Many proxies write one protocol, however many there are.
+            // Many proxies write a single protocol, whatever the number of hops.
             let from_end = count - at;
             let protocol = protocols.len().checked_sub(from_end);
             let protocol = protocol
@@ -125,7 +125,7 @@ impl Hop {
     }
 }
 
-/// An address as §6 writes it, with or without a port. `unknown` and names that hide somebody are none.
+/// Parses a node address, with or without a port (§6). `unknown` and obfuscated identifiers yield `None`.
 fn node(text: &str) -> Option<IpAddr> {
     if let Some(rest) = text.strip_prefix('[') {
         return rest.split(']').next()?.parse().ok();
@@ -134,7 +134,7 @@ fn node(text: &str) -> Option<IpAddr> {
     text.parse().ok().or_else(with_port)
 }
 
-/// The parts of a list, whose separator may also stand within quotes.
+/// Splits a list, ignoring separators inside quotes.
 fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let is_between = move |c: char| {

@@ -1,4 +1,4 @@
-//! RFC 7395 §3.1: how a connection leaves HTTP to be a WebSocket. It takes its socket along to where its stream is.
+//! WebSocket handshake (RFC 7395 §3.1). After it, the socket is handed over to the client connection.
 
 use std::convert::Infallible;
 
@@ -14,23 +14,23 @@ use futures_util::SinkExt;
 
 use super::connection::{Connection, Https};
 use super::websocket::WebSocket;
-use super::{Binding, Clients, Place, Refused, Upgraded, WEBSOCKET};
+use super::{Binding, HttpContext, StreamPermit, HttpError, Upgraded, WEBSOCKET};
 
 /// The name of the subprotocol (§5.1).
 const PROTOCOL: &str = "xmpp";
 
-/// Answers somebody who has not asked for a WebSocket.
+/// Answers a request that lacks the WebSocket upgrade.
 pub(super) async fn missing() -> HttpResponse {
-    let text = "this is where WebSockets are opened";
+    let text = "this endpoint requires a WebSocket upgrade";
     HttpResponse::build(StatusCode::UPGRADE_REQUIRED)
         .insert_header((header::UPGRADE, "websocket"))
         .content_type("text/plain; charset=utf-8")
         .body(text)
 }
 
-/// Answers somebody who asks to leave HTTP.
+/// Handles an HTTP upgrade request.
 pub(super) async fn upgrade(
-    clients: web::Data<Clients>,
+    clients: web::Data<HttpContext>,
     (request, framed): (Request, Framed<Connection, Codec>),
 ) -> Result<(), Infallible> {
     let done = match agree(&clients, &request).await {
@@ -38,24 +38,24 @@ pub(super) async fn upgrade(
         Err(refused) => refuse(framed, refused).await,
     };
     if let Err(error) = done {
-        tracing::debug!(%error, "a client that asked for a WebSocket has gone");
+        tracing::debug!(%error, "client disconnected during the WebSocket handshake");
     }
     Ok(())
 }
 
-/// Whether a WebSocket is opened: what the client is told, and its place.
+/// Validates the handshake and admits the client. Returns the response and the connection permit.
 async fn agree(
-    clients: &Clients,
+    clients: &HttpContext,
     request: &Request,
-) -> Result<(Response<()>, Box<dyn Place>), Refused> {
+) -> Result<(Response<()>, Box<dyn StreamPermit>), HttpError> {
     let head = request.head();
     let path = head.uri.path();
     if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET || !clients.offers(Binding::Websocket) {
-        return Err(Refused(StatusCode::NOT_FOUND, "there is no WebSocket here"));
+        return Err(HttpError(StatusCode::NOT_FOUND, "there is no WebSocket here"));
     }
     let Ok(mut response) = ws::handshake(head) else {
-        let text = "this is no handshake of a WebSocket (RFC 6455)";
-        return Err(Refused(StatusCode::BAD_REQUEST, text));
+        let text = "invalid WebSocket handshake (RFC 6455)";
+        return Err(HttpError(StatusCode::BAD_REQUEST, text));
     };
     let mut named = head
         .headers()
@@ -64,7 +64,7 @@ async fn agree(
     if named.peek().is_some() {
         let mut names = named.filter_map(|names| names.to_str().ok());
         if !names.any(|names| names.split(',').any(|name| name.trim() == PROTOCOL)) {
-            return Err(Refused(StatusCode::BAD_REQUEST, "the subprotocol is xmpp"));
+            return Err(HttpError(StatusCode::BAD_REQUEST, "the subprotocol must be xmpp"));
         }
         response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL));
     }
@@ -73,16 +73,16 @@ async fn agree(
     response.insert_header((header::CACHE_CONTROL, "no-store"));
     let response = response.message_body(()).map_err(|_| {
         let text = "the handshake could not be answered";
-        Refused(StatusCode::INTERNAL_SERVER_ERROR, text)
+        HttpError(StatusCode::INTERNAL_SERVER_ERROR, text)
     })?;
     Ok((response, place))
 }
 
 async fn open(
-    clients: &Clients,
+    clients: &HttpContext,
     mut framed: Framed<Connection, Codec>,
     response: Response<()>,
-    place: Box<dyn Place>,
+    place: Box<dyn StreamPermit>,
 ) -> Result<(), DispatchError> {
     framed
         .send(Message::Item((response, BodySize::None)))
@@ -103,7 +103,7 @@ async fn open(
 
 async fn refuse(
     mut framed: Framed<Connection, Codec>,
-    Refused(status, text): Refused,
+    HttpError(status, text): HttpError,
 ) -> Result<(), DispatchError> {
     let mut response = Response::build(status);
     response.insert_header((header::CONTENT_TYPE, "text/plain; charset=utf-8"));

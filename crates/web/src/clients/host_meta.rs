@@ -1,17 +1,17 @@
-//! XEP-0156: Discovering Alternative XMPP Connection Methods, which is what a browser asks before anything else.
+//! Discovering Alternative XMPP Connection Methods (XEP-0156): the host-meta documents that web clients fetch first.
 
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, web};
 use rookery_xml::Element;
 use serde_json::json;
 
-use super::{BOSH, Binding, Clients, WEBSOCKET};
+use super::{BOSH, Binding, HttpContext, WEBSOCKET};
 
 /// The namespace of the document (RFC 6415 §3.1).
 const XRD: &str = "http://docs.oasis-open.org/ns/xri/xrd-1.0";
 
-/// The ways to connect: the relation and the address of each.
-fn links(clients: &Clients, request: &HttpRequest) -> Vec<(&'static str, String)> {
+/// Returns the link relation and URL of each enabled connection method.
+fn links(clients: &HttpContext, request: &HttpRequest) -> Vec<(&'static str, String)> {
     let base = clients.base(request);
     let mut links = Vec::new();
     if clients.offers(Binding::Websocket) {
@@ -27,7 +27,7 @@ fn links(clients: &Clients, request: &HttpRequest) -> Vec<(&'static str, String)
     links
 }
 
-pub(super) async fn xml(clients: web::Data<Clients>, request: HttpRequest) -> HttpResponse {
+pub(super) async fn xml(clients: web::Data<HttpContext>, request: HttpRequest) -> HttpResponse {
     let links = links(&clients, &request).into_iter();
     let document = links.fold(Element::new("XRD", XRD), |document, (relation, address)| {
         let link = Element::new("Link", XRD).with_attribute("rel", relation);
@@ -38,7 +38,7 @@ pub(super) async fn xml(clients: web::Data<Clients>, request: HttpRequest) -> Ht
     answer("application/xrd+xml; charset=utf-8", text)
 }
 
-pub(super) async fn json(clients: web::Data<Clients>, request: HttpRequest) -> HttpResponse {
+pub(super) async fn json(clients: web::Data<HttpContext>, request: HttpRequest) -> HttpResponse {
     let links = links(&clients, &request).into_iter();
     let links = links.map(|(relation, address)| json!({ "rel": relation, "href": address }));
     let document = json!({ "links": links.collect::<Vec<_>>() });

@@ -1,4 +1,4 @@
-//! `[listener.http]`: HTTP for clients. Their streams over WebSocket and BOSH, what they ask to find them, and their files.
+//! `[listener.http]`: the HTTP listener for WebSocket, BOSH, connection discovery and file upload.
 
 mod acme;
 mod activity;
@@ -34,63 +34,62 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 
-pub use acme::{AcmeClient, AcmeConfig, AcmeError, Challenges, Issued, write_private};
+pub use acme::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
 pub use admission::WebLimits;
 use admission::{AddressPermit, Admission};
 use connection::Https;
 use forwarded::{Headers, Origin};
 pub use metrics::WebMetrics;
-pub use streams::{Binding, NoPlace, Place, Streams, Upgraded};
+pub use streams::{Binding, NotAdmitted, StreamPermit, Streams, Upgraded};
 
 use crate::listening;
 
-/// Where streams are opened.
+/// URL paths of the WebSocket and BOSH endpoints.
 const WEBSOCKET: &str = "/xmpp-websocket";
 const BOSH: &str = "/http-bind";
 
 /// How long requests may take to end when the listener stops.
 const STOP_SECONDS: u64 = 2;
 
-/// `[listener.http]`: HTTP for clients: streams over WebSocket (RFC 7395) and BOSH (XEP-0124), where to find them (XEP-0156), and files
-/// (`[uploads]`). Web browsers have no
-/// other way to the server.
+/// `[listener.http]`: the HTTP listener for WebSocket (RFC 7395), BOSH (XEP-0124), connection discovery (XEP-0156) and
+/// files (`[uploads]`). Web browsers can reach the server only through it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpListener {
-    /// Addresses to listen on without TLS: for this machine, and for proxies that end TLS. Who comes from elsewhere cannot log in
-    /// here. An empty list turns them off.
+    /// Addresses to listen on without TLS, for local clients and for proxies that terminate TLS. Other clients cannot
+    /// log in here. An empty list turns plain HTTP off.
     pub address: Vec<SocketAddr>,
-    /// Addresses to listen on with TLS, with the certificates of the hosts. Clients look for `https://`, which is port 443, at the
-    /// names of the hosts.
+    /// Addresses to listen on with TLS, using the hosts' certificates. Clients expect HTTPS on port 443 of each host's
+    /// domain.
     pub tls_address: Vec<SocketAddr>,
-    /// Where others reach this listener, such as `https://chat.example.org`, if that is not what they have asked for.
+    /// The public URL of this listener, such as `https://chat.example.org`. If unset, it is taken from each request.
     pub url: Option<String>,
-    /// The addresses of proxies, such as `10.0.0.0/8` or `2001:db8::7`, that are believed when they say for whom they ask and whether
-    /// he came by HTTPS, with `Forwarded` (RFC 7239) or `X-Forwarded-For` and `X-Forwarded-Proto`.
+    /// Addresses of proxies, such as `10.0.0.0/8` or `2001:db8::7`, that are trusted to report the client's address and
+    /// scheme in `Forwarded` (RFC 7239) or in `X-Forwarded-For` and `X-Forwarded-Proto`.
     #[schemars(with = "Vec<String>")]
     #[schemars(extend("x-reload" = true))]
     pub trusted_proxies: Vec<AddressRange>,
     /// Whether clients can log in over WebSocket, at `/xmpp-websocket`.
     pub websocket: bool,
-    /// Whether clients can log in over BOSH (XEP-0124), at `/http-bind`: where WebSocket does not get through.
+    /// Whether clients can log in over BOSH (XEP-0124), at `/http-bind`. Useful where WebSocket is blocked.
     pub bosh: bool,
-    /// Whether there is a page to log in and chat with, at `/`: converse.js. Left out, only a development server has it.
+    /// Whether to serve the converse.js web client at `/`. If unset, only a development server serves it.
     pub page: Option<bool>,
 }
 
-/// The other nodes, which have sessions over HTTP of their own (XEP-0124).
+/// Forwards BOSH requests to the cluster node that holds their session (XEP-0124).
 #[async_trait]
-pub trait OtherNodes: Send + Sync {
+pub trait BoshForwarder: Send + Sync {
     /// The number of this node.
     fn own(&self) -> u64;
 
-    /// What the node with this number answers; `None` if it is gone.
+    /// Forwards a request to `node` and returns its response, or `None` if the node is down.
     async fn ask(&self, node: u64, request: Bytes) -> Option<Bytes>;
 }
 
-/// What the answers are made from.
+/// Dependencies of the HTTP listener.
 pub struct WebSources {
-    /// Where streams go.
+    /// Admits WebSocket and BOSH clients and runs their streams.
     pub streams: Arc<dyn Streams>,
     /// The certificates of the hosts.
     pub certificates: Arc<CertificateStore>,
@@ -98,26 +97,26 @@ pub struct WebSources {
     pub limits: WebLimits,
     /// The listener's metrics.
     pub metrics: WebMetrics,
-    /// Files that users send, if they can.
+    /// The store of uploaded files, if uploads are enabled.
     pub files: Option<Files>,
     /// The host that the page is for.
     pub host: String,
     /// The base URLs of upload slots. The page may connect to their origins.
     pub upload_urls: Vec<String>,
     /// The other nodes, if there are any.
-    pub others: Option<Arc<dyn OtherNodes>>,
-    /// What an authority finds here that is asked for a certificate.
+    pub others: Option<Arc<dyn BoshForwarder>>,
+    /// The pending ACME challenge responses.
     pub challenges: Challenges,
-    /// The most connections. Those of streams count in `[limits]`, too.
+    /// Maximum number of HTTP connections. Those that carry XMPP streams also count against `[limits]`.
     pub connections: usize,
 }
 
 /// The running listener. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WebListener {
-    /// Where it listens without TLS.
+    /// Bound addresses without TLS.
     pub plain: Vec<SocketAddr>,
-    /// Where it listens with TLS.
+    /// Bound addresses with TLS.
     pub tls: Vec<SocketAddr>,
     server: ServerHandle,
     bosh: bosh::Sessions,
@@ -126,12 +125,12 @@ pub struct WebListener {
     uploads: files::UploadTasks,
 }
 
-/// Why a request is not granted, for people.
+/// An HTTP error status with a human-readable text.
 #[derive(Debug)]
-struct Refused(StatusCode, &'static str);
+struct HttpError(StatusCode, &'static str);
 
-/// What all requests have in common.
-struct Clients {
+/// State shared by all request handlers.
+struct HttpContext {
     config: Settings<HttpListener>,
     streams: Arc<dyn Streams>,
     limits: Settings<WebLimits>,
@@ -140,14 +139,14 @@ struct Clients {
     bosh: bosh::Sessions,
     files: Option<web::Data<Files>>,
     page: page::Page,
-    others: Option<Arc<dyn OtherNodes>>,
+    others: Option<Arc<dyn BoshForwarder>>,
     challenges: web::Data<Challenges>,
 }
 
 /// Listens on all addresses; the task runs in the scope.
 ///
 /// # Errors
-/// The first address that cannot be listened on.
+/// Fails on the first address that cannot be bound.
 pub fn serve(
     config: &HttpListener,
     sources: WebSources,
@@ -155,7 +154,7 @@ pub fn serve(
 ) -> Result<WebListener, ListenError> {
     let limits = Settings::new(sources.limits);
     let bosh = bosh::Sessions::new(limits.clone());
-    let clients = web::Data::new(Clients {
+    let clients = web::Data::new(HttpContext {
         config: Settings::new(config.clone()),
         streams: sources.streams,
         admission: Admission::new(limits.clone(), sources.connections, sources.metrics),
@@ -201,7 +200,7 @@ pub fn serve(
     let handle = server.handle();
     scope.spawn("http", async move {
         if let Err(error) = server.await {
-            tracing::error!(%error, "the listener for clients that speak HTTP has ended");
+            tracing::error!(%error, "the HTTP listener failed");
         }
     })?;
     Ok(WebListener {
@@ -249,12 +248,12 @@ impl Default for HttpListener {
 // === impl WebListener ===
 
 impl WebListener {
-    /// The sessions over HTTP, for the other nodes.
+    /// Returns this node's BOSH sessions, to which other nodes forward requests.
     pub fn http_sessions(&self) -> Arc<dyn HttpSessions> {
         Arc::new(self.bosh.clone())
     }
 
-    /// From now on these proxies are trusted, and these limits apply. What is offered stays, and where.
+    /// Applies reloaded trusted proxies and limits. Listen addresses and routes do not change.
     pub fn configure(&self, config: HttpListener, limits: WebLimits) {
         self.config.set(config);
         self.limits.set(limits);
@@ -267,9 +266,9 @@ impl WebListener {
     }
 }
 
-// === impl Clients ===
+// === impl HttpContext ===
 
-impl Clients {
+impl HttpContext {
     fn routes(&self, routes: &mut web::ServiceConfig) {
         routes
             .route("/.well-known/host-meta", web::get().to(host_meta::xml))
@@ -293,7 +292,7 @@ impl Clients {
             routes.service(bind);
         }
         if self.config.get().page == Some(true) {
-            // Whoever watches whether a page is there asks for its head.
+            // Uptime monitors use HEAD.
             let index = web::resource("/")
                 .route(web::get().to(page::index_html))
                 .route(web::head().to(page::index_html));
@@ -332,7 +331,7 @@ impl Clients {
         self.admission.address(client, is_short_of_memory)
     }
 
-    /// Whence a request comes.
+    /// Determines the client address and scheme of a request.
     fn origin(&self, head: &RequestHead, is_https: bool) -> Origin {
         let all = |name: &str| {
             let values = head.headers().get_all(name);
@@ -355,7 +354,7 @@ impl Clients {
         )
     }
 
-    /// Where whoever asks reaches this listener: the beginning of addresses.
+    /// Returns the listener's base URL as the client sees it.
     fn base(&self, request: &HttpRequest) -> String {
         if let Some(url) = &self.config.get().url {
             return url.trim_end_matches('/').to_owned();
@@ -371,35 +370,35 @@ impl Clients {
         format!("{scheme}://{host}")
     }
 
-    /// Finds a place for the stream of whoever asks. What he says shall not be readable on its way.
+    /// Admits the client of a new stream. Requires HTTPS unless the client is on a loopback address.
     async fn admit(
         &self,
         binding: Binding,
         head: &RequestHead,
         is_https: bool,
-    ) -> Result<Box<dyn Place>, Refused> {
+    ) -> Result<Box<dyn StreamPermit>, HttpError> {
         let Origin { client, is_https } = self.origin(head, is_https);
         if !is_https && !client.is_loopback() {
-            let text = "log in by https://; a proxy that ends TLS has to stand in listener.http.trusted_proxies";
-            return Err(Refused(StatusCode::FORBIDDEN, text));
+            let text = "HTTPS is required; add a proxy that terminates TLS to listener.http.trusted_proxies";
+            return Err(HttpError(StatusCode::FORBIDDEN, text));
         }
         let port = head.peer_addr.map_or(0, |address| address.port());
         let client = SocketAddr::new(client, port);
         let place = self.streams.admit(binding, client, is_https).await;
-        place.map_err(Refused::from)
+        place.map_err(HttpError::from)
     }
 }
 
-// === impl Refused ===
+// === impl HttpError ===
 
-impl From<NoPlace> for Refused {
-    fn from(NoPlace: NoPlace) -> Self {
-        let text = "there is no place for one more client now";
+impl From<NotAdmitted> for HttpError {
+    fn from(NotAdmitted: NotAdmitted) -> Self {
+        let text = "the server cannot accept more clients now; try again later";
         Self(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 }
 
-/// An answer for people.
+/// Builds a plain-text response.
 fn plain(status: StatusCode, text: &'static str) -> HttpResponse {
     HttpResponse::build(status)
         .content_type("text/plain; charset=utf-8")

@@ -1,4 +1,4 @@
-//! A page to log in and chat with: converse.js, as its authors publish it.
+//! Serves the bundled web client, an unmodified converse.js.
 
 use std::collections::HashMap;
 use std::io;
@@ -7,16 +7,16 @@ use std::sync::LazyLock;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpResponse, web};
 
-use super::{Clients, plain};
+use super::{HttpContext, plain};
 
-/// The files of converse.js, each compressed by gzip. `crates/web/page/update` makes this of its package.
+/// The gzip-compressed files of converse.js. `crates/web/page/update` builds this archive from its package.
 const CONVERSE: &[u8] = include_bytes!("../../page/converse.tar");
 
 const INDEX: &str = include_str!("../../page/index.html");
 const START: &str = include_str!("../../page/page.js");
 const FOOTER: &str = include_str!("../../page/footer.js");
 
-/// The most upload origins in the policy, which has to fit the header buffers of proxies. A page also reaches its own origin.
+/// Maximum number of upload origins in the policy, besides the page's own. It must fit the header buffers of proxies.
 const MAX_UPLOAD_ORIGINS: usize = 16;
 
 /// The parts of the page that depend on the configuration.
@@ -30,7 +30,7 @@ pub(super) struct Page {
 /// Where each file is in the archive.
 static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
     index(CONVERSE).unwrap_or_else(|error| {
-        tracing::error!(%error, "the page has no client");
+        tracing::error!(%error, "cannot read the bundled converse.js archive");
         HashMap::new()
     })
 });
@@ -77,7 +77,7 @@ fn index(archive: &'static [u8]) -> io::Result<HashMap<String, &'static [u8]>> {
     Ok(files)
 }
 
-pub(super) async fn index_html(clients: web::Data<Clients>) -> HttpResponse {
+pub(super) async fn index_html(clients: web::Data<HttpContext>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type("text/html; charset=utf-8")
         .insert_header((
@@ -90,7 +90,7 @@ pub(super) async fn index_html(clients: web::Data<Clients>) -> HttpResponse {
         .body(INDEX)
 }
 
-pub(super) async fn page_js(clients: web::Data<Clients>) -> HttpResponse {
+pub(super) async fn page_js(clients: web::Data<HttpContext>) -> HttpResponse {
     script(clients.page.script.clone())
 }
 

@@ -1,4 +1,4 @@
-//! Where streams that begin by HTTP go.
+//! The interface through which the HTTP listener opens client streams.
 
 use std::net::{SocketAddr, TcpStream};
 
@@ -7,50 +7,50 @@ use rookery_stream::Subprotocol;
 use rookery_tls::TlsSession;
 use tokio::io::DuplexStream;
 
-/// How a stream comes by HTTP.
+/// The HTTP transport of a client stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binding {
-    /// RFC 7395.
+    /// WebSocket (RFC 7395).
     Websocket,
-    /// XEP-0124.
+    /// BOSH (XEP-0124).
     Bosh,
 }
 
-/// Where streams go.
+/// Admits WebSocket and BOSH clients to the server's c2s layer.
 #[async_trait]
 pub trait Streams: Send + Sync {
-    /// A place for a client at this address. `is_https`: nobody can read on its way what it says.
+    /// Admits a client from this address. `is_https` means that its traffic is encrypted.
     async fn admit(
         &self,
         binding: Binding,
         client: SocketAddr,
         is_https: bool,
-    ) -> Result<Box<dyn Place>, NoPlace>;
+    ) -> Result<Box<dyn StreamPermit>, NotAdmitted>;
 
     /// Whether the node has reached `limits.memory_bytes`.
     fn is_short_of_memory(&self) -> bool;
 }
 
-/// A place for one client's stream.
-pub trait Place: Send {
-    /// A stream as it is over TCP, whose bytes HTTP carries.
-    fn pipe(self: Box<Self>) -> Result<DuplexStream, NoPlace>;
+/// Permit for an admitted client to open one stream.
+pub trait StreamPermit: Send {
+    /// Opens an in-memory pipe that carries a TCP-style stream.
+    fn pipe(self: Box<Self>) -> Result<DuplexStream, NotAdmitted>;
 
-    /// Goes on with the client's connection, which HTTP has nothing to do with any more.
+    /// Takes over the client's connection after an HTTP upgrade.
     fn upgrade(self: Box<Self>, connection: Upgraded);
 }
 
-/// A connection that HTTP has begun.
+/// A connection that was upgraded from HTTP.
 #[derive(Debug)]
 pub struct Upgraded {
     /// Its socket, which belongs to no event loop.
     pub socket: TcpStream,
     /// Its TLS session, if it has one.
     pub tls: Option<TlsSession>,
-    /// How its stream is put into messages.
+    /// The message framing around its stream.
     pub subprotocol: Box<dyn Subprotocol>,
 }
 
-/// There is no place for one more client here, or at this moment.
+/// The server cannot admit the client at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NoPlace;
+pub struct NotAdmitted;

@@ -1,4 +1,4 @@
-//! RFC 7395 §3.3: between a stream as it is over TCP, and elements that each stand for themselves.
+//! Translates between a TCP-style XML stream and standalone elements (RFC 7395 §3.3).
 
 use bytes::Bytes;
 use rookery_stanza::ns;
@@ -11,8 +11,8 @@ pub(super) const FRAMING: &str = "urn:ietf:params:xml:ns:xmpp-framing";
 /// The end of a stream.
 pub(super) const END: &[u8] = b"</stream:stream>";
 
-/// What the server writes is bounded by what it has read.
-const WRITTEN: Limits = Limits {
+/// Loose limits for parsing the server's output, which its input limits already bound.
+const OUTPUT_LIMITS: Limits = Limits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
     max_attributes: usize::MAX,
@@ -20,44 +20,44 @@ const WRITTEN: Limits = Limits {
     max_name_bytes: usize::MAX,
 };
 
-/// Cuts what the server writes.
+/// Splits the server's output into standalone frames.
 #[derive(Debug)]
-pub(super) struct FromServer(Framing);
+pub(super) struct ServerOutput(Framing);
 
-/// A piece of what the server has written.
+/// A frame of the server's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(super) enum OutputFrame {
     /// The header of its stream: local name, namespace and value of each attribute.
     Open(Vec<(String, String, String)>),
-    /// A first-level element that stands for itself.
+    /// A first-level element with its own namespace declarations.
     Element(Vec<u8>),
-    /// The server looks whether the connection still lives.
+    /// A whitespace keepalive.
     Space,
     /// The end of its stream.
     End,
 }
 
-/// What a client has sent.
+/// The kind of a client's WebSocket message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message {
-    /// It opens a stream: the header.
+    /// `<open/>`, converted to a stream header.
     Open(Vec<u8>),
     /// An element of the stream.
     Element,
-    /// It ends its stream.
+    /// `<close/>`.
     Close,
 }
 
-// === impl FromServer ===
+// === impl ServerOutput ===
 
-impl FromServer {
+impl ServerOutput {
     pub(super) fn new() -> Self {
-        Self(Framing::new(&WRITTEN))
+        Self(Framing::new(&OUTPUT_LIMITS))
     }
 
-    /// The client opens a new stream, and the server will do so, too (RFC 6120 §4.3.3).
+    /// Expects a new stream header from the server, after the client's stream restart (RFC 6120 §4.3.3).
     pub(super) fn restart(&mut self) {
-        self.0.restart(&WRITTEN);
+        self.0.restart(&OUTPUT_LIMITS);
     }
 
     pub(super) fn push(&mut self, bytes: &[u8]) {
@@ -65,26 +65,26 @@ impl FromServer {
     }
 
     /// The next piece, if it is complete.
-    pub(super) fn next(&mut self) -> Result<Option<Piece>, XmlError> {
+    pub(super) fn next(&mut self) -> Result<Option<OutputFrame>, XmlError> {
         Ok(match self.0.next_frame()? {
             None => None,
-            Some(Frame::Header(bytes)) => Some(Piece::Open(attributes(&bytes)?)),
-            Some(Frame::Element(bytes)) => Some(Piece::Element(standalone(&bytes))),
-            Some(Frame::Whitespace) => Some(Piece::Space),
-            Some(Frame::End) => Some(Piece::End),
+            Some(Frame::Header(bytes)) => Some(OutputFrame::Open(attributes(&bytes)?)),
+            Some(Frame::Element(bytes)) => Some(OutputFrame::Element(standalone(&bytes))),
+            Some(Frame::Whitespace) => Some(OutputFrame::Space),
+            Some(Frame::End) => Some(OutputFrame::End),
         })
     }
 }
 
 fn attributes(header: &Bytes) -> Result<Vec<(String, String, String)>, XmlError> {
-    let header = read_header(header, &WRITTEN)?;
+    let header = read_header(header, &OUTPUT_LIMITS)?;
     let attributes = header.attributes.into_iter();
     Ok(attributes
         .map(|it| (it.name, it.namespace, it.value))
         .collect())
 }
 
-/// An element with the namespaces that the header of the stream has declared for it.
+/// Adds the namespace declarations that an element inherits from the stream header.
 fn standalone(element: &[u8]) -> Vec<u8> {
     let is_end = |byte: &u8| matches!(byte, b' ' | b'/' | b'>' | b'\t' | b'\r' | b'\n');
     let name = element.iter().position(is_end).unwrap_or(element.len());
@@ -108,7 +108,7 @@ fn declare(out: &mut Vec<u8>, name: &str, namespace: &str) {
     }
 }
 
-/// Whether a start tag, from behind its name on, declares a default namespace.
+/// Whether a start tag declares a default namespace. `tag` begins after the element's name.
 fn declares_default(tag: &[u8]) -> bool {
     let mut quote = None;
     for (at, byte) in tag.iter().enumerate() {
@@ -128,7 +128,7 @@ fn declares_default(tag: &[u8]) -> bool {
 // === impl Message ===
 
 impl Message {
-    /// Reads what a WebSocket has brought. What is not understood is for the stream to refuse.
+    /// Classifies a WebSocket message. Anything unrecognised is passed on for the stream to reject.
     pub(super) fn read(text: &str) -> Self {
         let text = std::str::from_utf8(root_element(text.as_bytes())).unwrap_or(text);
         let name = text.strip_prefix('<').unwrap_or_default();
@@ -163,7 +163,7 @@ pub(super) fn root_element(document: &[u8]) -> &[u8] {
     rest.map_or(document, <[u8]>::trim_ascii_start)
 }
 
-/// The header of a stream over TCP that says what this element says.
+/// Converts `<open/>` to a TCP-style stream header.
 pub(super) fn header(open: &Element) -> Vec<u8> {
     let stream = match open.namespace() {
         FRAMING => ns::STREAM,
@@ -214,15 +214,15 @@ mod tests {
     const HEADER: &str = "<?xml version='1.0'?><stream:stream from='a.example' id='x&lt;y' version='1.0' xml:lang='en' \
         xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
-    fn pieces(written: &str) -> Vec<Piece> {
-        let mut from_server = FromServer::new();
+    fn pieces(written: &str) -> Vec<OutputFrame> {
+        let mut from_server = ServerOutput::new();
         from_server.push(HEADER.as_bytes());
         from_server.push(written.as_bytes());
         std::iter::from_fn(|| from_server.next().unwrap()).collect()
     }
 
-    fn element(text: &str) -> Piece {
-        Piece::Element(text.as_bytes().to_vec())
+    fn element(text: &str) -> OutputFrame {
+        OutputFrame::Element(text.as_bytes().to_vec())
     }
 
     #[test]
@@ -230,7 +230,7 @@ mod tests {
         let written = "<stream:features><bind xmlns='urn:b'/></stream:features><message to=\"a>'\"><body>xmlns=</body></message>\
             <a xmlns='urn:xmpp:sm:3' h='1'/> <iq><stream:x/></iq></stream:stream>";
         let found = pieces(written);
-        assert!(matches!(&found[0], Piece::Open(attributes) if attributes.len() == 4));
+        assert!(matches!(&found[0], OutputFrame::Open(attributes) if attributes.len() == 4));
         assert_eq!(
             found[1..],
             [
@@ -239,11 +239,11 @@ mod tests {
                 ),
                 element("<message xmlns='jabber:client' to=\"a>'\"><body>xmlns=</body></message>"),
                 element("<a xmlns='urn:xmpp:sm:3' h='1'/>"),
-                Piece::Space,
+                OutputFrame::Space,
                 element(
                     "<iq xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'><stream:x/></iq>"
                 ),
-                Piece::End,
+                OutputFrame::End,
             ]
         );
     }

@@ -8,45 +8,45 @@ use rookery_stream::Subprotocol;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::translation::{
-    END, FRAMING, FromServer, Message, Piece, root_element, write_attributes,
+    END, FRAMING, ServerOutput, Message, OutputFrame, root_element, write_attributes,
 };
 
-/// The most bytes before the content of a frame (RFC 6455 §5.2).
-const HEADER: usize = 14;
+/// Maximum size of a frame header, in bytes (RFC 6455 §5.2).
+const MAX_HEADER_BYTES: usize = 14;
 
-/// One client's messages (RFC 6455), each of which is an element of its stream.
+/// WebSocket framing (RFC 6455) of one client. Each message is one element of the stream.
 #[derive(Debug)]
 pub(super) struct WebSocket {
     codec: Codec,
     longest_message: usize,
-    /// The beginning of a frame.
+    /// Buffered bytes of an incomplete frame.
     received: BytesMut,
-    /// The beginning of a message that comes in several frames.
+    /// The fragments of an incomplete message.
     parts: Option<BytesMut>,
-    from_server: FromServer,
+    from_server: ServerOutput,
     /// The client has opened a stream, and the server has not answered yet.
     is_new: bool,
-    /// Nothing may be said any more (RFC 6455 §5.5.1).
+    /// Whether a close frame was sent, after which nothing more may be sent (RFC 6455 §5.5.1).
     has_closed: bool,
 }
 
 // === impl WebSocket ===
 
 impl WebSocket {
-    /// `received` is what the client has sent behind its handshake.
+    /// `received` holds the bytes that the client sent after its handshake.
     pub(super) fn new(longest_message: usize, received: BytesMut) -> Self {
         Self {
             codec: Codec::new().max_size(longest_message),
             longest_message,
             received,
             parts: None,
-            from_server: FromServer::new(),
+            from_server: ServerOutput::new(),
             is_new: false,
             has_closed: false,
         }
     }
 
-    /// Takes one frame; an error says how the connection ends.
+    /// Handles one frame. An error is the code to close the connection with.
     fn take(
         &mut self,
         frame: Frame,
@@ -54,7 +54,7 @@ impl WebSocket {
         answer: &mut BytesMut,
     ) -> Result<(), CloseCode> {
         match frame {
-            Frame::Text(text) => self.hear(&text, stream),
+            Frame::Text(text) => self.receive_message(&text, stream),
             Frame::Continuation(Item::FirstText(text)) => {
                 self.parts = Some(BytesMut::from(&*text));
                 Ok(())
@@ -63,10 +63,10 @@ impl WebSocket {
             Frame::Continuation(Item::Last(text)) => {
                 self.add(&text)?;
                 let whole = self.parts.take().unwrap_or_default();
-                self.hear(&whole, stream)
+                self.receive_message(&whole, stream)
             }
             Frame::Ping(bytes) => {
-                self.say(Out::Pong(bytes), answer);
+                self.encode_message(Out::Pong(bytes), answer);
                 Ok(())
             }
             Frame::Pong(_) => Ok(()),
@@ -88,7 +88,7 @@ impl WebSocket {
     }
 
     /// Passes on a message of the client (§3.3.3).
-    fn hear(&mut self, message: &[u8], stream: &mut BytesMut) -> Result<(), CloseCode> {
+    fn receive_message(&mut self, message: &[u8], stream: &mut BytesMut) -> Result<(), CloseCode> {
         let text = std::str::from_utf8(message).map_err(|_| CloseCode::Invalid)?;
         match Message::read(text) {
             Message::Open(header) => {
@@ -105,39 +105,39 @@ impl WebSocket {
         Ok(())
     }
 
-    fn say(&mut self, message: Out, out: &mut BytesMut) {
+    fn encode_message(&mut self, message: Out, out: &mut BytesMut) {
         if self.has_closed {
             return;
         }
         self.has_closed = matches!(message, Out::Close(_));
         if let Err(error) = self.codec.encode(message, out) {
-            tracing::warn!(%error, "a message could not be put into a frame");
+            tracing::warn!(%error, "cannot encode a WebSocket frame");
         }
     }
 
-    /// Passes on a part of one stream of the server.
-    fn pass_on(&mut self, written: &[u8], out: &mut BytesMut) {
+    /// Converts server output into WebSocket messages. `written` must not span a stream restart.
+    fn send_output(&mut self, written: &[u8], out: &mut BytesMut) {
         self.from_server.push(written);
         loop {
             let message = match self.from_server.next() {
                 Ok(None) => return,
-                Ok(Some(Piece::Open(attributes))) => {
+                Ok(Some(OutputFrame::Open(attributes))) => {
                     let mut open = format!("<open xmlns='{FRAMING}'").into_bytes();
                     let attributes = attributes.iter();
                     write_attributes(attributes.map(|(a, b, c)| (&**a, &**b, &**c)), &mut open);
                     open.extend_from_slice(b"/>");
                     text(open)
                 }
-                Ok(Some(Piece::Element(element))) => text(element),
+                Ok(Some(OutputFrame::Element(element))) => text(element),
                 // §3.8: white space is not allowed here.
-                Ok(Some(Piece::Space)) => Out::Ping(Bytes::new()),
-                Ok(Some(Piece::End)) => Out::Text(format!("<close xmlns='{FRAMING}'/>").into()),
+                Ok(Some(OutputFrame::Space)) => Out::Ping(Bytes::new()),
+                Ok(Some(OutputFrame::End)) => Out::Text(format!("<close xmlns='{FRAMING}'/>").into()),
                 Err(error) => {
-                    tracing::debug!(%error, "a client opened a stream before it was its turn");
+                    tracing::debug!(%error, "closing the WebSocket: the client restarted the stream too early");
                     Out::Close(Some(CloseCode::Protocol.into()))
                 }
             };
-            self.say(message, out);
+            self.encode_message(message, out);
         }
     }
 }
@@ -148,8 +148,8 @@ impl Subprotocol for WebSocket {
         loop {
             let taken = match self.codec.decode(&mut self.received) {
                 Ok(Some(frame)) => self.take(frame, stream, answer),
-                // The codec looks at the size of a frame when all of it is there.
-                Ok(None) if self.received.len() > self.longest_message.saturating_add(HEADER) => {
+                // The codec checks a frame's size only once the frame is complete.
+                Ok(None) if self.received.len() > self.longest_message.saturating_add(MAX_HEADER_BYTES) => {
                     Err(CloseCode::Size)
                 }
                 Ok(None) => {
@@ -161,36 +161,36 @@ impl Subprotocol for WebSocket {
                 }
                 Err(ProtocolError::Overflow) => Err(CloseCode::Size),
                 Err(error) => {
-                    tracing::debug!(%error, "a WebSocket broke");
+                    tracing::debug!(%error, "WebSocket protocol error");
                     Err(CloseCode::Protocol)
                 }
             };
             if let Err(code) = taken {
-                self.say(Out::Close(Some(code.into())), answer);
+                self.encode_message(Out::Close(Some(code.into())), answer);
                 return false;
             }
         }
     }
 
     fn send(&mut self, stream: &[u8], out: &mut BytesMut) {
-        // A new stream begins with a declaration, which is nowhere else (RFC 6120 §11.1).
+        // An XML declaration occurs only at the start of a new stream (RFC 6120 §11.1).
         let header = self.is_new.then(|| memmem::find(stream, b"<?xml"));
         let Some(at) = header.flatten() else {
-            return self.pass_on(stream, out);
+            return self.send_output(stream, out);
         };
         let (before, new) = stream.split_at(at);
-        self.pass_on(before, out);
+        self.send_output(before, out);
         self.is_new = false;
         self.from_server.restart();
-        self.pass_on(new, out);
+        self.send_output(new, out);
     }
 
     fn close(&mut self, out: &mut BytesMut) {
-        self.say(Out::Close(Some(CloseCode::Normal.into())), out);
+        self.encode_message(Out::Close(Some(CloseCode::Normal.into())), out);
     }
 }
 
-/// What the server writes is text, since what it reads is.
+/// Builds a text message. The server's output is valid UTF-8, because its input is.
 fn text(message: Vec<u8>) -> Out {
     match ByteString::try_from(message) {
         Ok(message) => Out::Text(message),
@@ -209,7 +209,7 @@ mod tests {
     const STREAM: &str = "<?xml version='1.0'?><stream:stream from='a.example' id='x' version='1.0' \
         xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
-    /// What a client says, in frames.
+    /// Encodes client messages as frames.
     fn frames(messages: impl IntoIterator<Item = Out>) -> BytesMut {
         let mut out = BytesMut::new();
         let mut client = Codec::new().client_mode();
@@ -219,7 +219,7 @@ mod tests {
         out
     }
 
-    /// What a client hears.
+    /// Decodes the frames that the client receives.
     fn heard(mut bytes: BytesMut) -> Vec<Frame> {
         let mut client = Codec::new().client_mode();
         std::iter::from_fn(|| client.decode(&mut bytes).unwrap()).collect()
@@ -233,7 +233,7 @@ mod tests {
         Frame::Close(Some(CloseReason::from(code)))
     }
 
-    /// What becomes of these messages: the stream, the answers, and whether it goes on.
+    /// Feeds these messages in. Returns the stream, the replies, and whether the connection stays open.
     fn receive(socket: &mut WebSocket, bytes: &[u8]) -> (String, Vec<Frame>, bool) {
         let (mut stream, mut answer) = (BytesMut::new(), BytesMut::new());
         let goes_on = socket.receive(bytes, &mut stream, &mut answer);

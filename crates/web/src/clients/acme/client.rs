@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::transport::Transport;
-use super::{AcmeConfig, AcmeError, Challenges, Issued, write_private};
+use super::{AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
 
 /// How an order is polled while the authority validates, and again while it signs.
 const POLLING: RetryPolicy = RetryPolicy::new()
@@ -79,7 +79,7 @@ impl AcmeClient {
     pub async fn order(
         &self,
         names: &[String],
-        replaces: Option<&Issued>,
+        replaces: Option<&IssuedCertificate>,
         challenges: &Challenges,
     ) -> Result<String, AcmeError> {
         let order = Box::pin(self.run_order(names, replaces, challenges));
@@ -97,7 +97,7 @@ impl AcmeClient {
     async fn run_order(
         &self,
         names: &[String],
-        replaces: Option<&Issued>,
+        replaces: Option<&IssuedCertificate>,
         challenges: &Challenges,
     ) -> Result<String, AcmeError> {
         let mut order = self.new_order(names, replaces).await?;
@@ -118,12 +118,12 @@ impl AcmeClient {
     async fn new_order(
         &self,
         names: &[String],
-        replaces: Option<&Issued>,
+        replaces: Option<&IssuedCertificate>,
     ) -> Result<Order, AcmeError> {
         let account = self.account().await?;
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
-        // RFC 9773 §5: naming the predecessor can exempt the order from rate limits. The authority may not support that, or may
-        // know of another successor already.
+        // RFC 9773 §5: naming the predecessor can exempt the order from rate limits. The authority may not support
+        // that, or may know of another successor already.
         if let Some(id) = replaces.and_then(|issued| issued.id.clone()) {
             match account
                 .new_order(&NewOrder::new(&identifiers).replaces(id))
@@ -168,11 +168,11 @@ impl AcmeClient {
         AcmeError::File(self.account_file.clone(), error)
     }
 
-    /// The authority's suggested renewal window, in seconds since the Unix epoch (RFC 9773 §4.2). `None` if it offers none.
+    /// The authority's suggested renewal window, in Unix seconds (RFC 9773 §4.2). `None` if it offers none.
     ///
     /// # Errors
     /// When the authority does not answer, or the window is invalid.
-    pub async fn renewal_window(&self, issued: &Issued) -> Result<Option<Range<u64>>, AcmeError> {
+    pub async fn renewal_window(&self, issued: &IssuedCertificate) -> Result<Option<Range<u64>>, AcmeError> {
         let directory = self.get_json(&self.config.directory).await?;
         let url = directory.get("renewalInfo").and_then(Value::as_str);
         let (Some(url), Some(id)) = (url, &issued.id) else {

@@ -9,16 +9,16 @@ use x509_parser::pem::Pem;
 
 /// An issued certificate.
 #[derive(Clone, Debug)]
-pub struct Issued {
+pub struct IssuedCertificate {
     /// The time from `notBefore` to `notAfter`.
     pub lifetime: Duration,
     /// Its id for renewal information (RFC 9773 §4.1), if it has an authority key identifier.
     pub(super) id: Option<CertificateIdentifier<'static>>,
 }
 
-// === impl Issued ===
+// === impl IssuedCertificate ===
 
-impl Issued {
+impl IssuedCertificate {
     /// Reads the first certificate of a PEM file.
     pub fn read(pem: &[u8]) -> Option<Self> {
         let mut blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);

@@ -1,4 +1,4 @@
-//! `[acme]`: certificates from an authority that speaks ACME (RFC 8555). It looks for a proof at the HTTP listener (§8.3).
+//! `[acme]`: certificates from an ACME CA (RFC 8555). The HTTP listener serves the http-01 challenges (§8.3).
 
 mod client;
 mod issued;
@@ -17,23 +17,24 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::client::AcmeClient;
-pub use self::issued::Issued;
+pub use self::issued::IssuedCertificate;
 use super::plain;
 
-/// `[acme]`: certificates from an authority that speaks ACME (RFC 8555), such as Let's Encrypt, for hosts that have none in `[tls]` or of
-/// their own. The authority asks for a proof at port 80 of each name: `listener.http.address` has to be reachable there.
+/// `[acme]`: certificates from an ACME CA (RFC 8555), such as Let's Encrypt, for hosts without a configured one.
+/// The CA validates each name on port 80, so `listener.http.address` must be reachable there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AcmeConfig {
-    /// Whether to get certificates. By that you agree to the terms of the authority.
+    /// Whether to request certificates. Enabling this accepts the CA's terms of service.
     pub enabled: bool,
-    /// Contact addresses for a new account at the authority, such as `mailto:admin@example.org`. Let's Encrypt sends no expiry warnings.
+    /// Contact addresses for a new account at the CA, such as `mailto:admin@example.org`. Let's Encrypt sends no
+    /// expiry warnings.
     pub contact: Vec<String>,
-    /// The directory of the authority.
+    /// The URL of the CA's ACME directory.
     pub directory: String,
-    /// A file with the authority that signed the certificate of the directory, if it is not one that everybody knows.
+    /// PEM file with the CA that signed the directory's HTTPS certificate, if the system does not trust it.
     pub ca: Option<PathBuf>,
-    /// Names in the certificate beside those of the hosts.
+    /// Additional names for the certificate, besides those of the hosts.
     pub names: Vec<String>,
 }
 
@@ -41,7 +42,7 @@ pub struct AcmeConfig {
 #[derive(Clone, Debug, Default)]
 pub struct Challenges(Arc<Mutex<HashMap<String, String>>>);
 
-/// Why there is no certificate.
+/// Why an ACME request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AcmeError {
     /// The authority refuses a request, or cannot be reached.
@@ -75,10 +76,10 @@ impl Default for AcmeConfig {
     }
 }
 
-/// Writes a file that only this user can read; it is there in full or not at all.
+/// Atomically writes a file that only this user can read.
 ///
 /// # Errors
-/// What the system says.
+/// Returns the I/O error.
 pub fn write_private(path: &Path, text: &[u8]) -> io::Result<()> {
     use std::io::Write;
     use std::os::unix::fs::OpenOptionsExt;
@@ -100,6 +101,6 @@ pub(super) async fn answer(
         Some(proof) => HttpResponse::Ok()
             .content_type("application/octet-stream")
             .body(proof),
-        None => plain(StatusCode::NOT_FOUND, "nobody has asked for a certificate"),
+        None => plain(StatusCode::NOT_FOUND, "no such ACME challenge"),
     }
 }

@@ -20,7 +20,7 @@ use super::AcmeError;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
-/// Cheap to clone.
+/// HTTP client for requests to the ACME CA. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct Transport {
     client: reqwest::Client,

@@ -9,7 +9,7 @@ use futures_util::StreamExt;
 use rookery_xml::{Element, Limits, StreamNamespaces};
 use tokio::time::timeout;
 
-use super::super::Clients;
+use super::super::HttpContext;
 use super::super::admission::Permit;
 use super::super::metrics::Rejection;
 use super::super::translation::root_element;
@@ -35,7 +35,7 @@ pub(super) enum BodyError {
 }
 
 pub(super) async fn read(
-    clients: &Clients,
+    clients: &HttpContext,
     request: &HttpRequest,
     payload: web::Payload,
 ) -> Result<Body, BodyError> {
@@ -47,7 +47,7 @@ pub(super) async fn read(
 }
 
 async fn collect(
-    clients: &Clients,
+    clients: &HttpContext,
     request: &HttpRequest,
     mut payload: web::Payload,
 ) -> Result<Body, BodyError> {

@@ -28,36 +28,36 @@ use self::body::BodyError;
 use self::session::{BODY, Condition, Effect, Session};
 use super::activity::Activity;
 use super::connection::Https;
-use super::translation::{FromServer, Piece};
-use super::{Binding, Clients, OtherNodes, Refused, WebLimits, plain};
+use super::translation::{ServerOutput, OutputFrame};
+use super::{Binding, HttpContext, BoshForwarder, HttpError, WebLimits, plain};
 
-/// How many requests of one session wait to be looked at.
-const REQUESTS: usize = 8;
+/// Maximum number of queued requests per session.
+const MAX_QUEUED_REQUESTS: usize = 8;
 
-/// How many times larger than a stanza a request may be, which can hold several.
-const STANZAS: usize = 4;
+/// Size limit of a request, which can hold several stanzas, as a multiple of the stanza limit.
+const STANZAS_PER_REQUEST: usize = 4;
 
 /// The largest request that is kept out of order before login. A parsed element takes many times its size.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
-/// How long a request for another node is left running after its client has gone, counted from its arrival. It has to get
-/// there: it may carry stanzas, and the session waits for its `rid`.
+/// How long a forwarded request keeps running after its client has disconnected, counted from its arrival. It must
+/// reach the other node: it may carry stanzas, and the session waits for its `rid`.
 const FORWARD_GRACE: Duration = Duration::from_millis(500);
 
-/// The most bytes that are read for one answer, while there are more.
-const ANSWER: usize = 256 * 1024;
+/// A response stops collecting further output at this many bytes.
+const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 
-/// How long the server may take to read the last words of a client.
-const LAST_WORDS: Duration = Duration::from_secs(5);
+/// Timeout for the server to read a client's final data and close the stream.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request, and whom its answer is for.
+/// A request body and the channel for its response.
 #[derive(Debug)]
-struct Asked {
+struct QueuedRequest {
     request: Bytes,
     answer: oneshot::Sender<Vec<u8>>,
 }
 
-/// The sessions of this node, by their ids. Each has a connection, which is what bounds them.
+/// This node's BOSH sessions, by id. Each holds a client connection, so the connection limits bound their number.
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
     by_id: Arc<Mutex<HashMap<String, Handle>>>,
@@ -67,23 +67,23 @@ pub(super) struct Sessions {
 /// The entry of a session.
 #[derive(Clone, Debug)]
 struct Handle {
-    requests: mpsc::Sender<Asked>,
+    requests: mpsc::Sender<QueuedRequest>,
     is_authenticated: Arc<AtomicBool>,
 }
 
-/// The task of a session.
-struct Carrier {
+/// The task that relays between a BOSH session and its XMPP stream.
+struct SessionTask {
     session: Session,
     sessions: Sessions,
     is_authenticated: Arc<AtomicBool>,
     stream: DuplexStream,
-    from_server: FromServer,
+    from_server: ServerOutput,
     answers: HashMap<u64, oneshot::Sender<Vec<u8>>>,
 }
 
 /// Answers a request (§3).
 pub(super) async fn bind(
-    clients: web::Data<Clients>,
+    clients: web::Data<HttpContext>,
     request: HttpRequest,
     payload: web::Payload,
 ) -> HttpResponse {
@@ -119,10 +119,10 @@ pub(super) async fn bind(
 
 /// Passes a request to its session and waits for the answer. `None` if there is no session.
 ///
-/// actix keeps a handler running after its client has closed the connection, as a browser does on a page reload. Returning
-/// drops the receiver of the answer, which tells the session to keep stanzas for the next request.
+/// actix keeps a handler running after its client has closed the connection, as a browser does on a page reload.
+/// Returning drops the receiver of the answer, which tells the session to keep stanzas for the next request.
 async fn route(
-    clients: &Clients,
+    clients: &HttpContext,
     sid: &str,
     request: Bytes,
     activity: &Activity,
@@ -143,13 +143,13 @@ async fn route(
 }
 
 /// The node that has the session with this id, if that is not this one.
-fn other_node<'a>(clients: &'a Clients, sid: &str) -> Option<(&'a dyn OtherNodes, u64)> {
+fn other_node<'a>(clients: &'a HttpContext, sid: &str) -> Option<(&'a dyn BoshForwarder, u64)> {
     let others = clients.others.as_deref()?;
     let node = u64::from_str_radix(sid.split_once('.')?.0, 16).ok()?;
     (node != others.own()).then_some((others, node))
 }
 
-/// What a browser asks before it sends something to another origin.
+/// Answers a CORS preflight request.
 pub(super) async fn preflight() -> HttpResponse {
     HttpResponse::NoContent()
         .insert_header((header::ACCESS_CONTROL_ALLOW_ORIGIN, "*"))
@@ -168,15 +168,15 @@ fn answer(body: Vec<u8>) -> HttpResponse {
         .body(body)
 }
 
-/// Makes a session (§7).
+/// Creates a session (§7).
 async fn begin(
-    clients: &web::Data<Clients>,
+    clients: &web::Data<HttpContext>,
     request: &HttpRequest,
     body: &[u8],
 ) -> Result<oneshot::Receiver<Vec<u8>>, HttpResponse> {
     let mut random = [0; 18];
     if getrandom::fill(&mut random).is_err() {
-        let text = "the system gives no randomness";
+        let text = "cannot create a session: no random bytes available";
         return Err(plain(StatusCode::SERVICE_UNAVAILABLE, text));
     }
     let mut sid = BASE64URL_NOPAD.encode(&random);
@@ -189,20 +189,20 @@ async fn begin(
     let is_https = request.conn_data::<Https>().is_some();
     let place = clients.admit(Binding::Bosh, request.head(), is_https).await;
     let stream = place.and_then(|place| Ok(place.pipe()?));
-    let stream = stream.map_err(|Refused(status, text)| plain(status, text))?;
-    let (asks, asked) = mpsc::channel(REQUESTS);
+    let stream = stream.map_err(|HttpError(status, text)| plain(status, text))?;
+    let (asks, asked) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let (done, answered) = oneshot::channel();
     let handle = Handle {
         requests: asks,
         is_authenticated: Arc::default(),
     };
-    let carrier = Carrier {
+    let carrier = SessionTask {
         answers: HashMap::from([(session.last_rid(), done)]),
         session,
         sessions: clients.bosh.clone(),
         is_authenticated: Arc::clone(&handle.is_authenticated),
         stream,
-        from_server: FromServer::new(),
+        from_server: ServerOutput::new(),
     };
     let sessions = clients.bosh.clone();
     sessions.by_id.lock().insert(sid.clone(), handle);
@@ -224,7 +224,7 @@ impl Sessions {
     }
 
     fn max_request_bytes(&self) -> usize {
-        self.limits.get().max_stanza_bytes.saturating_mul(STANZAS)
+        self.limits.get().max_stanza_bytes.saturating_mul(STANZAS_PER_REQUEST)
     }
 
     fn is_authenticated(&self, sid: &str) -> bool {
@@ -233,7 +233,7 @@ impl Sessions {
         session.is_some_and(|it| it.is_authenticated.load(Ordering::Relaxed))
     }
 
-    /// The `<body/>` that a request is.
+    /// Parses a request as a `<body/>` element.
     fn read(&self, request: &[u8]) -> Option<Element> {
         let limits = Limits {
             max_stanza_bytes: self.max_request_bytes(),
@@ -247,7 +247,7 @@ impl Sessions {
     async fn pass(&self, sid: &str, request: Bytes) -> Option<oneshot::Receiver<Vec<u8>>> {
         let requests = self.by_id.lock().get(sid)?.requests.clone();
         let (answer, answered) = oneshot::channel();
-        requests.send(Asked { request, answer }).await.ok()?;
+        requests.send(QueuedRequest { request, answer }).await.ok()?;
         Some(answered)
     }
 }
@@ -264,14 +264,14 @@ impl HttpSessions for Sessions {
     }
 }
 
-// === impl Carrier ===
+// === impl SessionTask ===
 
-impl Carrier {
-    /// Carries the stream until the session is over.
-    async fn run(mut self, begun: Vec<Effect>, mut asked: mpsc::Receiver<Asked>) {
+impl SessionTask {
+    /// Relays the stream until the session ends.
+    async fn run(mut self, begun: Vec<Effect>, mut asked: mpsc::Receiver<QueuedRequest>) {
         let mut effects = begun;
         let mut buffer = BytesMut::with_capacity(16 * 1024);
-        while self.carry_out(std::mem::take(&mut effects)).await {
+        while self.execute_effects(std::mem::take(&mut effects)).await {
             let now = Instant::now;
             let held = self.session.oldest_held();
             let held = held.and_then(|rid| self.answers.get_mut(&rid));
@@ -282,16 +282,16 @@ impl Carrier {
                 Some(()) = abandoned => self.session.abandon_oldest(now(), &mut effects),
                 () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
                 Some(asked) = asked.recv() => self.request(asked, &mut effects),
-                // What nobody can be told yet is left with the server.
+                // Backpressure: read from the server only when the output can be passed on.
                 read = self.stream.read_buf(&mut buffer), if self.session.is_listening() => {
                     if !matches!(read, Ok(1..)) {
                         self.session.closed();
                     }
-                    // One answer holds what there is.
-                    while buffer.len() < ANSWER
+                    // Collect all available output into one response.
+                    while buffer.len() < MAX_RESPONSE_BYTES
                         && let Some(Ok(1..)) = self.stream.read_buf(&mut buffer).now_or_never()
                     {}
-                    self.hear(&buffer);
+                    self.push_output(&buffer);
                     buffer.clear();
                     self.session.flush(now(), &mut effects);
                 }
@@ -299,7 +299,7 @@ impl Carrier {
         }
     }
 
-    fn request(&mut self, Asked { request, answer }: Asked, effects: &mut Vec<Effect>) {
+    fn request(&mut self, QueuedRequest { request, answer }: QueuedRequest, effects: &mut Vec<Effect>) {
         let size = request.len();
         let is_authenticated = self.is_authenticated.load(Ordering::Relaxed);
         let is_allowed =
@@ -313,35 +313,35 @@ impl Carrier {
                 return drop(answer.send(session::recoverable_error()));
             }
             if let Some(earlier) = self.answers.insert(rid, answer) {
-                // §14.3: the request came once more, and is answered there.
+                // §14.3: the client resent this request. The response goes to the new copy.
                 drop(earlier.send(session::recoverable_error()));
             }
         }
         self.session.request(request, Instant::now(), effects);
     }
 
-    fn hear(&mut self, bytes: &[u8]) {
+    fn push_output(&mut self, bytes: &[u8]) {
         self.from_server.push(bytes);
         loop {
             match self.from_server.next() {
                 Ok(Some(piece)) => {
                     // SASL and SASL2 both end with `<success/>`, and no stanza has that name.
-                    if matches!(&piece, Piece::Element(it) if it.starts_with(b"<success")) {
+                    if matches!(&piece, OutputFrame::Element(it) if it.starts_with(b"<success")) {
                         self.is_authenticated.store(true, Ordering::Relaxed);
                     }
-                    self.session.said(piece);
+                    self.session.push_frame(piece);
                 }
                 Ok(None) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "a client opened a stream before it was its turn");
+                    tracing::debug!(%error, "closing the BOSH session: the client restarted the stream too early");
                     return self.session.closed();
                 }
             }
         }
     }
 
-    /// Does what the session wants; `false` when it is over.
-    async fn carry_out(&mut self, effects: Vec<Effect>) -> bool {
+    /// Executes the session's effects. Returns `false` when the session has ended.
+    async fn execute_effects(&mut self, effects: Vec<Effect>) -> bool {
         for effect in effects {
             match effect {
                 Effect::Write(bytes) => {
@@ -352,12 +352,12 @@ impl Carrier {
                 Effect::Restart => self.from_server.restart(),
                 Effect::Answer(rid, body) => {
                     if let Some(answer) = self.answers.remove(&rid) {
-                        // Whoever has gone asks again.
+                        // A client that has disconnected resends the request.
                         drop(answer.send(body));
                     }
                 }
                 Effect::End => {
-                    self.let_go().await;
+                    self.close_stream().await;
                     return false;
                 }
             }
@@ -365,33 +365,33 @@ impl Carrier {
         true
     }
 
-    /// Writes, and listens meanwhile: the server may want to be read first.
+    /// Writes to the stream and reads concurrently, because the server may stop reading until its output is read.
     async fn write(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         let (mut reading, mut writing) = tokio::io::split(&mut self.stream);
-        let mut heard = BytesMut::new();
+        let mut output = BytesMut::new();
         let mut writes = std::pin::pin!(writing.write_all(bytes));
         let written = loop {
             tokio::select! {
                 written = &mut writes => break written,
-                read = reading.read_buf(&mut heard) => {
+                read = reading.read_buf(&mut output) => {
                     if !matches!(read, Ok(1..)) {
                         break Err(std::io::ErrorKind::BrokenPipe.into());
                     }
                 }
             }
         };
-        self.hear(&heard);
+        self.push_output(&output);
         written
     }
 
-    /// The server reads what the client has said last, and ends the connection.
-    async fn let_go(&mut self) {
+    /// Closes the client's side and waits for the server to read the rest and close the connection.
+    async fn close_stream(&mut self) {
         let mut rest = Vec::new();
         let ended = async {
             self.stream.shutdown().await?;
             self.stream.read_to_end(&mut rest).await
         };
-        // Otherwise it sees that nobody is there.
-        drop(timeout(LAST_WORDS, ended).await);
+        // After a timeout, the server notices that the pipe was dropped.
+        drop(timeout(CLOSE_TIMEOUT, ended).await);
     }
 }

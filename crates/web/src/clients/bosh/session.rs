@@ -1,4 +1,4 @@
-//! A session of BOSH (XEP-0124), without I/O: requests come and wait for answers, and what the server says is in them.
+//! State machine of a BOSH session (XEP-0124), without I/O: holds requests and answers them with the server's output.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -9,34 +9,34 @@ use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 
-use super::super::translation::{END, Piece, header_with, write_attributes};
+use super::super::translation::{END, OutputFrame, header_with, write_attributes};
 
 /// The namespace of `<body/>`.
 pub(super) const BODY: &str = "http://jabber.org/protocol/httpbind";
 /// The namespace of what XMPP adds to it (XEP-0206).
 const XBOSH: &str = "urn:xmpp:xbosh";
 
-/// How long a request waits for an answer at most, whatever the client says.
-const LONGEST_WAIT: Duration = Duration::from_secs(60);
-/// How many requests of a client wait at most. stanza.js never has more than two: with both waiting it could say nothing.
-const MOST_HELD: usize = 1;
-/// How many bytes wait for the next request of a client that polls (§12).
-const POLLED: usize = 64 * 1024;
-/// How long a client may have no request here, and how long if it has said so. What it is sent meanwhile is lost if it never comes back.
+/// Upper bound for the client's `wait`: how long a request is held.
+const MAX_WAIT: Duration = Duration::from_secs(60);
+/// Upper bound for `hold`. stanza.js never has more than two requests open, and could not send if both were held.
+const MAX_HOLD: usize = 1;
+/// Maximum bytes buffered for the next request of a polling client (§12).
+const MAX_POLL_BUFFER_BYTES: usize = 64 * 1024;
+/// How long a session survives without a request, unless it is paused. Output is lost if the client never returns.
 const INACTIVITY: Duration = Duration::from_secs(30);
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
 
-/// The numbers of requests are those that JavaScript can count.
-const LAST_REQUEST: u64 = (1 << 53) - 1;
+/// The largest `rid`: JavaScript's maximum safe integer.
+const MAX_RID: u64 = (1 << 53) - 1;
 
-/// What is to be done.
+/// An action for the session's task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     /// Write this to the server.
     Write(Vec<u8>),
     /// The client opens a new stream.
     Restart,
-    /// Answer the request with this number.
+    /// Send this response to the request with this `rid`.
     Answer(u64, Vec<u8>),
     /// The session is over.
     End,
@@ -50,32 +50,32 @@ pub(super) enum Condition {
     BadRequest,
     /// There is no such session, or no such request.
     ItemNotFound,
-    /// The stream has failed, and says why.
+    /// The stream ended with a stream error.
     RemoteStreamError,
 }
 
-/// A session.
+/// State of one BOSH session.
 #[derive(Debug)]
 pub(super) struct Session {
     wait: Duration,
     hold: usize,
-    /// The number of the next request.
+    /// The next expected `rid`.
     next: u64,
-    /// Requests that came before it was their turn.
+    /// Requests that arrived out of order.
     early: BTreeMap<u64, Element>,
-    /// Requests that wait for an answer, and since when.
+    /// Held requests, with their arrival times.
     held: VecDeque<(u64, Instant)>,
-    /// The last answers, which may have been lost on their way.
+    /// Recent responses, kept for retransmission.
     answered: VecDeque<(u64, Vec<u8>)>,
-    /// What waits for the client.
+    /// Output buffered for the client.
     waiting: Vec<u8>,
-    /// What the first answer says beside that.
+    /// Attributes of the session creation response.
     greeting: Vec<(String, &'static str, String)>,
-    /// What the next key has to be a hash of (§15).
+    /// The expected hash of the next key (§15).
     key: Option<String>,
-    /// Since when no request waits, and how long that may last.
+    /// Time of the last response, from which the inactivity timeout runs.
     idle: Instant,
-    patience: Duration,
+    inactivity_timeout: Duration,
     has_failed: bool,
     /// The server has ended its stream.
     has_ended: bool,
@@ -85,7 +85,7 @@ pub(super) struct Session {
 // === impl Condition ===
 
 impl Condition {
-    /// What tells the client that there is no session any more.
+    /// Builds the `<body/>` that terminates the session with this condition.
     pub(super) fn body(self) -> Vec<u8> {
         body(&[], self.terminate(), b"")
     }
@@ -103,27 +103,27 @@ impl Condition {
 // === impl Session ===
 
 impl Session {
-    /// A session that a first request asks for (§7).
+    /// Creates a session from a session creation request (§7).
     pub(super) fn begin(
         sid: &str,
         request: &Element,
         now: Instant,
     ) -> Result<(Self, Vec<Effect>), Condition> {
         let number = |name| request.attribute(name)?.parse::<u64>().ok();
-        let first = number("rid").filter(|rid| *rid < LAST_REQUEST);
+        let first = number("rid").filter(|rid| *rid < MAX_RID);
         let first = first.ok_or(Condition::BadRequest)?;
-        let wait = number("wait").map_or(LONGEST_WAIT, Duration::from_secs);
-        let hold = usize::try_from(number("hold").unwrap_or(1)).unwrap_or(MOST_HELD);
-        let (wait, hold) = (wait.min(LONGEST_WAIT), hold.min(MOST_HELD));
-        let said = |name: &str, value: String| (name.to_owned(), "", value);
+        let wait = number("wait").map_or(MAX_WAIT, Duration::from_secs);
+        let hold = usize::try_from(number("hold").unwrap_or(1)).unwrap_or(MAX_HOLD);
+        let (wait, hold) = (wait.min(MAX_WAIT), hold.min(MAX_HOLD));
+        let attribute = |name: &str, value: String| (name.to_owned(), "", value);
         let mut greeting = vec![
-            said("sid", sid.to_owned()),
-            said("wait", wait.as_secs().to_string()),
-            said("hold", hold.to_string()),
-            said("requests", (hold + 1).to_string()),
-            said("inactivity", INACTIVITY.as_secs().to_string()),
-            said("maxpause", LONGEST_PAUSE.as_secs().to_string()),
-            said("ver", version(request.attribute("ver"))),
+            attribute("sid", sid.to_owned()),
+            attribute("wait", wait.as_secs().to_string()),
+            attribute("hold", hold.to_string()),
+            attribute("requests", (hold + 1).to_string()),
+            attribute("inactivity", INACTIVITY.as_secs().to_string()),
+            attribute("maxpause", MAX_PAUSE.as_secs().to_string()),
+            attribute("ver", version(request.attribute("ver"))),
         ];
         greeting.push(("restartlogic".to_owned(), XBOSH, "true".to_owned()));
         greeting.push(("version".to_owned(), XBOSH, "1.0".to_owned()));
@@ -138,7 +138,7 @@ impl Session {
             greeting,
             key: request.attribute("newkey").map(str::to_owned),
             idle: now,
-            patience: INACTIVITY,
+            inactivity_timeout: INACTIVITY,
             has_failed: false,
             has_ended: false,
             is_over: false,
@@ -152,9 +152,9 @@ impl Session {
         Ok((session, effects))
     }
 
-    /// Whether what the server says can be passed on at once.
+    /// Whether the session can accept more output from the server.
     pub(super) fn is_listening(&self) -> bool {
-        let has_place = !self.held.is_empty() || self.hold == 0 && self.waiting.len() < POLLED;
+        let has_place = !self.held.is_empty() || self.hold == 0 && self.waiting.len() < MAX_POLL_BUFFER_BYTES;
         has_place && !self.has_ended
     }
 
@@ -173,13 +173,13 @@ impl Session {
         self.held.front().map(|(rid, _)| *rid)
     }
 
-    /// The client has closed the oldest held request. It gets an empty answer, so that stanzas wait for the next request
-    /// whether the client repeats this `rid` first (§14.3) or not.
+    /// Handles a client closing the oldest held request. It gets an empty answer, so that stanzas wait for the next
+    /// request whether or not the client resends this `rid` first (§14.3).
     pub(super) fn abandon_oldest(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         self.answer(b"", effects, now);
     }
 
-    /// A further request.
+    /// Handles a request after the first.
     pub(super) fn request(&mut self, request: Element, now: Instant, effects: &mut Vec<Effect>) {
         let rid = request
             .attribute("rid")
@@ -190,7 +190,7 @@ impl Session {
         if rid < self.next {
             return self.repeat(rid, effects);
         }
-        // §14.2: one more than may wait, which ends the session or lets it pause.
+        // §14.2: the window allows one extra request, to terminate or pause the session.
         let window = self.hold as u64 + 2;
         if rid >= self.next.saturating_add(window) {
             return self.fail(Condition::ItemNotFound, Some(rid), effects);
@@ -200,7 +200,7 @@ impl Session {
             let rid = self.next;
             self.next += 1;
             self.held.push_back((rid, now));
-            self.patience = INACTIVITY;
+            self.inactivity_timeout = INACTIVITY;
             if !self.has_key(&request) {
                 return self.fail(Condition::ItemNotFound, None, effects);
             }
@@ -212,10 +212,10 @@ impl Session {
         self.flush(now, effects);
     }
 
-    /// §14.3: a request comes once more, since its answer has not arrived.
+    /// Handles a request that was resent because its response was lost (§14.3).
     fn repeat(&mut self, rid: u64, effects: &mut Vec<Effect>) {
         if self.holds(rid) {
-            return; // Whoever asks now gets the answer.
+            return; // The response will go to the resent request.
         }
         match self.answered.iter().find(|(answered, _)| *answered == rid) {
             Some((_, answer)) => effects.push(Effect::Answer(rid, answer.clone())),
@@ -223,7 +223,7 @@ impl Session {
         }
     }
 
-    /// Does what a request wants whose turn it is.
+    /// Processes the next request in sequence.
     fn take(&mut self, request: &Element, now: Instant, effects: &mut Vec<Effect>) {
         let is_restart = request.attribute_ns("restart", XBOSH);
         if is_restart.is_some_and(|it| matches!(it, "true" | "1")) {
@@ -232,7 +232,7 @@ impl Session {
         }
         let mut payload = Vec::new();
         for child in request.children() {
-            // Some clients do not say that their stanzas are none of BOSH's elements.
+            // Some clients omit the `jabber:client` namespace, so their stanzas inherit that of BOSH.
             let child = child.clone().with_namespace_replaced(BODY, ns::CLIENT);
             child.write(ns::CLIENT, &mut payload);
         }
@@ -253,14 +253,14 @@ impl Session {
             while !self.held.is_empty() {
                 self.answer(b"", effects, now);
             }
-            self.patience = pause.min(LONGEST_PAUSE);
+            self.inactivity_timeout = pause.min(MAX_PAUSE);
         }
     }
 
-    /// The server has said something. [`flush`](Self::flush) tells the client.
-    pub(super) fn said(&mut self, piece: Piece) {
+    /// Buffers output from the server. [`flush`](Self::flush) sends it to the client.
+    pub(super) fn push_frame(&mut self, piece: OutputFrame) {
         match piece {
-            Piece::Open(attributes) if !self.greeting.is_empty() => {
+            OutputFrame::Open(attributes) if !self.greeting.is_empty() => {
                 for (name, _, value) in attributes {
                     match name.as_str() {
                         "from" => self.greeting.push((name, "", value)),
@@ -269,12 +269,12 @@ impl Session {
                     }
                 }
             }
-            Piece::Element(element) => {
+            OutputFrame::Element(element) => {
                 self.has_failed |= element.starts_with(b"<stream:error");
                 self.waiting.extend_from_slice(&element);
             }
-            Piece::End => self.has_ended = true,
-            Piece::Open(_) | Piece::Space => {}
+            OutputFrame::End => self.has_ended = true,
+            OutputFrame::Open(_) | OutputFrame::Space => {}
         }
     }
 
@@ -283,7 +283,7 @@ impl Session {
         self.has_ended = true;
     }
 
-    /// Answers what can be answered.
+    /// Answers held requests if there is output, the stream has ended, or too many are held.
     pub(super) fn flush(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if self.is_over {
             return;
@@ -308,11 +308,11 @@ impl Session {
     pub(super) fn deadline(&self) -> Instant {
         match self.held.front() {
             Some((_, since)) => *since + self.wait,
-            None => self.idle + self.patience,
+            None => self.idle + self.inactivity_timeout,
         }
     }
 
-    /// Time has passed.
+    /// Applies the `wait` and inactivity timeouts.
     pub(super) fn tick(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         if now < self.deadline() || self.is_over {
             return;
@@ -325,7 +325,7 @@ impl Session {
         self.answer_first(effects, now);
     }
 
-    /// Answers the oldest request with all that waits.
+    /// Answers the oldest held request with all buffered output.
     fn answer_first(&mut self, effects: &mut Vec<Effect>, now: Instant) {
         let waiting = std::mem::take(&mut self.waiting);
         self.answer(&waiting, effects, now);
@@ -345,7 +345,7 @@ impl Session {
         effects.push(Effect::Answer(rid, answer));
     }
 
-    /// Ends the session. The oldest request is told why (§13), or this one.
+    /// Ends the session. The condition goes to the request `rid` if given, or else to the oldest held one (§13).
     fn fail(&mut self, condition: Condition, rid: Option<u64>, effects: &mut Vec<Effect>) {
         let waiting = std::mem::take(&mut self.waiting);
         let mut last = Some(body(&[], condition.terminate(), &waiting));
@@ -360,7 +360,7 @@ impl Session {
         effects.push(Effect::End);
     }
 
-    /// §15.4: whether a request proves that it is from who made the session, if he has begun with that.
+    /// Verifies a request's key, if the client started a key sequence (§15.4).
     fn has_key(&mut self, request: &Element) -> bool {
         let Some(expected) = &self.key else {
             return true;
@@ -379,7 +379,7 @@ pub(super) fn recoverable_error() -> Vec<u8> {
     body(&[], " type='error'", b"")
 }
 
-/// The version that both sides speak (§7.2).
+/// Negotiates the BOSH version (§7.2).
 fn version(theirs: Option<&str>) -> String {
     let theirs = theirs.and_then(|it| it.split_once('.'));
     let minor = theirs.filter(|(major, _)| *major == "1");
@@ -387,7 +387,7 @@ fn version(theirs: Option<&str>) -> String {
     format!("1.{}", minor.unwrap_or(6).min(11))
 }
 
-/// The header of a stream over TCP that says what this request says (XEP-0206).
+/// Converts a request's attributes to a TCP-style stream header (XEP-0206).
 fn opening(request: &Element) -> Vec<u8> {
     let named = |name: &'static str| Some((name, "", request.attribute(name)?));
     let lang = request.attribute_ns("lang", ns::XML);

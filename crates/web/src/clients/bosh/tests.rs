@@ -7,7 +7,7 @@ use rookery_xml::{Element, Limits, StreamNamespaces};
 use sha1::{Digest, Sha1};
 use tokio::time::Instant;
 
-use super::super::translation::Piece;
+use super::super::translation::OutputFrame;
 use super::session::{Condition, Effect, Session};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,7 +23,7 @@ fn body(attributes: &str, payload: &str) -> Element {
     .unwrap()
 }
 
-/// The texts of what is done.
+/// Renders effects as text.
 fn told(effects: &[Effect]) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let effects = effects.iter().map(|effect| match effect {
@@ -62,7 +62,7 @@ impl Stage {
 
     fn hears(&mut self, element: &str) -> Vec<String> {
         self.session
-            .said(Piece::Element(element.as_bytes().to_vec()));
+            .push_frame(OutputFrame::Element(element.as_bytes().to_vec()));
         self.flush()
     }
 
@@ -184,8 +184,8 @@ fn the_error_of_a_stream_ends_the_session_xep_0206() {
     let mut stage = Stage::set("");
     stage
         .session
-        .said(Piece::Element(b"<stream:error/>".to_vec()));
-    stage.session.said(Piece::End);
+        .push_frame(OutputFrame::Element(b"<stream:error/>".to_vec()));
+    stage.session.push_frame(OutputFrame::End);
     assert!(stage.flush().is_empty());
     let ended = stage.asks(11, "", "");
     assert_eq!(
