@@ -19,7 +19,7 @@ use node::Result;
 use rookery_cluster::Proposals;
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, Named, OnConflict, Outcome};
+use rookery_routing::{Change, SessionName, OnConflict, Outcome};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -135,7 +135,7 @@ async fn come_and_go(
     end: Instant,
 ) -> Result<Histogram<u64>> {
     let account = format!("user{session}-{node}@example.com").parse()?;
-    let named = Named {
+    let named = SessionName {
         account,
         resource: "Conversations.a8Fq".into(),
         session: SessionId(session),

@@ -14,7 +14,7 @@ use node::{Result, start};
 use rookery_cluster::{Node, Proposals};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, Named, OnConflict, Outcome};
+use rookery_routing::{Change, SessionName, OnConflict, Outcome};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ async fn main() -> Result<()> {
 
 /// Binds a session of an account of its own: how long that took.
 async fn bind(proposals: &Proposals, session: u64) -> Result<Duration> {
-    let named = Named {
+    let named = SessionName {
         account: format!("user{session}@example.com").parse()?,
         resource: "Conversations.a8Fq".into(),
         session: SessionId(session),

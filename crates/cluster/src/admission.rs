@@ -1,7 +1,7 @@
-//! How a node finds its cluster: it founds one, is admitted to one, or comes back to its own.
+//! Admission: a starting node founds a cluster, joins one, or rejoins its own.
 //!
-//! Who founds a cluster is decided by the store that all nodes have together: there, whoever comes first puts the cluster's
-//! id, and everybody else joins that one. So any number of nodes may start at once, with the same settings.
+//! The shared store elects the founder: the first node writes the cluster id there, and all others join that cluster.
+//! Any number of nodes can therefore start at once with the same settings.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use rookery_storage::ClaimStore;
 use tokio::time::timeout;
 
 use crate::config::Bootstrap;
-use crate::directory::{Directory, Heard};
+use crate::directory::{Directory, PeerStatuses};
 use crate::error::ClusterError;
 use crate::identity::{Identity, Secret};
 use crate::member::ProposeError;
@@ -20,23 +20,23 @@ use crate::peers::Peers;
 use crate::reform;
 use crate::retry::Retry;
 
-/// The claim in the store that says which cluster its nodes belong to.
+/// Key of the store claim that holds the cluster id.
 pub(crate) const CLAIM: &str = "cluster";
 
-/// How long a member waits for the store to say whose it is.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+/// Timeout for reading a cluster claim from the store.
+pub(crate) const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The member that founds a cluster.
+/// Member id of the founder.
 const FOUNDER: u64 = 1;
 
-/// The cluster whose nodes have this store together, if there is one; a store that does not answer soon has none.
+/// Returns the id of the cluster that owns this store; `None` if there is none or the store does not answer in time.
 pub async fn cluster_of(claims: &dyn ClaimStore) -> Option<String> {
-    let claimed = timeout(PATIENCE, claims.claimed(CLAIM)).await;
+    let claimed = timeout(STORE_TIMEOUT, claims.claimed(CLAIM)).await;
     claimed.ok()?.ok()?
 }
 
-/// Whoever has left its cluster, or was removed from it while it was away, is nobody: what it had is put away. So is whose cluster
-/// is over.
+/// Reads this node's identity. If the node has left its cluster, was removed while offline, or its cluster was
+/// replaced, archives its files so that it starts as a new member.
 pub(crate) async fn forget_former(
     settings: &Settings,
     others: &Directory,
@@ -72,18 +72,18 @@ pub(crate) async fn forget_former(
     if !is_former {
         return Ok(Some(identity));
     }
-    tracing::warn!(member, directory = %directory.display(), "this node was removed from its cluster: what it had is put away, and it joins as a new member");
+    tracing::warn!(member, directory = %directory.display(), "this node was removed from its cluster; its old files are archived and it joins as a new member");
     identity.put_away(directory)?;
     Ok(None)
 }
 
-/// Who this node is: known, founder, or admitted by the others.
+/// Returns this node's identity: the stored one, a founder's, or one assigned by the leader.
 pub(crate) async fn identify(
     settings: &Settings,
     others: &Directory,
     known: Option<Identity>,
 ) -> Result<Identity, ClusterError> {
-    // Whoever waited for a cluster that is lost belongs to none.
+    // Discard a pending admission to a cluster that `cluster.replaces` names as lost.
     let is_lost = |it: &Identity| it.member == 0 && settings.replaces.as_ref() == Some(&it.cluster);
     let mut identity = match known.filter(|it| !is_lost(it)) {
         Some(identity) if identity.member != 0 => {
@@ -93,7 +93,8 @@ pub(crate) async fn identify(
         Some(identity) => identity,
         None => begin(settings, others).await?,
     };
-    // Written before it is asked for: asked again after a crash, the same number gets the same answer.
+    // Persist before requesting admission: a retry after a crash then sends the same number and gets the same member
+    // id.
     identity.write(&settings.directory)?;
     let store = claim(settings, &identity).await?;
     if store != identity.cluster {
@@ -114,13 +115,13 @@ pub(crate) async fn identify(
     Ok(identity)
 }
 
-/// A node that nobody knows yet: it belongs to the cluster of the others, if they have one.
+/// Creates the identity of a new node. It joins the cluster of its peers, if they have one.
 async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, ClusterError> {
     let mut retry = Retry::new(&settings.wait, "a peer that belongs to a cluster");
     loop {
         let heard = reform::living(&*settings.claims, others.ask(0).await).await;
         if let Some(cluster) = heard.cluster()? {
-            return nobody_yet(settings, cluster.to_owned(), false);
+            return unadmitted_identity(settings, cluster.to_owned(), false);
         }
         let mut reason = format!("cluster.bootstrap is \"never\"; {}", heard.silent());
         if settings.bootstrap == Bootstrap::Auto {
@@ -139,21 +140,21 @@ async fn begin(settings: &Settings, others: &Directory) -> Result<Identity, Clus
     }
 }
 
-/// The founder of a new cluster, if nobody else in the store is faster.
+/// Creates the identity of a founder. Another node may still claim the store first.
 pub(crate) fn found(settings: &Settings) -> Result<Identity, ClusterError> {
     let now = settings.clock.unix_millis().saturating_mul(1000);
     let random = getrandom::u32().map_err(no_random)?;
-    nobody_yet(settings, Identity::name_cluster(now, random), true)
+    unadmitted_identity(settings, Identity::name_cluster(now, random), true)
 }
 
-fn nobody_yet(
+fn unadmitted_identity(
     settings: &Settings,
     cluster: String,
     founder: bool,
 ) -> Result<Identity, ClusterError> {
     Ok(Identity {
         cluster,
-        // The numbers of TOML have a sign.
+        // TOML integers are signed.
         admission: random()? >> 1,
         member: 0,
         founder,
@@ -162,10 +163,10 @@ fn nobody_yet(
     })
 }
 
-/// A member that comes back looks whether the store is still that of its cluster. The cluster may have to go on while the
-/// store cannot be asked.
+/// Checks that the store still belongs to the cluster of a returning member. Skipped if the store is unreachable,
+/// because the cluster must be able to restart without it.
 async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), ClusterError> {
-    let Ok(store) = timeout(PATIENCE, claim(settings, identity)).await else {
+    let Ok(store) = timeout(STORE_TIMEOUT, claim(settings, identity)).await else {
         tracing::warn!(
             "the store is unreachable; rejoining the cluster without checking that the store belongs to it"
         );
@@ -183,7 +184,7 @@ async fn check_store(settings: &Settings, identity: &Identity) -> Result<(), Clu
     Err(ClusterError::OtherStore { store, theirs })
 }
 
-/// Which cluster the nodes of this store belong to: that of a founder, if nobody was faster.
+/// Returns the cluster id recorded in the store. A founder first tries to claim the store for its own.
 async fn claim(settings: &Settings, identity: &Identity) -> Result<String, ClusterError> {
     let (claims, own) = (&settings.claims, &identity.cluster);
     let may_claim = settings.replaces.is_some() || (identity.founder && identity.member == 0);
@@ -210,7 +211,7 @@ async fn claim(settings: &Settings, identity: &Identity) -> Result<String, Clust
     }
 }
 
-/// Asks the leader for an id, and for the secret of the cluster.
+/// Requests a member id and the cluster secret from the leader.
 async fn admit(
     settings: &Settings,
     others: &Directory,
@@ -243,10 +244,10 @@ async fn admit(
                 Ok((_, answer)) => match Answer::decode(&answer).map_err(ProposeError::from)? {
                     Answer::Admitted(MemberId(id)) => match peers.secret(leader, address).await {
                         Some(secret) => return Ok((id, secret)),
-                        None => why = format!("{address} does not tell the cluster's secret"),
+                        None => why = format!("{address} did not return the cluster secret"),
                     },
                     Answer::Refused(refusal) => return Err(ClusterError::Refused(refusal)),
-                    other => why = format!("the leader answers {other:?}"),
+                    other => why = format!("unexpected reply from the leader: {other:?}"),
                 },
                 Err(status) => why = format!("{address}: {}", status.message()),
             }
@@ -258,7 +259,7 @@ async fn admit(
 }
 
 /// Why a node was not admitted, and what an operator can do.
-fn not_admitted(heard: &Heard, cluster: &str, why: &str) -> String {
+fn not_admitted(heard: &PeerStatuses, cluster: &str, why: &str) -> String {
     if heard.leader(cluster).is_some() {
         return format!("the leader has not admitted this node ({why})");
     }
@@ -280,5 +281,5 @@ pub(crate) fn random() -> Result<u64, ClusterError> {
 }
 
 fn no_random(error: getrandom::Error) -> ClusterError {
-    ClusterError::Disk(format!("no random numbers: {error}"))
+    ClusterError::Disk(format!("no random bytes available: {error}"))
 }

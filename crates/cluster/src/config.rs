@@ -1,4 +1,4 @@
-//! What can be set about the cluster.
+//! The `[cluster]` settings.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -8,50 +8,52 @@ use rookery_tls::NodeConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[cluster]`: many nodes that behave as one server. All of them keep their data in one Redis, so `store.kind` has to
-/// be `"redis"`, and all may have the same settings.
+/// `[cluster]`: runs several nodes as one server. They share one Redis, so `store.kind` must be `"redis"`. All nodes
+/// may use the same settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Where this node listens to the others. If it is left out, the server is alone.
+    /// Address to listen on for other nodes. If unset, the server runs as a single node.
     pub listen: Option<SocketAddr>,
-    /// Where the others reach this node, as `host:port`; what `listen` says if it is left out. A name need not resolve yet: the node
-    /// also announces its IP addresses in the store.
+    /// Address at which other nodes reach this one, as `host:port`. Defaults to `listen`. A name need not resolve yet:
+    /// the node also announces its IP addresses in the store.
     pub advertise: Option<String>,
-    /// Where some of the nodes are reached, as `host:port`; this one may be among them. A name may stand for several, such as
-    /// that of a headless service of Kubernetes. A node that belongs to no cluster yet asks them for theirs.
+    /// Seed nodes, as `host:port`, which a new node asks for their cluster. The list may include this node. A name may
+    /// resolve to several nodes, as a Kubernetes headless service does.
     pub peers: Vec<String>,
-    /// Who founds the cluster. `auto`: this node, if it belongs to none, none of its peers does, and no other node of this
-    /// store was faster. `never`: not this node.
+    /// Whether this node may found a cluster. `auto`: yes, if neither it nor a peer belongs to one and no other node
+    /// has claimed the store first. `never`: no.
     pub bootstrap: Bootstrap,
-    /// The id of a cluster that is lost for good, with the disks of all its nodes, as the log names it. Another one is founded
-    /// in its place, with the same store, unless a node of it still runs. Remove the setting afterwards, or make it empty.
+    /// Id of a cluster whose nodes and disks are all permanently lost, as shown in the log. A new cluster is founded
+    /// on the same store, unless a node of the old one still runs.
+    ///
+    /// Remove or empty the setting afterwards.
     pub replaces: Option<String>,
-    /// How the nodes know each other.
+    /// Mutual TLS between the nodes.
     pub tls: NodeConfig,
-    /// Whether the nodes go without `tls` although `listen` can be reached from other machines. Whoever reaches it can then
-    /// read and change everything.
+    /// Allows running without `tls` although `listen` is reachable from other machines. Anyone who can reach that port
+    /// can then read and change everything.
     pub plaintext: bool,
-    /// How many nodes vote at most on what all of them agree on; the others only listen. An odd number: of 3 voters one
-    /// may be lost, of 5 two.
+    /// Maximum number of Raft voters; further nodes are learners. Must be odd: 3 voters tolerate the loss of one, 5
+    /// the loss of two.
     pub max_voters: NonZeroUsize,
-    /// How often the leader says that it is there, in milliseconds. Without a word for 10 to 12 times as long the others
-    /// elect another one.
+    /// Interval between the leader's heartbeats, in milliseconds. After 10 to 12 missed heartbeats the other nodes
+    /// elect a new leader.
     pub heartbeat_ms: NonZeroU32,
 }
 
-/// Who founds the cluster.
+/// Whether this node may found a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Bootstrap {
-    /// This node, if nobody else can have.
+    /// Found a cluster if none exists.
     #[default]
     Auto,
-    /// Another one.
+    /// Only join an existing cluster.
     Never,
 }
 
-/// A value that is not allowed.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
 pub struct ConfigError {
@@ -64,7 +66,7 @@ pub struct ConfigError {
 // === impl Config ===
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks the constraints that the types do not express.
     ///
     /// # Errors
     /// The first value that is wrong.
@@ -76,19 +78,19 @@ impl Config {
             if !is_address(address) {
                 return wrong(
                     key,
-                    format!("{address:?} is no address; write it like node-1.example.org:7280"),
+                    format!("{address:?} is not a valid address; use host:port, such as node-1.example.org:7280"),
                 );
             }
         }
         if self.listen.is_none() && (self.advertise.is_some() || !self.peers.is_empty()) {
-            let what = "is missing: without it this node is alone".to_owned();
+            let what = "is missing: set it to run in a cluster, or remove cluster.advertise and cluster.peers".to_owned();
             return wrong("listen", what);
         }
         if let Some(listen) = self.listen {
             if listen.ip().is_unspecified() && self.advertise.is_none() {
                 return wrong(
                     "advertise",
-                    format!("is missing: the others cannot reach this node at {listen}"),
+                    format!("is missing: other nodes cannot reach this node at {listen}"),
                 );
             }
             let open = !listen.ip().is_loopback() && self.tls.certificate.is_none();
@@ -96,8 +98,8 @@ impl Config {
                 return wrong(
                     "tls.certificate",
                     format!(
-                        "is missing, and {listen} can be reached from other machines: name certificate, key and ca in \
-                         [cluster.tls]; or set cluster.plaintext = true if nobody but the nodes can reach it"
+                        "is missing, and {listen} is reachable from other machines: set certificate, key and ca in \
+                         [cluster.tls], or set cluster.plaintext = true if only the nodes can reach that port"
                     ),
                 );
             }
@@ -105,13 +107,13 @@ impl Config {
         if self.max_voters.get().is_multiple_of(2) {
             return wrong(
                 "max_voters",
-                "must be odd: one more voter than an odd number makes nothing safer".to_owned(),
+                "must be odd: an even number of voters tolerates no more failures than one voter fewer".to_owned(),
             );
         }
         Ok(())
     }
 
-    /// How often the leader says that it is there.
+    /// The leader's heartbeat interval.
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(u64::from(self.heartbeat_ms.get()))
     }
@@ -158,7 +160,7 @@ mod tests {
         assert_eq!(said(|_| {}), "");
         let words = said(|config| config.peers = vec!["node-1".to_owned()]);
         assert!(
-            words.starts_with("peers \"node-1\" is no address"),
+            words.starts_with("peers \"node-1\" is not a valid address"),
             "{words}"
         );
         let words = said(|config| config.peers = vec!["[::1]:7".to_owned()]);

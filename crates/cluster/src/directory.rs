@@ -1,7 +1,7 @@
 //! Asks the nodes in `cluster.peers`, and those that the store announces, for their status.
 //!
-//! A name may stand for many addresses, such as that of a headless service of Kubernetes: all of them are asked, and looked
-//! up anew each time. That nobody answers never means that nobody is there.
+//! A name may resolve to many addresses, as a Kubernetes headless service does. Each query resolves it again and asks
+//! all of them. A lack of replies never proves that there are no other nodes.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -20,13 +20,13 @@ use crate::addresses::announcements::digest;
 use crate::addresses::{LOOKUP_TIMEOUT, Resolver};
 use crate::error::ClusterError;
 
-/// How long somebody may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+/// Timeout of one status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long DNS is waited for when the store has named other nodes already.
 const SHORT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// Where others may be.
+/// Discovers other nodes and queries their status.
 #[derive(Clone, Debug)]
 pub(crate) struct Directory {
     names: Vec<String>,
@@ -34,26 +34,26 @@ pub(crate) struct Directory {
     resolver: Resolver,
 }
 
-/// What came of asking everybody.
+/// The replies and failures of one round of status requests.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct PeerStatuses {
     answers: Vec<StatusResponse>,
-    silent: Vec<(String, Silence)>,
+    silent: Vec<(String, StatusFailure)>,
 }
 
-/// Why somebody did not answer.
+/// Why a status request failed.
 #[derive(Debug)]
-enum Silence {
-    /// Nobody is there, or not yet.
-    Absent(String),
-    /// Somebody is there, and one side does not accept the other's certificate.
-    Stranger(String),
+enum StatusFailure {
+    /// No node is reachable at the address, or none yet.
+    Unreachable(String),
+    /// The TLS handshake failed: one side rejects the other's certificate.
+    TlsMismatch(String),
 }
 
 // === impl Directory ===
 
 impl Directory {
-    /// Asks at these names, each `host:port`, for a node that is itself at `own`.
+    /// Creates a directory of the peers in `names` (each `host:port`) for the node that advertises `own`.
     pub(crate) fn new(names: &[String], own: &str, resolver: Resolver) -> Self {
         Self {
             names: names.to_vec(),
@@ -67,8 +67,8 @@ impl Directory {
         &self.resolver
     }
 
-    /// Asks everybody, and whether this member was removed; 0 for none.
-    pub(crate) async fn ask(&self, about: u64) -> Heard {
+    /// Queries all peers. Each also reports whether member `about` was removed; pass 0 for no member.
+    pub(crate) async fn ask(&self, about: u64) -> PeerStatuses {
         let mut announced = self.resolver.announcements.all().await;
         let own = announced.remove(&self.own).unwrap_or_default().sockets;
         // Another deployment may have been given this store by mistake. It must not join through the store alone.
@@ -88,7 +88,7 @@ impl Directory {
         for (name, found) in names.zip(join_all(lookups).await) {
             match found {
                 Ok(found) => configured.extend(found),
-                Err(reason) => unresolved.push((name.clone(), Silence::Absent(reason))),
+                Err(reason) => unresolved.push((name.clone(), StatusFailure::Unreachable(reason))),
             }
         }
         configured.retain(|socket| !own.contains(socket) && socket.to_string() != self.own);
@@ -140,13 +140,13 @@ impl Directory {
         let answers = join_all(sockets.iter().map(|socket| self.status(*socket, 0))).await;
         let found = answers.iter().position(|answer| match answer {
             Ok(status) => is_wanted(status),
-            Err(silence) => matches!(silence, Silence::Stranger(_)),
+            Err(silence) => matches!(silence, StatusFailure::TlsMismatch(_)),
         });
         sockets.get(found?).copied()
     }
 
-    async fn ask_at(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> Heard {
-        let mut heard = Heard::default();
+    async fn ask_at(&self, sockets: &BTreeSet<SocketAddr>, about: u64) -> PeerStatuses {
+        let mut heard = PeerStatuses::default();
         let asked = sockets.iter().map(|socket| self.status(*socket, about));
         for (socket, answer) in sockets.iter().zip(join_all(asked).await) {
             match answer {
@@ -157,58 +157,60 @@ impl Directory {
         heard
     }
 
-    /// Asks whoever is at one address.
-    async fn status(&self, socket: SocketAddr, about: u64) -> Result<StatusResponse, Silence> {
+    /// Requests the status of the node at `socket`.
+    async fn status(&self, socket: SocketAddr, about: u64) -> Result<StatusResponse, StatusFailure> {
         let dialer = &self.resolver.dialer;
         let mut client = DirectoryClient::new(dialer.channel_to(socket));
-        // A node that is itself looking for the others listens, and answers nothing yet.
-        let answer = tokio::time::timeout(ANSWER, client.status(StatusRequest { about })).await;
+        // A node that is still discovering its peers accepts connections but does not reply yet.
+        let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest { about })).await;
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(Silence::of(&status, dialer.is_plain())),
-            Err(_) => Err(Silence::Absent("does not answer yet".to_owned())),
+            Ok(Err(status)) => Err(StatusFailure::of(&status, dialer.is_plain())),
+            Err(_) => Err(StatusFailure::Unreachable("does not answer yet".to_owned())),
         }
     }
 }
 
-// === impl Heard ===
+// === impl PeerStatuses ===
 
-impl Heard {
-    /// Adds the nodes that only the store names. They do not override `cluster.peers`: if those belong to another cluster, that
-    /// is a configuration error and has to show. An announcement may be stale, so a stranger at its address is no error.
+impl PeerStatuses {
+    /// Adds the nodes that only the store names. They do not override `cluster.peers`: peers of another cluster are a
+    /// configuration error that must be reported.
+    ///
+    /// An announcement may be stale, so a certificate mismatch at its address is not an error.
     fn add_announced(&mut self, announced: Self) {
         let configured = self.clusters();
         let fits =
             |one: &StatusResponse| configured.is_empty() || configured.contains(&one.cluster);
         self.answers
             .extend(announced.answers.into_iter().filter(fits));
-        for (address, Silence::Absent(reason) | Silence::Stranger(reason)) in announced.silent {
-            self.silent.push((address, Silence::Absent(reason)));
+        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in announced.silent {
+            self.silent.push((address, StatusFailure::Unreachable(reason)));
         }
     }
 
-    /// Those who answered.
+    /// The statuses of the peers that replied.
     pub(crate) fn answers(&self) -> &[StatusResponse] {
         &self.answers
     }
 
-    /// The clusters that those belong to who answered.
+    /// Cluster ids of the peers that replied.
     pub(crate) fn clusters(&self) -> BTreeSet<String> {
         let clusters = self.answers.iter().map(|one| one.cluster.clone());
         clusters.collect()
     }
 
-    /// This cluster is over: what its nodes say does not count.
+    /// Discards the replies from a cluster that has been replaced.
     pub(crate) fn ignore(&mut self, cluster: &str) {
         let over = self.answers.extract_if(.., |one| one.cluster == cluster);
         self.silent.extend(over.map(|one| {
-            let reason = "belongs to a cluster that is over".to_owned();
-            (one.address, Silence::Absent(reason))
+            let reason = "belongs to a cluster that was replaced".to_owned();
+            (one.address, StatusFailure::Unreachable(reason))
         }));
     }
 
     /// # Errors
-    /// When somebody speaks another version than this node.
+    /// When a peer uses another protocol version.
     pub(crate) fn check_versions(&self) -> Result<(), ClusterError> {
         let is_other = |status: &&StatusResponse| status.version != VERSION;
         match self.answers.iter().find(is_other) {
@@ -220,15 +222,16 @@ impl Heard {
         }
     }
 
-    /// The cluster that everybody belongs to who answered.
+    /// The cluster id that all replying peers share.
     ///
     /// # Errors
-    /// When there is more than one, when there are only strangers, or when somebody speaks another version.
+    /// When the ids differ, when the only peers found fail the TLS handshake, or when a peer uses another protocol
+    /// version.
     pub(crate) fn cluster(&self) -> Result<Option<&str>, ClusterError> {
         self.check_versions()?;
         let mut clusters = self.answers.iter().map(|status| status.cluster.as_str());
         let Some(first) = clusters.next() else {
-            return self.strangers();
+            return self.check_tls_failures();
         };
         match clusters.find(|cluster| *cluster != first) {
             Some(other) => Err(ClusterError::DifferentClusters(
@@ -239,11 +242,11 @@ impl Heard {
         }
     }
 
-    /// Who leads this cluster, and where that is.
+    /// Member id and address of this cluster's leader.
     pub(crate) fn leader(&self, cluster: &str) -> Option<(u64, &str)> {
         let members = self.answers.iter().filter(|one| one.cluster == cluster);
         let mut leaders = members.filter(|status| !status.leader_address.is_empty());
-        // Who leads knows it best.
+        // Prefer the leader's own reply.
         let own = leaders
             .clone()
             .find(|status| status.leader == status.member);
@@ -251,10 +254,10 @@ impl Heard {
         Some((status.leader, &status.leader_address))
     }
 
-    /// Why the others did not answer, for people.
+    /// Lists the peers that did not reply and why, for operators.
     pub(crate) fn silent(&self) -> String {
         let mut text = String::new();
-        for (address, Silence::Absent(reason) | Silence::Stranger(reason)) in &self.silent {
+        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in &self.silent {
             let comma = if text.is_empty() { "" } else { ", " };
             write!(text, "{comma}{address}: {reason}").unwrap_or_default();
         }
@@ -262,30 +265,30 @@ impl Heard {
     }
 
     /// # Errors
-    /// When somebody is there, and is a stranger.
-    fn strangers(&self) -> Result<Option<&str>, ClusterError> {
+    /// When a peer failed the TLS handshake.
+    fn check_tls_failures(&self) -> Result<Option<&str>, ClusterError> {
         let mut silent = self.silent.iter();
         let stranger = silent.find_map(|(address, silence)| match silence {
-            Silence::Stranger(reason) => Some(format!("{address}: {reason}")),
-            Silence::Absent(_) => None,
+            StatusFailure::TlsMismatch(reason) => Some(format!("{address}: {reason}")),
+            StatusFailure::Unreachable(_) => None,
         });
         stranger.map_or(Ok(None), |stranger| Err(ClusterError::Distrusted(stranger)))
     }
 }
 
-// === impl Silence ===
+// === impl StatusFailure ===
 
-impl Silence {
+impl StatusFailure {
     fn of(status: &Status, is_plain: bool) -> Self {
         let mut reason = status.message().to_owned();
         let mut cause = status.source();
         let mut hangs_up = cause.is_some();
         while let Some(error) = cause {
             reason = error.to_string();
-            // What TLS refuses is invalid data to the layers above it.
+            // TLS failures surface as `InvalidData`.
             let failure = error.downcast_ref::<io::Error>();
             if failure.is_some_and(|failure| failure.kind() == io::ErrorKind::InvalidData) {
-                return Self::Stranger(reason);
+                return Self::TlsMismatch(reason);
             }
             hangs_up &= failure.is_none_or(|failure| hung_up(failure.kind()));
             cause = error.source();
@@ -293,11 +296,11 @@ impl Silence {
         if hangs_up && is_plain {
             reason.push_str("; if the other nodes have cluster.tls, this one needs it too");
         }
-        Self::Absent(reason)
+        Self::Unreachable(reason)
     }
 }
 
-/// Whether somebody was reached, and did not like what he heard.
+/// Whether the peer accepted the connection and then closed it.
 fn hung_up(failure: io::ErrorKind) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(
@@ -331,8 +334,8 @@ mod tests {
         Directory::new(names, "localhost:2", Resolver::for_tests())
     }
 
-    fn heard(answers: Vec<StatusResponse>) -> Heard {
-        Heard {
+    fn heard(answers: Vec<StatusResponse>) -> PeerStatuses {
+        PeerStatuses {
             answers,
             silent: Vec::new(),
         }
@@ -357,7 +360,7 @@ mod tests {
         assert!(both.cluster().is_err());
         let living = living(&store, both).await;
         assert_eq!(living.cluster().unwrap(), Some("verona"));
-        assert!(living.silent().contains("a cluster that is over"));
+        assert!(living.silent().contains("a cluster that was replaced"));
     }
 
     #[test]
@@ -406,7 +409,7 @@ mod tests {
         };
         let heard = tokio::select! {
             heard = directory.ask(0) => heard,
-            () = hanging_up => Heard::default(),
+            () = hanging_up => PeerStatuses::default(),
         };
         let words = heard.silent();
         assert!(words.contains("cluster.tls"), "{words}");

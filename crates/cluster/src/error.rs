@@ -1,16 +1,16 @@
-//! Why a node does not take part.
+//! Errors that keep a node out of its cluster.
 
 use std::net::SocketAddr;
 
-use rookery_routing::Refusal;
+use rookery_routing::CommandRefusal;
 
 use crate::identity::IdentityError;
 use crate::member::ProposeError;
 
-/// Why a node does not take part.
+/// Why a node cannot join, stay in or leave its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// Its directory contradicts itself.
+    /// The node's directory is unreadable or inconsistent.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// Its log or its snapshot cannot be read or written.
@@ -18,20 +18,20 @@ pub enum ClusterError {
     Disk(String),
     /// The peers belong to different clusters.
     #[error(
-        "the nodes in cluster.peers belong to different clusters, {0} and {1}: name those of one only"
+        "the nodes in cluster.peers belong to different clusters, {0} and {1}: list the nodes of only one"
     )]
     DifferentClusters(String, String),
     /// The peers belong to another cluster than this node.
     #[error(
-        "this node belongs to cluster {own}, and those in cluster.peers to {theirs}: name nodes of {own} there, or remove \
-         {directory}, and the node joins {theirs} as a new member"
+        "this node belongs to cluster {own}, but the nodes in cluster.peers belong to {theirs}: list nodes of {own} \
+         there, or remove {directory} to join {theirs} as a new member"
     )]
     OtherCluster {
-        /// This node's.
+        /// This node's cluster id.
         own: String,
-        /// Theirs.
+        /// The peers' cluster id.
         theirs: String,
-        /// Where it is written down.
+        /// The directory that holds this node's identity.
         directory: String,
     },
     /// A node of the cluster has another version.
@@ -41,40 +41,40 @@ pub enum ClusterError {
         rookery_wire::VERSION
     )]
     OtherVersion {
-        /// Where it is.
+        /// That node's address.
         address: String,
         /// Its version.
         theirs: u32,
     },
     /// The store is that of another cluster.
     #[error(
-        "the store belongs to cluster {store}, and the nodes in cluster.peers to {theirs}: all nodes of a cluster have one \
-         store together"
+        "the store belongs to cluster {store}, but the nodes in cluster.peers belong to {theirs}: all nodes of a \
+         cluster must use the same store"
     )]
     OtherStore {
-        /// The cluster whose store it is.
+        /// The cluster id in the store.
         store: String,
-        /// That of the peers.
+        /// The peers' cluster id.
         theirs: String,
     },
     /// The store knows no cluster, and this node has one.
     #[error(
-        "the store belongs to no cluster, and this node to {cluster}: all nodes of a cluster have one store together; if what it \
-         had is lost for good, set cluster.replaces = {cluster:?} for one start"
+        "the store belongs to no cluster, but this node belongs to {cluster}: all nodes of a cluster must use the \
+         same store; if the store's data is permanently lost, set cluster.replaces = {cluster:?} for one start"
     )]
     EmptyStore {
-        /// This node's.
+        /// This node's cluster id.
         cluster: String,
     },
     /// The peers and this node do not accept each other's certificates.
     #[error(
-        "no node in cluster.peers can be trusted, or trusts this one ({0}): all nodes or none have cluster.tls; their \
-         certificates have to be signed by an authority in cluster.tls.ca, and made out to cluster.tls.name"
+        "TLS handshake failed with the nodes in cluster.peers ({0}): set cluster.tls on all nodes or on none; \
+         certificates must be signed by an authority in cluster.tls.ca and issued for cluster.tls.name"
     )]
     Distrusted(String),
-    /// The cluster has lost its majority for good, and was given up.
+    /// The cluster lost its quorum permanently and was replaced.
     #[error(
-        "cluster {0} is over, and another one has its place: start this node again, and it joins that one as a new member"
+        "cluster {0} was replaced by a new cluster: restart this node to join it as a new member"
     )]
     Over(String),
     /// A running node has the address that this new node advertises.
@@ -95,14 +95,14 @@ pub enum ClusterError {
     JoinTimeout(String),
     /// The cluster refuses it.
     #[error("the cluster refuses this node: {0}")]
-    Refused(Refusal),
+    Refused(CommandRefusal),
     /// The last node cannot leave.
-    #[error("this is the only node of its cluster: there is nobody to leave it to")]
+    #[error("cannot remove the only node of a cluster")]
     Alone,
-    /// The library gave up.
-    #[error("the log of the cluster has stopped: {0}")]
+    /// Raft has stopped on this node.
+    #[error("the Raft log has stopped: {0}")]
     Stopped(String),
-    /// Nobody answered.
+    /// A proposal failed.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -110,7 +110,7 @@ pub enum ClusterError {
 // === impl ClusterError ===
 
 impl ClusterError {
-    /// The node is being stopped while it does something.
+    /// The error for an operation that shutdown interrupted.
     pub(crate) fn ended() -> Self {
         Self::Stopped("the node is being stopped".to_owned())
     }

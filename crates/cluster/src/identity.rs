@@ -1,7 +1,7 @@
-//! Who this node is: a file beside its log.
+//! The node's persistent identity, a file next to its Raft log.
 //!
-//! A directory without either is that of a new member. A log without an identity, or an identity without its log,
-//! is that of nobody: a node that has forgotten what it promised to the others must not go on under its old name.
+//! A directory with neither identity nor log belongs to a new member. A directory with only one of them is refused: a
+//! node that has lost its votes and entries must not continue under its old member id.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions};
@@ -14,62 +14,61 @@ use serde::{Deserialize, Serialize};
 
 const FILE: &str = "identity.toml";
 
-/// What all nodes of a cluster know and nobody else does: a client that one of them has given a token shows it to another.
+/// The secret that all nodes of a cluster share, so that any node can verify a token that another has issued.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub [u8; 32]);
 
-/// Who this node is.
+/// This node's cluster and member id, as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
     /// The cluster that it belongs to.
     pub(crate) cluster: String,
-    /// The number by which it asked to be admitted.
+    /// The random number that makes its admission request idempotent.
     pub(crate) admission: u64,
-    /// Which member it is; 0 until it was admitted.
+    /// Its member id; 0 until it is admitted.
     pub(crate) member: u64,
     /// Whether it has founded the cluster, or wants to.
     pub(crate) founder: bool,
-    /// Whether it has left the cluster: it is nobody then.
+    /// Whether it has left the cluster, which invalidates this identity.
     #[serde(default)]
     pub(crate) left: bool,
-    /// The secret of the cluster; that of the node itself until it was admitted.
+    /// The cluster secret; the node's own secret until it is admitted.
     pub(crate) secret: Secret,
 }
 
-/// Why a node does not start under its old name.
+/// Why a node cannot start with its stored identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The disk.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which file.
+        /// The file.
         path: String,
-        /// What it says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file makes no sense.
+    /// The identity file cannot be parsed.
     #[error("{path}: {reason}")]
     Unreadable {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Why.
+        /// The parser's message.
         reason: String,
     },
-    /// There is a log and nobody whose it is.
+    /// The directory has a log but no identity.
     #[error(
-        "{0} has a log of a cluster, and no {FILE}: restore that file, or remove the directory, and the node joins \
-         as a new member"
+        "{0} has a Raft log but no {FILE}: restore that file, or remove the directory to join as a new member"
     )]
     LogWithoutIdentity(String),
-    /// There is an identity, and what it has promised is lost.
+    /// The directory has an identity but no log.
     #[error(
-        "{path} says that this is member {member}, and its log is missing: remove the directory, and the node joins \
-         as a new member; then remove member {member} from the cluster"
+        "{path} belongs to member {member}, but its Raft log is missing: remove the directory to join as a new \
+         member, then remove member {member} from the cluster"
     )]
     IdentityWithoutLog {
-        /// Which directory.
+        /// The directory.
         path: String,
-        /// Who it was.
+        /// The member id in the identity.
         member: u64,
     },
 }
@@ -77,12 +76,12 @@ pub enum IdentityError {
 // === impl Identity ===
 
 impl Identity {
-    /// A name for a cluster that is founded at this time, in unix microseconds. It begins with that time.
+    /// Builds a cluster id that starts with the founding time, in Unix microseconds.
     pub(crate) fn name_cluster(now: u64, random: u32) -> String {
         format!("{now:013x}-{random:08x}")
     }
 
-    /// How this node, which is at `address`, calls the others before they know of this run.
+    /// The caller metadata of this node before its run is registered.
     pub(crate) fn caller(&self, address: &str) -> Caller {
         Caller {
             cluster: self.cluster.clone(),
@@ -92,8 +91,8 @@ impl Identity {
         }
     }
 
-    /// From where on the cluster counts the homes of accounts: greater than whatever an earlier cluster had in the same
-    /// store, of which that remembers the last. No log has an entry for each microsecond.
+    /// The base of this cluster's home epochs: its founding time in microseconds. This exceeds any epoch that an
+    /// earlier cluster left in the store, since no log grows by one entry per microsecond.
     pub(crate) fn first_epoch(&self) -> u64 {
         let founded = self.cluster.split_once('-').map(|(founded, _)| founded);
         let founded = founded.and_then(|founded| u64::from_str_radix(founded, 16).ok());
@@ -115,7 +114,7 @@ impl Identity {
         Ok(Some(identity))
     }
 
-    /// Whether the identity in a directory, if there is one, belongs to the log there, which is empty or not.
+    /// Checks that the directory has both an identity and a log, or neither.
     pub(crate) fn check(
         identity: Option<&Self>,
         directory: &Path,
@@ -131,12 +130,12 @@ impl Identity {
         }
     }
 
-    /// Puts everything in a directory away, into one of its own there: who was this member is a new one from now on.
+    /// Archives all files into a subdirectory, so that the node starts as a new member.
     pub(crate) fn put_away(&self, directory: &Path) -> Result<(), IdentityError> {
         let away = directory.join(format!("member-{}", self.member));
         let put = || {
             fs::create_dir_all(&away)?;
-            // The identity goes last: a crash before finds that it has left, and goes on.
+            // Move the identity last, so that a start after a crash finds it and completes the move.
             let mut files: Vec<_> = fs::read_dir(directory)?.collect::<Result<_, _>>()?;
             files.sort_by_key(|file| file.file_name() == FILE);
             for file in files {
@@ -149,7 +148,7 @@ impl Identity {
         put().map_err(|source| failed(&away, source))
     }
 
-    /// Writes it so that it is there after a crash, or the one before it is.
+    /// Writes the identity atomically and durably.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), IdentityError> {
         let path = directory.join(FILE);
         let text = toml::to_string(self).map_err(|error| IdentityError::Unreadable {

@@ -1,22 +1,21 @@
-//! Many nodes that behave as one.
+//! Clustering: several nodes that act as one server.
 //!
-//! * [`Node`]: this node as a member of a cluster: it founds one or joins one, and keeps the routing table that all
-//!   of them share;
-//! * [`Proposals`]: what this node's sessions and rooms change in the table, in order and many at once;
-//! * [`Forwarder`]: how the peer messages of homes travel to other nodes;
-//! * `raft`: the log that all nodes agree on; `autopilot`: who votes; `succession`: who leads when the leader is asked to go;
-//!   `reform`: what takes the place of a cluster that is lost;
-//! * `lease`: which nodes may act, and which are gone;
-//! * `admission`: how a node finds its cluster; `identity`: who it is there; `registration`: how it starts a run; `directory`: what
-//!   the others say; `addresses`: where they are; `transport`: how nodes know each other;
-//! * `oversight`: what operators see and do.
+//! * [`Node`]: founds or joins a cluster, and maintains the replicated routing table;
+//! * [`Proposals`]: batches this node's changes to the table, in order;
+//! * [`Forwarder`]: forwards peer messages between homes on different nodes;
+//! * `raft`: the replicated log; `autopilot`: voter selection; `leader_transfer`: leadership transfer; `reform`:
+//!   recovery from permanent quorum loss;
+//! * `lease`: leases and failure detection;
+//! * `admission`: founding and joining; `identity`: the persistent member id; `registration`: the start of a run;
+//!   `directory`: peer discovery; `addresses`: address resolution; `transport`: connections and mutual TLS;
+//! * `admin`: status and operations for operators.
 //!
 //! This crate does not know sessions, homes or rooms: they read the table, propose changes, and write peer messages.
 
 mod addresses;
 mod admission;
 mod autopilot;
-mod calls;
+mod rpc_metrics;
 mod config;
 mod directory;
 mod error;
@@ -27,7 +26,7 @@ mod listener;
 mod member;
 mod metrics;
 mod node;
-mod oversight;
+mod admin;
 mod peer_api;
 mod peers;
 mod proposals;
@@ -35,12 +34,12 @@ mod raft;
 mod reform;
 mod registration;
 mod retry;
-mod succession;
+mod leader_transfer;
 mod transport;
-mod unresponsive;
+mod last_contact;
 mod view;
 mod votes;
-mod watching;
+mod monitor;
 
 pub use admission::cluster_of;
 pub use config::{Bootstrap, Config, ConfigError};
@@ -49,17 +48,17 @@ pub use forwarding::{Forwarder, QueueLimits, TableView};
 pub use identity::{IdentityError, Secret};
 pub use member::ProposeError;
 pub use node::{Node, Settings};
-pub use oversight::Progress;
-pub use peer_api::{Answers, PeerApi};
-pub use proposals::{AgreedLog, NotChanged, Proposals};
-pub use raft::machine::Applied;
+pub use admin::NodeProgress;
+pub use peer_api::{ProgressStream, PeerApi};
+pub use proposals::{ReplicatedLog, ChangeError, Proposals};
+pub use raft::machine::AppliedEntry;
 pub use reform::{cluster_in, give_up};
-pub use succession::SuccessionError;
+pub use leader_transfer::LeaderTransferError;
 pub use view::{
-    ClusterHomes, ClusterView, Contest, DrainOutcome, PeerSessions, Run, SessionsService,
+    ClusterHomes, ClusterView, ConflictPolicy, DrainOutcome, PeerSessions, ViewParts, SessionsService,
 };
 
-/// Has the registry know all metrics of a cluster, for the reference.
+/// Registers all cluster metrics, for the metrics reference.
 pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::of(registry);
     view::rebalancing::Metrics::of(registry);

@@ -1,9 +1,9 @@
-//! Where the other nodes call this one.
+//! The gRPC server for calls from other nodes.
 
 use std::sync::Arc;
 
 use rookery_lifecycle::TaskScope;
-use rookery_wire::Checking;
+use rookery_wire::ClusterCheck;
 use rookery_wire::forwarding::forwarding_server::ForwardingServer;
 use rookery_wire::leases::leases_server::LeasesServer;
 use rookery_wire::raft::directory_server::DirectoryServer;
@@ -19,20 +19,20 @@ use crate::forwarding::ForwardingService;
 use crate::lease;
 use crate::member::Member;
 use crate::node::Settings;
-use crate::peers::LONGEST_MESSAGE;
-use crate::raft::appends::Appends;
-use crate::raft::incoming::Incoming;
+use crate::peers::MAX_MESSAGE_BYTES;
+use crate::raft::appends::AppendLimiter;
+use crate::raft::incoming::SnapshotReceiver;
 use crate::raft::service::Service;
 use crate::transport::{KEEP_ALIVE, incoming};
 use crate::view::SessionsService;
 
-/// As many bytes of one stream are on their way before the receiver has looked at them.
+/// HTTP/2 flow-control window of one stream.
 const STREAM_WINDOW: u32 = 1 << 20;
 
-/// As many bytes of all streams of one connection are.
+/// HTTP/2 flow-control window of one connection.
 const CONNECTION_WINDOW: u32 = 4 << 20;
 
-/// A server for other nodes, which notices when one of them is gone without a word.
+/// Builds a server whose keepalives detect crashed peers.
 pub(crate) fn server() -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW)
@@ -41,33 +41,33 @@ pub(crate) fn server() -> Server {
         .http2_keepalive_timeout(Some(KEEP_ALIVE))
 }
 
-/// Lets the peer messages of nodes of this cluster in.
+/// Builds the forwarding service, restricted to nodes of this cluster.
 pub(crate) fn messages(
-    door: ForwardingService,
-    checking: Checking,
-) -> InterceptedService<ForwardingServer<ForwardingService>, Checking> {
-    let messages = ForwardingServer::new(door).max_decoding_message_size(LONGEST_MESSAGE);
+    forwarding_service: ForwardingService,
+    checking: ClusterCheck,
+) -> InterceptedService<ForwardingServer<ForwardingService>, ClusterCheck> {
+    let messages = ForwardingServer::new(forwarding_service).max_decoding_message_size(MAX_MESSAGE_BYTES);
     InterceptedService::new(messages, checking)
 }
 
-/// Answers what the others ask.
+/// Starts serving all cluster RPCs.
 pub(crate) fn serve(
     member: &Arc<Member>,
     listener: TcpListener,
     settings: &Settings,
-    (door, exit): (ForwardingService, SessionsService),
+    (forwarding_service, exit): (ForwardingService, SessionsService),
     scope: &TaskScope,
 ) -> Result<(), ClusterError> {
     let service = Service {
         member: Arc::clone(member),
-        appends: Appends::new(scope.clone()),
-        incoming: Incoming::new(&settings.directory),
+        appends: AppendLimiter::new(scope.clone()),
+        incoming: SnapshotReceiver::new(&settings.directory),
     };
     let leases = lease::service::Service(Arc::clone(member));
     let cluster = member.identity.cluster.clone();
-    let raft = RaftServer::new(service.clone()).max_decoding_message_size(LONGEST_MESSAGE);
-    let sessions = SessionsServer::new(exit).max_decoding_message_size(LONGEST_MESSAGE);
-    let checking = Checking { cluster };
+    let raft = RaftServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let sessions = SessionsServer::new(exit).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let checking = ClusterCheck { cluster };
     let server = server()
         .add_service(DirectoryServer::new(service))
         .add_service(InterceptedService::new(raft, checking.clone()))
@@ -75,7 +75,7 @@ pub(crate) fn serve(
             LeasesServer::new(leases),
             checking.clone(),
         ))
-        .add_service(messages(door, checking.clone()))
+        .add_service(messages(forwarding_service, checking.clone()))
         .add_service(InterceptedService::new(sessions, checking));
     let tls = settings.tls.clone();
     let serving = async move {
@@ -86,7 +86,7 @@ pub(crate) fn serve(
             Box::pin(server.serve_with_incoming(sockets)).await
         };
         if let Err(error) = served {
-            tracing::error!(%error, "the listener for the other nodes has ended");
+            tracing::error!(%error, "the cluster listener failed");
         }
     };
     scope

@@ -1,4 +1,4 @@
-//! A member of the group: what it proposes, and what it puts into the log while it leads.
+//! A Raft member: proposes commands, and appends them while it is the leader.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,31 +23,31 @@ use tonic::{Code, Status};
 use crate::forwarding::TableView;
 use crate::identity::Identity;
 use crate::lease::Leases;
-use crate::metrics::{Metrics, Proposed};
+use crate::metrics::{Metrics, ProposalResult};
 use crate::peers::Peers;
-use crate::proposals::AgreedLog;
+use crate::proposals::ReplicatedLog;
 use crate::raft::{self, Address, Raft};
-use crate::succession::Pause;
-use crate::unresponsive::Unresponsive;
+use crate::leader_transfer::ProposalPause;
+use crate::last_contact::LastContact;
 use crate::view::rebalancing::Rebalancing;
 
-/// How long a proposal is tried again while nobody leads: longer than an election takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a proposal is retried while there is no leader. Longer than an election.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the library may take to commit an entry. Then it is proposed once more.
-const LONG: Duration = Duration::from_secs(10);
+/// How long openraft may take to commit an entry before it is proposed again.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long it waits before it tries again.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Pause between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// For so many milliseconds a leader leads on without a word from a majority: an election takes as long.
-const LEASE: u64 = 3_000;
+/// Milliseconds without contact after which a leader no longer counts. An election takes about as long.
+const LEADER_TIMEOUT_MS: u64 = 3_000;
 
-/// As many proposals are with the library at once while this node leads. It has the disk sync one after the other, and says
-/// nothing to the others before all of them are done: they would take it for dead when many nodes have something to propose.
-pub(crate) const TURNS: usize = 4;
+/// Maximum number of proposals inside openraft on the leader. It syncs them one by one and sends no heartbeat
+/// meanwhile, so a longer queue would make the followers start an election.
+pub(crate) const MAX_CONCURRENT_PROPOSALS: usize = 4;
 
-/// This node among the others.
+/// This node's state as a cluster member.
 pub(crate) struct Member {
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
@@ -55,9 +55,9 @@ pub(crate) struct Member {
     pub(crate) table: Arc<Table>,
     pub(crate) metrics: Metrics,
     pub(crate) clock: Clock,
-    pub(crate) pause: Pause,
+    pub(crate) pause: ProposalPause,
     pub(crate) turns: Semaphore,
-    pub(crate) unresponsive: Arc<Unresponsive>,
+    pub(crate) unresponsive: Arc<LastContact>,
     pub(crate) leases: Leases,
     pub(crate) rebalancing: Arc<Rebalancing>,
     pub(crate) tracer: Tracer,
@@ -74,22 +74,21 @@ pub(crate) struct Readiness {
 /// Why a command did not get into the log, or is not known to have.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Nobody led for too long, or the leader could not be reached. It may have got into the log all the same;
-    /// proposing it again does no harm.
-    #[error("the cluster has no leader that can be reached")]
+    /// No leader was reachable in time. The command may still have been committed; proposing it again is safe.
+    #[error("the cluster has no reachable leader")]
     NoLeader,
     /// The log has stopped on this node.
-    #[error("the log of the cluster has stopped: {0}")]
+    #[error("the Raft log has stopped: {0}")]
     Stopped(String),
-    /// The leader's answer makes no sense.
-    #[error("the leader's answer cannot be read: {0}")]
+    /// The leader's reply cannot be decoded.
+    #[error("cannot decode the leader's reply: {0}")]
     Answer(#[from] EntryError),
 }
 
-/// Why the log of this node took no command.
+/// Why this node could not append a command as the leader.
 #[derive(Debug)]
-pub(crate) enum NotLed {
-    /// Somebody else leads, or nobody does.
+pub(crate) enum AppendError {
+    /// This node is not the leader.
     Elsewhere,
     /// The log has stopped.
     Stopped(String),
@@ -98,7 +97,7 @@ pub(crate) enum NotLed {
 // === impl Member ===
 
 impl Member {
-    /// Who leads, as far as this node knows, and where that is.
+    /// Member id and address of the leader, as far as this node knows.
     pub(crate) fn leader(&self) -> Option<(u64, String)> {
         let metrics = self.raft.metrics().borrow().clone();
         let leader = metrics.current_leader?;
@@ -107,19 +106,19 @@ impl Member {
         Some((leader, self.peers.address(leader, address)))
     }
 
-    /// Whether somebody leads who has a majority, as far as this node knows. Who only listens never elects anybody, and
-    /// believes in the last leader for ever: that one has to have said something.
+    /// Whether there is a leader with a quorum, as far as this node knows. A learner never starts an election and
+    /// would trust its last leader for ever, so it requires a recent message.
     pub(crate) fn is_led(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         let is_confirmed = match metrics.state {
-            ServerState::Leader => metrics.millis_since_quorum_ack.is_some_and(|it| it < LEASE),
-            ServerState::Learner => self.unresponsive.of_leader() < Duration::from_millis(LEASE),
+            ServerState::Leader => metrics.millis_since_quorum_ack.is_some_and(|it| it < LEADER_TIMEOUT_MS),
+            ServerState::Learner => self.unresponsive.of_leader() < Duration::from_millis(LEADER_TIMEOUT_MS),
             _ => true,
         };
         metrics.current_leader.is_some() && is_confirmed
     }
 
-    /// Who votes: two sets while one replaces the other.
+    /// The voters: two sets during a joint-consensus change.
     pub(crate) fn voters(&self) -> Vec<BTreeSet<u64>> {
         let metrics = self.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
@@ -132,29 +131,29 @@ impl Member {
         self.voters().iter().any(|set| set.contains(own))
     }
 
-    /// Puts a command into the log, wherever that is led, and answers when it has changed the table of this node.
+    /// Commits a command through the leader, and returns once this node has applied it.
     pub(crate) async fn propose(&self, command: &Command) -> Result<Answer, ProposeError> {
         let done = Metrics::time(&self.metrics.durations.proposing);
         let proposed = async {
-            let (index, answer) = self.try_long(command).await?;
+            let (index, answer) = self.propose_with_retries(command).await?;
             self.applied(index).await?;
             Ok(answer)
         };
         let proposed = proposed.await;
         let result = match &proposed {
-            Ok(_) => Proposed::Ok,
-            Err(ProposeError::NoLeader) => Proposed::NoLeader,
-            Err(_) => Proposed::Error,
+            Ok(_) => ProposalResult::Ok,
+            Err(ProposeError::NoLeader) => ProposalResult::NoLeader,
+            Err(_) => ProposalResult::Error,
         };
         self.metrics.proposals.of(result).increment();
         done();
         proposed
     }
 
-    /// Puts a command into the log, wherever that is led: its index, and what it was answered.
-    async fn try_long(&self, command: &Command) -> Result<(u64, Answer), ProposeError> {
+    /// Proposes a command with retries, and returns its index and answer.
+    async fn propose_with_retries(&self, command: &Command) -> Result<(u64, Answer), ProposeError> {
         let bytes = Bytes::from(command.encode());
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + PROPOSAL_TIMEOUT;
         loop {
             if let Some(done) = self.try_once(&bytes).await? {
                 return Ok(done);
@@ -162,22 +161,22 @@ impl Member {
             if Instant::now() > deadline {
                 return Err(ProposeError::NoLeader);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             self.metrics.retries.increment();
         }
     }
 
-    /// Puts a command into the log while this node leads: its index, and what it was answered.
-    pub(crate) async fn lead(&self, command: Bytes) -> Result<(u64, Answer), NotLed> {
+    /// Appends a command as the leader, and returns its index and answer.
+    pub(crate) async fn lead(&self, command: Bytes) -> Result<(u64, Answer), AppendError> {
         let turn = self.turns.acquire().await;
-        let _turn = turn.map_err(|closed| NotLed::Stopped(closed.to_string()))?;
+        let _turn = turn.map_err(|closed| AppendError::Stopped(closed.to_string()))?;
         if self.pause.is_on() {
-            return Err(NotLed::Elsewhere);
+            return Err(AppendError::Elsewhere);
         }
-        // Nobody is answered whose entry was cut off with a former leader, and stood for by the table that it got instead.
-        let written = timeout(LONG, self.raft.client_write(raft::Command(command))).await;
+        // openraft never replies if the entry was truncated after a leader change and replaced by a snapshot.
+        let written = timeout(COMMIT_TIMEOUT, self.raft.client_write(raft::Command(command))).await;
         let Ok(written) = written else {
-            return Err(NotLed::Elsewhere);
+            return Err(AppendError::Elsewhere);
         };
         match written {
             Ok(written) => {
@@ -185,13 +184,13 @@ impl Member {
                 Ok((written.log_id.index, answer))
             }
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(NotLed::Elsewhere)
+                Err(AppendError::Elsewhere)
             }
-            Err(error) => Err(NotLed::Stopped(error.to_string())),
+            Err(error) => Err(AppendError::Stopped(error.to_string())),
         }
     }
 
-    /// Removes a member that does not run, or not for long.
+    /// Removes a member that is down or about to stop.
     pub(crate) async fn remove(&self, member: MemberId) -> Result<Answer, ProposeError> {
         let run = self.table.members().run(member);
         if let Some(run) = run {
@@ -199,34 +198,35 @@ impl Member {
         }
         let remove = Command::Remove(member);
         if member.0 == self.identity.member {
-            // Whoever is forgotten hears no more of the log.
-            return Ok(self.try_long(&remove).await?.1);
+            // A removed member receives no more entries, so do not wait to apply this one.
+            return Ok(self.propose_with_retries(&remove).await?.1);
         }
         self.propose(&remove).await
     }
 
-    /// Whether the log of this node has stopped for good. After a panic only its silence says so.
+    /// Whether Raft has stopped permanently on this node. After a panic, only the closed metrics channel shows it.
     pub(crate) fn has_stopped(&self) -> bool {
         let metrics = self.raft.metrics();
         metrics.has_changed().is_err() || metrics.borrow().running_state.is_err()
     }
 
-    /// How far this node is, and whether this member was removed; nothing once its log has stopped.
+    /// This node's status, including whether member `about` was removed; `None` once Raft has stopped.
     pub(crate) fn status(&self, about: u64) -> Option<wire::StatusResponse> {
         if self.has_stopped() {
             return None;
         }
         let applied = self.table.applied();
         let members = self.table.members();
-        // Whoever was admitted by an entry that this table has, and is not in it. The founder was the first in it.
+        // A member was removed if its admission entry is applied but it is not in the table, which is empty before
+        // the founding.
         let admitted = (1..=applied).contains(&about) && !members.is_empty();
         let removed = admitted && members.get(MemberId(about)).is_none();
         let metrics = self.raft.metrics().borrow().clone();
-        // Not every entry is one for the table.
+        // Not every Raft entry changes the table.
         let applied = metrics
             .last_applied
             .map_or(applied, |id| applied.max(id.index));
-        // Nobody asks to be admitted before the founder is in the table, who is the first there.
+        // Report no leader until the founder is in the table, so that no node is admitted before it.
         let leads = self.is_led() && !members.is_empty();
         let leader = self.leader().filter(|_| leads);
         let (leader, leader_address) = leader.unwrap_or_default();
@@ -248,7 +248,7 @@ impl Member {
         })
     }
 
-    /// Puts a command into the log if that is led where this node believes: its index, and what it was answered.
+    /// Proposes a command once to the known leader, and returns its index and answer on success.
     pub(crate) async fn try_once(
         &self,
         command: &Bytes,
@@ -259,14 +259,14 @@ impl Member {
         if leader == self.identity.member {
             return match self.lead(command.clone()).await {
                 Ok(done) => Ok(Some(done)),
-                Err(NotLed::Elsewhere) => Ok(None),
-                Err(NotLed::Stopped(error)) => Err(ProposeError::Stopped(error)),
+                Err(AppendError::Elsewhere) => Ok(None),
+                Err(AppendError::Stopped(error)) => Err(ProposeError::Stopped(error)),
             };
         }
         self.try_at(leader, &address, command).await
     }
 
-    /// The same where somebody else is said to lead.
+    /// Proposes a command once to the given remote leader.
     pub(crate) async fn try_at(
         &self,
         leader: u64,
@@ -276,7 +276,7 @@ impl Member {
         match self.peers.propose(leader, address, command.clone()).await {
             Ok((index, answer)) => Ok(Some((index, Answer::decode(&answer)?))),
             Err(status) => {
-                tracing::debug!(%status, leader, "a proposal did not get through");
+                tracing::debug!(%status, leader, "proposal to the leader failed");
                 Ok(None)
             }
         }
@@ -293,7 +293,7 @@ impl Member {
     }
 }
 
-impl AgreedLog for Member {
+impl ReplicatedLog for Member {
     fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>> {
         Box::pin(self.propose(command))
     }
@@ -330,11 +330,11 @@ impl fmt::Debug for Member {
     }
 }
 
-impl From<NotLed> for Status {
-    fn from(not: NotLed) -> Self {
+impl From<AppendError> for Status {
+    fn from(not: AppendError) -> Self {
         match not {
-            NotLed::Elsewhere => Self::new(Code::FailedPrecondition, "this node does not lead"),
-            NotLed::Stopped(error) => Self::unavailable(error),
+            AppendError::Elsewhere => Self::new(Code::FailedPrecondition, "this node is not the leader"),
+            AppendError::Stopped(error) => Self::unavailable(error),
         }
     }
 }

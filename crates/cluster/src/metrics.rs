@@ -1,24 +1,24 @@
-//! What a node measures of the log that all nodes agree on, and of the other nodes.
+//! Metrics of Raft, leases and peers.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Growing, Histogram,
+    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, DynamicFamily, Histogram,
     HistogramFamily, Registry, Seconds, label,
 };
 use tokio::time::Instant;
 
-use crate::calls::Calls;
+use crate::rpc_metrics::RpcMetrics;
 use crate::forwarding;
 
 label! {
-    /// What a node is in the group.
+    /// A node's Raft state.
     pub(crate) enum Role("state") {
-        /// It says what is in the log.
+        /// Leader.
         Leader = "leader",
-        /// It votes.
+        /// Voter that follows the leader.
         Follower = "follower",
-        /// It wants to lead.
+        /// Candidate in an election.
         Candidate = "candidate",
-        /// It listens.
+        /// Non-voting member.
         Learner = "learner",
         /// Its log has stopped.
         Stopped = "stopped",
@@ -26,61 +26,61 @@ label! {
 }
 
 label! {
-    /// A place in the log.
-    pub(crate) enum Pointer("pointer") {
+    /// A position in the Raft log.
+    pub(crate) enum LogPosition("pointer") {
         /// The newest entry on this node.
         Last = "last",
-        /// The newest entry that the table has.
+        /// The newest applied entry.
         Applied = "applied",
-        /// The newest entry that the newest snapshot has.
+        /// The last entry in the newest snapshot.
         Snapshot = "snapshot",
-        /// The newest entry that is gone from the log.
+        /// The newest purged entry.
         Purged = "purged",
     }
 }
 
 label! {
-    /// What a member does in the group.
-    pub(crate) enum Part("role") {
+    /// The role of a member.
+    pub(crate) enum MemberRole("role") {
         /// It votes.
         Voter = "voter",
-        /// It listens.
+        /// It replicates without voting.
         Learner = "learner",
     }
 }
 
 label! {
-    /// A change of the group.
+    /// The kind of a membership change.
     pub(crate) enum Operation("operation") {
-        /// New members listen.
+        /// Learners are added.
         AddLearner = "add_learner",
-        /// Members are reached elsewhere.
+        /// Member addresses change.
         Move = "move",
-        /// A learner votes.
+        /// A learner becomes a voter.
         Promote = "promote",
-        /// A voter listens.
+        /// A voter becomes a learner.
         Demote = "demote",
-        /// Members are forgotten.
+        /// Members are removed.
         Remove = "remove",
     }
 }
 
 label! {
-    /// What became of something.
-    pub(crate) enum Success("result") {
-        /// It was done.
+    /// The result of a membership change.
+    pub(crate) enum ChangeResult("result") {
+        /// It succeeded.
         Ok = "ok",
-        /// It was not.
+        /// It failed.
         Error = "error",
     }
 }
 
 label! {
-    /// What became of a proposal.
-    pub(crate) enum Proposed("result") {
+    /// The result of a proposal.
+    pub(crate) enum ProposalResult("result") {
         /// It is in the log.
         Ok = "ok",
-        /// Nobody led in time.
+        /// No leader was reachable in time.
         NoLeader = "no_leader",
         /// It failed otherwise.
         Error = "error",
@@ -88,20 +88,20 @@ label! {
 }
 
 label! {
-    /// What is done with a snapshot.
+    /// A snapshot operation.
     pub(crate) enum Snapshot("operation") {
         /// Writing one.
         Build = "build",
-        /// Sending one to a node that lacks what the log does not have any more.
+        /// Sending one to a node that needs purged entries.
         Send = "send",
-        /// Taking one of the leader into use.
+        /// Installing one from the leader.
         Install = "install",
     }
 }
 
 label! {
-    /// What the table is full of.
-    pub(crate) enum Listed("kind") {
+    /// The kind of a routing table entry.
+    pub(crate) enum EntryKind("kind") {
         /// Accounts with sessions.
         Account = "account",
         /// Nodes.
@@ -110,8 +110,8 @@ label! {
 }
 
 label! {
-    /// How another node is, as this one sees it.
-    pub(crate) enum Peer("state") {
+    /// A peer's state, as this node sees it.
+    pub(crate) enum PeerState("state") {
         /// It answers.
         Up = "up",
         /// It answers, and is about to leave.
@@ -121,64 +121,64 @@ label! {
     }
 }
 
-/// The handles.
+/// All metric handles of the cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) role: GaugeFamily<Role>,
     pub(crate) term: Gauge,
     pub(crate) leader: Gauge,
     pub(crate) leader_changes: Counter,
-    pub(crate) index: GaugeFamily<Pointer>,
-    pub(crate) lag: Growing<Gauge, ()>,
+    pub(crate) index: GaugeFamily<LogPosition>,
+    pub(crate) lag: DynamicFamily<Gauge, ()>,
     pub(crate) quorum_age: Seconds,
     pub(crate) tolerance: Gauge,
-    pub(crate) members: GaugeFamily<Part>,
-    pub(crate) changes: CounterFamily2<Operation, Success>,
-    pub(crate) proposals: CounterFamily<Proposed>,
+    pub(crate) members: GaugeFamily<MemberRole>,
+    pub(crate) changes: CounterFamily2<Operation, ChangeResult>,
+    pub(crate) proposals: CounterFamily<ProposalResult>,
     pub(crate) retries: Counter,
     pub(crate) fatal: Gauge,
-    pub(crate) leases: Leases,
-    pub(crate) durations: Durations,
-    pub(crate) sizes: Sizes,
-    pub(crate) peers: Peers,
+    pub(crate) leases: LeaseMetrics,
+    pub(crate) durations: DurationMetrics,
+    pub(crate) sizes: SizeMetrics,
+    pub(crate) peers: PeerHealthMetrics,
     pub(crate) forwarder: forwarding::Metrics,
 }
 
-/// Which nodes may act.
+/// Lease metrics.
 #[derive(Clone, Debug)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseMetrics {
     pub(crate) held: Gauge,
     pub(crate) given_up: Counter,
 }
 
-/// How large log and table are.
+/// Sizes of the log, the snapshot and the routing table.
 #[derive(Clone, Debug)]
-pub(crate) struct Sizes {
+pub(crate) struct SizeMetrics {
     pub(crate) log: Gauge,
     pub(crate) snapshot: Gauge,
     pub(crate) written: Gauge,
-    pub(crate) entries: GaugeFamily<Listed>,
+    pub(crate) entries: GaugeFamily<EntryKind>,
     pub(crate) table: Gauge,
 }
 
-/// How long the steps of an agreement take.
+/// Durations of Raft operations.
 #[derive(Clone, Debug)]
-pub(crate) struct Durations {
+pub(crate) struct DurationMetrics {
     pub(crate) proposing: Histogram,
     pub(crate) appending: Histogram,
     pub(crate) applying: Histogram,
     pub(crate) snapshots: HistogramFamily<Snapshot>,
 }
 
-/// The other nodes.
+/// Metrics by peer.
 #[derive(Clone, Debug)]
-pub(crate) struct Peers {
-    pub(crate) states: Growing<Gauge, (Peer,)>,
-    pub(crate) heartbeat_age: Growing<Seconds, ()>,
-    pub(crate) round_trip: Growing<Seconds, ()>,
-    pub(crate) clock: Growing<Seconds, ()>,
+pub(crate) struct PeerHealthMetrics {
+    pub(crate) states: DynamicFamily<Gauge, (PeerState,)>,
+    pub(crate) heartbeat_age: DynamicFamily<Seconds, ()>,
+    pub(crate) round_trip: DynamicFamily<Seconds, ()>,
+    pub(crate) clock: DynamicFamily<Seconds, ()>,
     pub(crate) version: Gauge,
-    pub(crate) calls: Calls,
+    pub(crate) calls: RpcMetrics,
 }
 
 // === impl Metrics ===
@@ -188,7 +188,7 @@ impl Metrics {
         registry.shared(Self::new)
     }
 
-    /// Measures how long something takes from now on, if it is told when it is over.
+    /// Starts a timer. Calling the returned closure records the elapsed time.
     pub(crate) fn time(histogram: &Histogram) -> impl FnOnce() + Send + use<> {
         let (begin, histogram) = (Instant::now(), histogram.clone());
         move || histogram.observe(begin.elapsed())
@@ -199,33 +199,33 @@ impl Metrics {
         Self {
             role: registry.gauges(
                 "raft_state",
-                "What is this node in the group that agrees on the log?",
+                "Raft state of this node: 1 for the current state, 0 for the others.",
             ),
             term: gauge(
                 "raft_term",
-                "Are there elections? Each has a term of its own.",
+                "Current Raft term. It rises with each election.",
             ),
             leader: gauge(
                 "raft_leader_id",
-                "Do all nodes see the same leader? 0: none.",
+                "Member id of the leader as this node sees it; 0 if there is none.",
             ),
             leader_changes: registry.counter(
                 "raft_leader_changes_total",
-                "How often did this node see a new leader?",
+                "Leader changes seen by this node.",
             ),
             index: registry.gauges(
                 "raft_log_index",
-                "How far are the log and the table of this node?",
+                "Last, applied, snapshot and purged index of this node's Raft log.",
             ),
             lag: registry.growing(
                 "raft_replication_lag_entries",
-                "How many entries does another node lack, as the leader knows?",
+                "Log entries that a peer is behind, as the leader sees it.",
                 PEER,
             ),
             quorum_age: registry
                 .family::<Seconds, ()>(
                     "raft_quorum_ack_age_seconds",
-                    "How long ago did a majority confirm that this node leads? 0: it does not.",
+                    "Time since a quorum last acknowledged this node as leader; 0 on other nodes.",
                 )
                 .get(())
                 .clone(),
@@ -233,124 +233,125 @@ impl Metrics {
                 "raft_failure_tolerance",
                 "Serving voters beyond a majority, as the leader sees it; 0 on other nodes. -1: the serving voters are no majority.",
             ),
-            members: registry.gauges("raft_members", "How many nodes vote, and how many listen?"),
+            members: registry.gauges("raft_members", "Number of Raft voters and learners."),
             changes: registry.family(
                 "raft_membership_changes_total",
-                "How did this node change the group while it led?",
+                "Raft membership changes made by this node as leader, by operation and result.",
             ),
             proposals: registry.counters(
                 "raft_proposals_total",
-                "Do the proposals of this node get into the log?",
+                "Proposals from this node, by result.",
             ),
             retries: registry.counter(
                 "raft_proposal_retries_total",
-                "How often is a proposal made again, since nobody has said that it is in the log?",
+                "Proposals retried because their commit was not confirmed.",
             ),
-            fatal: gauge("raft_fatal", "Has the log of this node stopped for good?"),
-            leases: Leases::new(registry),
-            durations: Durations::new(registry),
-            sizes: Sizes::new(registry),
-            peers: Peers::new(registry),
+            fatal: gauge("raft_fatal", "1 if Raft has stopped permanently on this node."),
+            leases: LeaseMetrics::new(registry),
+            durations: DurationMetrics::new(registry),
+            sizes: SizeMetrics::new(registry),
+            peers: PeerHealthMetrics::new(registry),
             forwarder: forwarding::Metrics::new(registry),
         }
     }
 }
 
-// === impl Leases ===
+// === impl LeaseMetrics ===
 
-impl Leases {
+impl LeaseMetrics {
     fn new(registry: &Registry) -> Self {
         Self {
             held: registry.gauge(
                 "cluster_lease_held",
-                "May this node act? 0: no majority has answered it for too long, and it serves nobody.",
+                "1 if this node holds its lease. At 0, no quorum has renewed it in time and the node serves no \
+                 clients.",
             ),
             given_up: registry.counter(
                 "cluster_nodes_given_up_total",
-                "How often did this node, as the leader, have others take over from a node that was gone?",
+                "Nodes that this node, as leader, declared dead.",
             ),
         }
     }
 }
 
-// === impl Durations ===
+// === impl DurationMetrics ===
 
-impl Durations {
+impl DurationMetrics {
     fn new(registry: &Registry) -> Self {
         Self {
             proposing: registry.histogram(
                 "raft_proposal_duration_seconds",
-                "How long does a proposal take until the table of this node has it?",
+                "Time from making a proposal until this node has applied it.",
             ),
             appending: registry.histogram(
                 "raft_append_duration_seconds",
-                "How long does it take to write to the log and to sync it?",
+                "Time to write and sync the Raft log.",
             ),
             applying: registry.histogram(
                 "raft_apply_duration_seconds",
-                "How long does it take to apply what was agreed on?",
+                "Time to apply committed entries to the routing table.",
             ),
             snapshots: registry.histograms(
                 "raft_snapshot_duration_seconds",
-                "How long does a snapshot of the table take?",
+                "Time to build, send or install a snapshot of the routing table.",
             ),
         }
     }
 }
 
-// === impl Sizes ===
+// === impl SizeMetrics ===
 
-impl Sizes {
+impl SizeMetrics {
     fn new(registry: &Registry) -> Self {
         let gauge = |name, help| registry.gauge(name, help);
         Self {
-            log: gauge("raft_log_bytes", "How much of the disk does the log take?"),
-            snapshot: gauge("raft_snapshot_bytes", "How large is the newest snapshot?"),
+            log: gauge("raft_log_bytes", "Size of the Raft log on disk."),
+            snapshot: gauge("raft_snapshot_bytes", "Size of the newest snapshot."),
             written: gauge(
                 "raft_snapshot_timestamp_seconds",
-                "When was it written? 0: there is none.",
+                "Unix time at which the newest snapshot was written; 0 if there is none.",
             ),
             entries: registry.gauges(
                 "routing_table_entries",
-                "How large is the table that all nodes share?",
+                "Entries in the routing table, by kind.",
             ),
             table: gauge(
                 "routing_table_bytes",
-                "How much memory do the sessions in it take?",
+                "Memory used by the sessions in the routing table.",
             ),
         }
     }
 }
 
-// === impl Peers ===
+// === impl PeerHealthMetrics ===
 
-impl Peers {
+impl PeerHealthMetrics {
     fn new(registry: &Registry) -> Self {
         Self {
             states: registry.growing(
                 "cluster_peer_state",
-                "How is another node, as this one sees it?",
+                "State of a peer as this node sees it: 1 for the current state, 0 for the others.",
                 PEER,
             ),
             heartbeat_age: registry.growing(
                 "raft_peer_heartbeat_age_seconds",
-                "How long ago did another node answer this one as its leader? 0: this one does not lead.",
+                "Time since a peer last answered this node's heartbeat; 0 if this node is not the leader.",
                 PEER,
             ),
             round_trip: registry.growing(
                 "cluster_peer_rtt_seconds",
-                "How long does another node take to answer?",
+                "Round-trip time of a status request to a peer.",
                 PEER,
             ),
             clock: registry.growing(
                 "cluster_clock_offset_seconds",
-                "How far is the clock of another node from that of this one, either way?",
+                "Absolute difference between a peer's clock and this node's.",
                 PEER,
             ),
-            calls: Calls::new(registry),
+            calls: RpcMetrics::new(registry),
             version: registry.gauge(
                 "cluster_protocol_version",
-                "Which version do all nodes speak?",
+                "Active protocol version of the cluster.",
             ),
         }
     }

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::addresses::Resolver;
-use crate::addresses::announcements::Own;
+use crate::addresses::announcements::LocalNode;
 use crate::admission::{forget_former, identify};
 use crate::config::Bootstrap;
 use crate::directory::Directory;
@@ -24,51 +24,51 @@ use crate::error::ClusterError;
 use crate::forwarding::{Forwarder, ForwardingService, QueueLimits};
 use crate::identity::{Identity, Secret};
 use crate::lease::Leases;
-use crate::member::{Member, ProposeError, TURNS};
+use crate::member::{Member, ProposeError, MAX_CONCURRENT_PROPOSALS};
 use crate::metrics::Metrics;
 use crate::peer_api::PeerApi;
 use crate::peers::Peers;
 use crate::proposals::Proposals;
 use crate::raft::log::Log;
-use crate::raft::machine::{Applied, Machine};
+use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::network::Network;
 use crate::raft::{self, Raft};
 use crate::registration::Registration;
-use crate::succession::Pause;
+use crate::leader_transfer::ProposalPause;
 use crate::transport::Dialer;
-use crate::unresponsive::Unresponsive;
-use crate::view::{ClusterView, Run, SessionsService};
-use crate::{autopilot, listener, reform, watching};
+use crate::last_contact::LastContact;
+use crate::view::{ClusterView, ViewParts, SessionsService};
+use crate::{autopilot, listener, monitor, reform};
 
-/// The versions of wire, log and snapshots that this node speaks.
+/// The wire, log and snapshot versions that this node supports.
 pub(crate) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 
-/// How a node takes part.
+/// Everything that a node needs to join a cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where its identity, its log and its snapshots are. Of this node alone.
+    /// Directory of its identity, log and snapshots. Not shared with other nodes.
     pub directory: PathBuf,
-    /// Where the others reach it: `host:port`.
+    /// Its advertised address, as `host:port`.
     pub address: String,
-    /// Where some of the others may be reached. Empty never means "I am alone".
+    /// Seed nodes. An empty list does not mean that the node is alone.
     pub peers: Vec<String>,
     /// Whether this node may found a cluster.
     pub bootstrap: Bootstrap,
-    /// What all nodes share before they know each other: who founds the cluster is decided there.
+    /// The shared store, which elects the founder and holds the nodes' addresses.
     pub claims: Arc<dyn ClaimStore>,
-    /// A cluster that is lost for good, if there was one: another may be founded in its place.
+    /// Id of a permanently lost cluster that a new one may replace.
     pub replaces: Option<String>,
-    /// What nobody but this node knows. That of the founder becomes the cluster's.
+    /// This node's own secret. The founder's becomes the cluster secret.
     pub secret: Secret,
-    /// What the clocks of the others are compared with.
+    /// The clock that peers' clocks are compared with.
     pub clock: Clock,
-    /// Where it is told how the cluster is.
+    /// The registry for the cluster's metrics.
     pub registry: Registry,
-    /// How nodes know each other; without it, whoever reaches `address` is one.
+    /// Mutual TLS between nodes. Without it, anyone who reaches `address` is trusted as a node.
     pub tls: Option<NodeTls>,
-    /// As many nodes vote at most; the others only listen. Odd.
+    /// Maximum number of voters, which must be odd. Further nodes are learners.
     pub max_voters: usize,
-    /// How often the leader says that it is there.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
     /// How long a node that a quorum has registered may be unable to serve before its start fails.
     pub join_timeout: Duration,
@@ -91,7 +91,7 @@ async fn find_others(
         others.check_address_is_free().await?;
     }
     let listen = listener.local_addr();
-    let own = Own {
+    let own = LocalNode {
         address: settings.address.clone(),
         listen: listen.map_err(|error| ClusterError::Stopped(error.to_string()))?,
         peers: settings.peers.clone(),
@@ -102,7 +102,7 @@ async fn find_others(
 }
 
 /// A member's persistent state: identity, Raft log and state machine.
-struct Opened {
+struct PersistentState {
     identity: Identity,
     log: Log,
     machine: Machine,
@@ -113,8 +113,8 @@ async fn open(
     settings: &Settings,
     others: &Directory,
     table: &Arc<Table>,
-    applied: mpsc::Sender<Applied>,
-) -> Result<Opened, ClusterError> {
+    applied: mpsc::Sender<AppliedEntry>,
+) -> Result<PersistentState, ClusterError> {
     let directory = &settings.directory;
     let disk = |error: &dyn std::fmt::Display| ClusterError::Disk(error.to_string());
     std::fs::create_dir_all(directory)
@@ -132,31 +132,31 @@ async fn open(
     let machine = machine.map_err(|error| disk(&error))?;
     let identity = identify(settings, others, known).await?;
     if log.is_empty() {
-        // From now on the identity has a log, whenever this node is stopped.
+        // Write an empty vote first, so that an identity never exists without a log, even after a crash.
         let none = raft::Vote::default();
         log.save_vote(&none).await.map_err(|error| disk(&error))?;
         identity.write(directory)?;
     }
     settings.wait.begin("the Raft log to be replayed");
-    Ok(Opened {
+    Ok(PersistentState {
         identity,
         log,
         machine,
     })
 }
 
-/// Starts what looks after the group and its metrics for as long as the node lives.
-fn look_after(
+/// Starts the autopilot and the metrics monitor.
+fn start_background_tasks(
     member: &Arc<Member>,
     metrics: Metrics,
     settings: &Settings,
     scope: &TaskScope,
 ) -> Result<(), ClusterError> {
     let pilot = autopilot::run(Arc::clone(member), settings.max_voters);
-    let watching = watching::run(Arc::clone(member), metrics, settings.directory.clone());
+    let monitoring = monitor::run(Arc::clone(member), metrics, settings.directory.clone());
     scope
         .spawn("autopilot", pilot)
-        .and_then(|()| scope.spawn("cluster metrics", watching))
+        .and_then(|()| scope.spawn("cluster metrics", monitoring))
         .map_err(|_| ClusterError::ended())
 }
 
@@ -165,7 +165,7 @@ fn look_after(
 pub struct Node {
     pub(crate) member: Arc<Member>,
     run_id: RunId,
-    door: ForwardingService,
+    forwarding_service: ForwardingService,
     exit: SessionsService,
     directory: PathBuf,
     claims: Arc<dyn ClaimStore>,
@@ -176,35 +176,34 @@ pub struct Node {
 // === impl Node ===
 
 impl Node {
-    /// Takes part: founds a cluster or joins one if it belongs to none, and registers the new run. Returns when the
-    /// run holds a lease.
+    /// Founds, joins or rejoins a cluster, and registers a new run. Returns when the run holds a lease.
     ///
-    /// What the log means for this node comes in `applied`; while that is full, nothing is applied.
+    /// The events of applied entries are sent to `applied`. While that channel is full, no entries are applied.
     ///
     /// # Errors
-    /// When the node must not, or cannot, take part.
+    /// When the node must not or cannot join.
     pub async fn start(
         settings: Settings,
         table: Arc<Table>,
         listener: TcpListener,
-        applied: mpsc::Sender<Applied>,
+        applied: mpsc::Sender<AppliedEntry>,
         scope: &TaskScope,
     ) -> Result<Self, ClusterError> {
         let metrics = Metrics::of(&settings.registry);
         let others = find_others(&settings, &listener, scope).await?;
-        let Opened {
+        let PersistentState {
             identity,
             log,
             machine,
         } = open(&settings, &others, &table, applied).await?;
         let caller = identity.caller(&settings.address);
         let peers = Peers::new(caller, others.resolver().clone(), &settings.registry);
-        let unresponsive = Arc::<Unresponsive>::default();
+        let unresponsive = Arc::<LastContact>::default();
         let network = Network::new(&peers, &unresponsive, settings.heartbeat, &metrics);
         let config = Arc::new(raft::config(settings.heartbeat));
         let raft = Raft::new(identity.member, config, network, log, machine).await;
         let raft = raft.map_err(|error| ClusterError::Stopped(error.to_string()))?;
-        let ways = (ForwardingService::default(), SessionsService::default());
+        let services = (ForwardingService::default(), SessionsService::default());
         let member = Arc::new(Member {
             raft,
             peers,
@@ -212,27 +211,27 @@ impl Node {
             table,
             metrics: metrics.clone(),
             clock: settings.clock.clone(),
-            pause: Pause::default(),
+            pause: ProposalPause::default(),
             unresponsive,
-            turns: Semaphore::new(TURNS),
+            turns: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
             leases: Leases::default(),
-            rebalancing: Arc::clone(&ways.1.rebalancing),
+            rebalancing: Arc::clone(&services.1.rebalancing),
             tracer: Tracer::of(&settings.registry),
             readiness: Mutex::default(),
         });
-        listener::serve(&member, listener, &settings, ways.clone(), scope)?;
+        listener::serve(&member, listener, &settings, services.clone(), scope)?;
         let registration = Registration {
             member: &member,
             settings: &settings,
             others: &others,
         };
         let (run_id, lease) = registration.start(scope).await?;
-        look_after(&member, metrics, &settings, scope)?;
+        start_background_tasks(&member, metrics, &settings, scope)?;
         Ok(Self {
             member,
             run_id,
-            door: ways.0,
-            exit: ways.1,
+            forwarding_service: services.0,
+            exit: services.1,
             directory: settings.directory,
             claims: settings.claims,
             lease,
@@ -240,27 +239,27 @@ impl Node {
         })
     }
 
-    /// Which member it is.
+    /// This node's member id.
     pub fn id(&self) -> MemberId {
         MemberId(self.member.identity.member)
     }
 
-    /// This run of it.
+    /// The id of this run.
     pub fn run_id(&self) -> RunId {
         self.run_id
     }
 
-    /// Whether this node may act for its clients.
+    /// The lease that allows this node to serve clients.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// Returns when another cluster has the place of this node's, which has lost its majority for good.
+    /// Returns when this node's cluster has been replaced after a permanent loss of quorum.
     pub async fn over(&self) {
         reform::until_over(&*self.claims, &self.member.identity.cluster).await;
     }
 
-    /// What nobody but the nodes of this cluster knows.
+    /// The cluster secret.
     pub fn secret(&self) -> &Secret {
         &self.member.identity.secret
     }
@@ -275,7 +274,7 @@ impl Node {
         self.member.leader().map(|(id, _)| MemberId(id))
     }
 
-    /// Puts a command into the log, and answers when it has changed the table of this node.
+    /// Commits a command, and returns once this node has applied it.
     ///
     /// # Errors
     /// When it is not known to be in the log.
@@ -294,7 +293,7 @@ impl Node {
         Ok(answer)
     }
 
-    /// What this run changes in the table, in order and many at once.
+    /// Starts the queue that batches this run's changes to the table.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -308,7 +307,7 @@ impl Node {
         Arc::new(self.member.peers.of_run(self.run_id.0))
     }
 
-    /// Where the homes and sessions of this node live. Peer messages travel on tasks of this scope.
+    /// Creates the cluster view for this node's homes and sessions. Peer messages are forwarded on tasks of `scope`.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -317,7 +316,7 @@ impl Node {
         registry: &Registry,
         scope: &TaskScope,
     ) -> Result<Arc<ClusterView>, ClusterError> {
-        Ok(ClusterView::new(Run {
+        Ok(ClusterView::new(ViewParts {
             member: self.id(),
             run: self.run_id,
             first_epoch: self.member.identity.first_epoch(),
@@ -329,7 +328,7 @@ impl Node {
         }))
     }
 
-    /// The queues to the other nodes: peer messages can be posted at once; they travel on tasks of this scope.
+    /// Creates the queues to the other nodes. They accept peer messages at once, and send them on tasks of `scope`.
     pub fn forwarder(
         &self,
         settings: QueueLimits,
@@ -339,11 +338,12 @@ impl Node {
         let member = Arc::clone(&self.member);
         let peers = (self.run_id, self.peers());
         let forwarder = Forwarder::new(settings, member, peers, registry, scope);
-        self.door.open(forwarder.clone());
+        self.forwarding_service.open(forwarder.clone());
         forwarder
     }
 
-    /// Those whose votes count whatever comes of a change of the group that is under way, as far as this node knows.
+    /// The members that vote in both the old and the new configuration of any pending change, as far as this node
+    /// knows.
     pub fn voters(&self) -> Vec<MemberId> {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
@@ -352,7 +352,7 @@ impl Node {
         group.voter_ids().filter(counts).map(MemberId).collect()
     }
 
-    /// Writes the table down now, and not only when the log has grown.
+    /// Takes a snapshot now, regardless of the log's size.
     ///
     /// # Errors
     /// When the log has stopped.
@@ -368,7 +368,7 @@ impl Node {
         Ok(())
     }
 
-    /// Forgets the entries that the newest snapshot has: who lacks them gets the snapshot.
+    /// Purges the entries that the newest snapshot covers. A member that lacks them gets the snapshot.
     ///
     /// # Errors
     /// When the log has stopped.
@@ -386,7 +386,7 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until what this node knows of the cluster is so; looked at after each entry that changed it.
+    /// Waits until `holds` returns true. It is checked after each change of the Raft state.
     ///
     /// # Errors
     /// When the log has stopped.
@@ -403,8 +403,8 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster for good: what this run had is free, and the others go on without its vote. When it starts again, it
-    /// is a new member. Still to be [stopped](Self::stop).
+    /// Leaves the cluster permanently, which releases this run's sessions and its vote. After a restart the node is a
+    /// new member. The caller must still [stop](Self::stop) it.
     ///
     /// # Errors
     /// When it is the only node, or when the others do not agree in time; it may be tried again.
@@ -417,11 +417,11 @@ impl Node {
         Ok(identity.write(&self.directory)?)
     }
 
-    /// Removes a node that does not run any more, or not for long. If it starts again, it is a new member. Returns when the
-    /// others go on without its vote.
+    /// Removes a node that is down or about to stop, and returns once it has lost its vote. If it starts again, it is
+    /// a new member.
     ///
     /// # Errors
-    /// When it is the only node, or when nobody leads.
+    /// When it is the only node, or when there is no leader.
     pub async fn remove(&self, member: MemberId) -> Result<(), ClusterError> {
         if self.table().members().len() < 2 {
             return Err(ClusterError::Alone);
@@ -436,15 +436,15 @@ impl Node {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = &metrics.membership_config;
         let votes = group.membership().voter_ids().any(|id| id == member.0);
-        // A leader has to wait until the others have agreed; whoever follows is told what they have agreed on.
+        // A leader must wait until the change is committed; a follower learns of the change from the leader.
         let is_agreed = metrics.last_applied >= *group.log_id();
         votes || (metrics.state == ServerState::Leader && !is_agreed)
     }
 
-    /// Stops taking part, as a crash would, but with everything written.
+    /// Shuts down Raft. To the peers this looks like a crash, but everything is written to disk.
     pub async fn stop(&self) {
         if self.member.raft.shutdown().await.is_err() {
-            tracing::error!("the log of the cluster has panicked");
+            tracing::error!("the Raft task panicked");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the homes and sessions of a node ask of the others: `forwarding.proto` and `sessions.proto`.
+//! The RPCs that homes and sessions make to other nodes: `forwarding.proto` and `sessions.proto`.
 
 use std::fmt;
 
@@ -10,19 +10,19 @@ use rookery_wire::forwarding::{Batch, Progress};
 use rookery_wire::sessions::{GiveRequest, GiveResponse, RebalanceRequest, TakeRequest};
 use tonic::Status;
 
-/// What another node says of the peer messages that it gets.
-pub type Answers = BoxStream<'static, Result<Progress, Status>>;
+/// A peer's progress reports on the messages that it receives.
+pub type ProgressStream = BoxStream<'static, Result<Progress, Status>>;
 
-/// The other nodes, as they are called.
+/// Client interface to the other nodes.
 pub trait PeerApi: Send + Sync + fmt::Debug {
     /// Sends peer messages to the node at this address.
     fn forward(
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<Answers, Status>>;
+    ) -> BoxFuture<'static, Result<ProgressStream, Status>>;
 
-    /// Asks a member, which is at this address, for a session.
+    /// Asks a member to transfer a session to this node.
     fn give(
         &self,
         member: MemberId,
@@ -30,7 +30,7 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         request: GiveRequest,
     ) -> BoxFuture<'static, Result<GiveResponse, Status>>;
 
-    /// Has a member, which is at this address, keep a session that comes there.
+    /// Sends a saved session to the member that will host it.
     fn take(
         &self,
         member: MemberId,
@@ -38,23 +38,23 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         request: TakeRequest,
     ) -> BoxFuture<'static, Result<(), Status>>;
 
-    /// Has a member, which is at this address, give sessions away if it has many more than the others.
+    /// Asks a member to move sessions away if it has many more than the others.
     fn rebalance(
         &self,
         _member: MemberId,
         _address: &str,
         _request: RebalanceRequest,
     ) -> BoxFuture<'static, Result<(), Status>> {
-        Box::pin(ready(Err(Status::unimplemented("nobody has too many"))))
+        Box::pin(ready(Err(Status::unimplemented("rebalancing is not supported"))))
     }
 
-    /// Has a member, which is at this address, answer a client whose session over HTTP is there.
+    /// Relays a client's request to the member that hosts its HTTP session.
     fn relay(
         &self,
         _member: MemberId,
         _address: &str,
         _request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Status>> {
-        Box::pin(ready(Err(Status::unimplemented("no session is over HTTP"))))
+        Box::pin(ready(Err(Status::unimplemented("HTTP sessions are not supported"))))
     }
 }

@@ -23,44 +23,44 @@ use rookery_wire::sessions::sessions_client::SessionsClient;
 use rookery_wire::sessions::{
     GiveRequest, GiveResponse, RebalanceRequest, RelayRequest, TakeRequest,
 };
-use rookery_wire::{Caller, Calling};
+use rookery_wire::{Caller, TargetedCaller};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::addresses::Resolver;
-use crate::calls::{Calls, Rpc};
+use crate::rpc_metrics::{RpcMetrics, Rpc};
 use crate::identity::Secret;
 use crate::metrics::Metrics;
-use crate::peer_api::{Answers, PeerApi};
+use crate::peer_api::{ProgressStream, PeerApi};
 
-/// A message between nodes is no longer: 64 entries of a batch of 256 binds each have a few MiB.
-pub(crate) const LONGEST_MESSAGE: usize = 64 << 20;
+/// Maximum size of a gRPC message. 64 entries with 256 binds each take a few MiB.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// How long a node may take to give a session away, or to keep one.
-const ANSWER: Duration = Duration::from_secs(15);
+/// Timeout of a session transfer RPC.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long an answer to a client that speaks HTTP may take: it waits for up to a minute until there is something to say.
-const RELAY: Duration = Duration::from_secs(90);
+/// Timeout of a relayed HTTP request, which may long-poll for up to a minute.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// How long one try waits for the leader: a leader that cannot commit says nothing, and another may lead meanwhile.
-const TRY: Duration = Duration::from_secs(2);
+/// Timeout of one attempt. A leader that cannot commit never replies, and another may be elected meanwhile.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type Client = RaftClient<InterceptedService<Channel, Calling>>;
+pub(crate) type Client = RaftClient<InterceptedService<Channel, TargetedCaller>>;
 
 /// One channel to each member, connected when it is needed.
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     caller: Caller,
     pub(crate) resolver: Resolver,
-    pub(crate) calls: Calls,
-    /// With the address that each leads to.
+    pub(crate) calls: RpcMetrics,
+    /// The channel to each member, with its address.
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
-    /// Where members said that they are; the group may say otherwise until it has changed.
+    /// The addresses that members reported themselves. The Raft membership may lag behind them.
     moved: Arc<Mutex<HashMap<u64, String>>>,
 }
 
-/// Peer messages on their way. With a type of its own, the compiler sees that their stream may go to another thread.
+/// The outgoing stream of batches. The newtype lets the compiler prove that it is `Send`.
 struct Messages(BoxStream<'static, Batch>);
 
 impl Stream for Messages {
@@ -84,7 +84,7 @@ impl Peers {
         }
     }
 
-    /// The same for a run that was registered.
+    /// Returns a copy that calls as the registered run `run_id`.
     pub(crate) fn of_run(&self, run_id: u32) -> Self {
         let mut peers = self.clone();
         peers.caller.run_id = run_id;
@@ -96,7 +96,7 @@ impl Peers {
         &self.caller.address
     }
 
-    /// A client for what sessions ask the node at this address.
+    /// A client for the sessions service of a member.
     fn sessions(
         &self,
         member: MemberId,
@@ -105,18 +105,18 @@ impl Peers {
         SessionsClient::with_interceptor(self.channel(member.0, known), self.caller.clone())
     }
 
-    /// A client for what concerns leases, on the channel of the log.
+    /// A client for the lease service, on the Raft channel.
     pub(crate) fn leases(
         &self,
         member: u64,
         known: &str,
-    ) -> LeasesClient<InterceptedService<Channel, Calling>> {
+    ) -> LeasesClient<InterceptedService<Channel, TargetedCaller>> {
         let caller = self.caller.clone();
-        LeasesClient::with_interceptor(self.channel(member, known), Calling { caller, member })
+        LeasesClient::with_interceptor(self.channel(member, known), TargetedCaller { caller, member })
     }
 
-    /// Remembers where a member is reached, by its own word. A leader that knows only where a follower was could
-    /// otherwise not tell the group where it is.
+    /// Records the address that a member reported itself. Otherwise a leader that knows only a follower's old address
+    /// could never update the membership.
     pub(crate) fn learn(&self, member: u64, address: &str) {
         let mut moved = self.moved.lock();
         if member != 0 && moved.get(&member).is_none_or(|known| known != address) {
@@ -124,18 +124,18 @@ impl Peers {
         }
     }
 
-    /// Where a member is, which the group says is at this address.
+    /// A member's current address. `known` is its address in the Raft membership.
     pub(crate) fn address(&self, member: u64, known: &str) -> String {
         let moved = self.moved.lock().get(&member).cloned();
         moved.unwrap_or_else(|| known.to_owned())
     }
 
-    /// A client for a member, which the group says is at this address. Whoever else is there now does not answer it.
+    /// A Raft client for a member. Another member at the same address rejects its calls.
     pub(crate) fn member(&self, member: u64, known: &str) -> Client {
         self.client(member, self.channel(member, known))
     }
 
-    /// The same on a channel of its own: heartbeats do not wait behind what takes long to send.
+    /// A Raft client on a separate channel, so that heartbeats do not queue behind a large transfer.
     pub(crate) fn apart(&self, member: u64, known: &str) -> Client {
         let address = self.address(member, known);
         self.client(member, self.dial(&address))
@@ -143,15 +143,15 @@ impl Peers {
 
     fn client(&self, member: u64, channel: Channel) -> Client {
         let caller = self.caller.clone();
-        RaftClient::with_interceptor(channel, Calling { caller, member })
-            .max_decoding_message_size(LONGEST_MESSAGE)
+        RaftClient::with_interceptor(channel, TargetedCaller { caller, member })
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
-    /// Asks whoever is where this member should be how far it is.
+    /// Requests the status of the node at a member's address.
     pub(crate) async fn status(&self, member: u64, known: &str) -> Option<StatusResponse> {
         let mut client = DirectoryClient::new(self.channel(member, known));
         let mut request = Request::new(StatusRequest { about: 0 });
-        request.set_timeout(TRY);
+        request.set_timeout(ATTEMPT_TIMEOUT);
         let asked = client.status(request);
         let answer = self.calls.note(Rpc::Status, known, asked).await;
         answer.ok().map(Response::into_inner)
@@ -161,7 +161,7 @@ impl Peers {
     pub(crate) async fn secret(&self, member: u64, known: &str) -> Option<Secret> {
         let mut client = DirectoryClient::new(self.channel(member, known));
         let mut request = Request::new(Nothing {});
-        request.set_timeout(TRY);
+        request.set_timeout(ATTEMPT_TIMEOUT);
         let asked = client.secret(request);
         let answer = self.calls.note(Rpc::Secret, known, asked).await.ok()?;
         let secret = answer.into_inner().secret;
@@ -191,7 +191,7 @@ impl Peers {
         }
     }
 
-    /// Asks a member to put a command into the log: its index, and what it was answered.
+    /// Proposes a command to a member, and returns its index and answer.
     pub(crate) async fn propose(
         &self,
         member: u64,
@@ -199,7 +199,7 @@ impl Peers {
         command: Bytes,
     ) -> Result<(u64, Bytes), Status> {
         let mut request = Request::new(ProposeRequest { command });
-        request.set_timeout(TRY);
+        request.set_timeout(ATTEMPT_TIMEOUT);
         let mut client = self.member(member, known);
         let asked = client.propose(request);
         let response = self.calls.note(Rpc::Propose, known, asked).await?;
@@ -207,7 +207,7 @@ impl Peers {
         Ok((index, answer))
     }
 
-    /// Forgets who is not among these members.
+    /// Forgets the channels and addresses of removed members.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.moved.lock().retain(|member, _| is_member(*member));
         let mut channels = self.channels.lock();
@@ -223,7 +223,7 @@ impl PeerApi for Peers {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<Answers, Status>> {
+    ) -> BoxFuture<'static, Result<ProgressStream, Status>> {
         let channel = self.dial(address);
         let mut client = ForwardingClient::with_interceptor(channel, self.caller.clone());
         async move {
@@ -241,7 +241,7 @@ impl PeerApi for Peers {
     ) -> BoxFuture<'static, Result<GiveResponse, Status>> {
         let mut client = self.sessions(member, address);
         let mut request = Request::new(request);
-        request.set_timeout(ANSWER);
+        request.set_timeout(TRANSFER_TIMEOUT);
         Box::pin(async move { client.give(request).await.map(Response::into_inner) })
     }
 
@@ -253,7 +253,7 @@ impl PeerApi for Peers {
     ) -> BoxFuture<'static, Result<(), Status>> {
         let mut client = self.sessions(member, address);
         let mut request = Request::new(request);
-        request.set_timeout(ANSWER);
+        request.set_timeout(TRANSFER_TIMEOUT);
         Box::pin(async move { client.take(request).await.map(|_| ()) })
     }
 
@@ -265,7 +265,7 @@ impl PeerApi for Peers {
     ) -> BoxFuture<'static, Result<(), Status>> {
         let mut client = self.sessions(member, address);
         let mut request = Request::new(request);
-        request.set_timeout(TRY);
+        request.set_timeout(ATTEMPT_TIMEOUT);
         Box::pin(async move { client.rebalance(request).await.map(|_| ()) })
     }
 
@@ -277,7 +277,7 @@ impl PeerApi for Peers {
     ) -> BoxFuture<'static, Result<Bytes, Status>> {
         let mut client = self.sessions(member, address);
         let mut request = Request::new(RelayRequest { body });
-        request.set_timeout(RELAY);
+        request.set_timeout(RELAY_TIMEOUT);
         Box::pin(async move {
             let answer = client.relay(request).await?;
             Ok(answer.into_inner().body)

@@ -1,7 +1,7 @@
-//! What one run changes in the table: in order, and all that waits at once.
+//! Batches a run's changes to the routing table, in order.
 //!
-//! One batch is under way at a time, so that what a session asked for first happens first; what is asked for
-//! meanwhile makes the next one. A quiet node does not wait for a batch to fill.
+//! One batch is in flight at a time, which keeps a session's changes in order. Changes that arrive meanwhile form the
+//! next batch. An idle node does not wait for a batch to fill.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,54 +9,54 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Answer, Change, Command, Outcome, Refusal, RunId};
+use rookery_routing::{Answer, Change, Command, Outcome, CommandRefusal, RunId};
 use rookery_telemetry::{Span, span};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::member::ProposeError;
 
-/// As many changes are in a batch at most.
-const BATCH: usize = 512;
+/// Maximum number of changes in a batch.
+const MAX_BATCH_CHANGES: usize = 512;
 
-/// As many changes wait at most; who proposes more waits until there is room.
-const QUEUE: usize = 8192;
+/// Maximum number of queued changes. Further callers wait for room.
+const MAX_QUEUED_CHANGES: usize = 8192;
 
-/// The log that all nodes agree on, for who changes the table.
-pub trait AgreedLog: Send + Sync + fmt::Debug {
-    /// Puts a command into the log, wherever that is led, and answers when it has changed the table of this node.
+/// Write access to the replicated log.
+pub trait ReplicatedLog: Send + Sync + fmt::Debug {
+    /// Commits a command through the leader, and returns once this node has applied it.
     fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>>;
 }
 
-/// The way to the log for the changes of one run. Cheap to clone.
+/// The proposal queue of one run. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Proposals {
     queue: mpsc::Sender<Proposal>,
-    told: Arc<Told>,
+    background: Arc<BackgroundChanges>,
 }
 
 #[derive(Debug)]
 struct Proposal {
     change: Change,
-    /// Who waits for it, if somebody does.
-    answer: Option<oneshot::Sender<Result<Outcome, NotChanged>>>,
-    /// Its span, if somebody waits for it whose trace goes on here.
+    /// The waiting caller, if any.
+    answer: Option<oneshot::Sender<Result<Outcome, ChangeError>>>,
+    /// The caller's span, if it is traced.
     span: Option<Span>,
 }
 
-/// What nobody waits for, and what has to be made all the same: the ends of things that are in the table, at most one for
-/// each of them, and the connections of components.
+/// Changes that no caller waits for but that must be committed: removals, at most one per table entry, and component
+/// connections.
 #[derive(Debug, Default)]
-struct Told {
+struct BackgroundChanges {
     changes: Mutex<Vec<Change>>,
     some: Notify,
 }
 
 /// Why a change was not made, or is not known to have been made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotChanged {
-    /// The run is over: the others have given this node up.
+pub enum ChangeError {
+    /// The run was declared dead.
     #[error("{0}")]
-    Refused(Refusal),
+    Refused(CommandRefusal),
     /// It is not known to be in the log.
     #[error(transparent)]
     Unknown(#[from] ProposeError),
@@ -68,26 +68,26 @@ pub enum NotChanged {
 // === impl Proposals ===
 
 impl Proposals {
-    /// What this run changes goes into this log.
+    /// Starts the task that proposes the changes of the run `by` to `log`.
     ///
     /// # Errors
     /// When the node is being stopped.
     pub fn start(
-        log: Arc<dyn AgreedLog>,
+        log: Arc<dyn ReplicatedLog>,
         by: RunId,
         scope: &TaskScope,
     ) -> Result<Self, ScopeClosed> {
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        let told = Arc::<Told>::default();
-        scope.spawn("proposals", run(log, by, waiting, Arc::clone(&told)))?;
-        Ok(Self { queue, told })
+        let (queue, waiting) = mpsc::channel(MAX_QUEUED_CHANGES);
+        let background = Arc::<BackgroundChanges>::default();
+        scope.spawn("proposals", run(log, by, waiting, Arc::clone(&background)))?;
+        Ok(Self { queue, background })
     }
 
     /// Makes a change, and answers when the table of this node has it.
     ///
     /// # Errors
     /// When it was not made, or is not known to have been made. It may be proposed again.
-    pub async fn change(&self, change: Change) -> Result<Outcome, NotChanged> {
+    pub async fn change(&self, change: Change) -> Result<Outcome, ChangeError> {
         let (answer, answered) = oneshot::channel();
         let span = span::child("raft.propose");
         let proposal = Proposal {
@@ -96,25 +96,25 @@ impl Proposals {
             span: span.clone(),
         };
         let sent = self.queue.send(proposal).await;
-        sent.map_err(|_| NotChanged::Stopped)?;
-        answered.await.unwrap_or(Err(NotChanged::Stopped))
+        sent.map_err(|_| ChangeError::Stopped)?;
+        answered.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
-    /// Makes a change that nobody waits for, and tries until that is done or the run is over: something ends that is in the
-    /// table, or there is a component.
+    /// Queues a change without waiting, and retries it until it commits or the run ends. For removals and component
+    /// connections.
     pub fn tell(&self, change: Change) {
-        self.told.changes.lock().push(change);
-        self.told.some.notify_one();
+        self.background.changes.lock().push(change);
+        self.background.some.notify_one();
     }
 }
 
-// === impl Told ===
+// === impl BackgroundChanges ===
 
-impl Told {
-    /// Adds some to a batch.
+impl BackgroundChanges {
+    /// Moves as many changes into `batch` as fit.
     fn take(&self, batch: &mut Vec<Proposal>) {
         let mut changes = self.changes.lock();
-        let room = BATCH.saturating_sub(batch.len()).min(changes.len());
+        let room = MAX_BATCH_CHANGES.saturating_sub(batch.len()).min(changes.len());
         let taken = changes.drain(..room);
         batch.extend(taken.map(|change| Proposal {
             change,
@@ -126,7 +126,7 @@ impl Told {
         }
     }
 
-    /// These are to be tried again.
+    /// Requeues changes for a retry.
     fn put_back(&self, changes: Vec<Change>) {
         if !changes.is_empty() {
             self.changes.lock().splice(..0, changes);
@@ -136,19 +136,19 @@ impl Told {
 }
 
 async fn run(
-    log: Arc<dyn AgreedLog>,
+    log: Arc<dyn ReplicatedLog>,
     by: RunId,
     mut waiting: mpsc::Receiver<Proposal>,
-    told: Arc<Told>,
+    background: Arc<BackgroundChanges>,
 ) {
-    let mut batch = Vec::with_capacity(BATCH);
+    let mut batch = Vec::with_capacity(MAX_BATCH_CHANGES);
     loop {
         tokio::select! {
             biased;
-            received = waiting.recv_many(&mut batch, BATCH) => if received == 0 { return },
-            () = told.some.notified() => {}
+            received = waiting.recv_many(&mut batch, MAX_BATCH_CHANGES) => if received == 0 { return },
+            () = background.some.notified() => {}
         }
-        told.take(&mut batch);
+        background.take(&mut batch);
         if batch.is_empty() {
             continue;
         }
@@ -162,23 +162,23 @@ async fn run(
         let proposed = span::running_under(span.as_ref(), log.propose(&command));
         let outcomes = match proposed.await {
             Ok(Answer::Changed(outcomes)) => outcomes.into_iter().map(Ok).collect(),
-            Ok(Answer::Refused(refusal)) => vec![Err(NotChanged::Refused(refusal)); answers.len()],
-            Ok(_) => vec![Err(NotChanged::Refused(Refusal::NoRun)); answers.len()],
+            Ok(Answer::Refused(refusal)) => vec![Err(ChangeError::Refused(refusal)); answers.len()],
+            Ok(_) => vec![Err(ChangeError::Refused(CommandRefusal::NoRun)); answers.len()],
             Err(error) => {
-                told.put_back(unanswered(command, &answers));
-                vec![Err(NotChanged::Unknown(error)); answers.len()]
+                background.put_back(unanswered(command, &answers));
+                vec![Err(ChangeError::Unknown(error)); answers.len()]
             }
         };
         for (answer, outcome) in answers.into_iter().zip(outcomes) {
             if let Some(answer) = answer {
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 drop(answer.send(outcome));
             }
         }
     }
 }
 
-/// The changes that nobody waits for.
+/// The changes that no caller waits for.
 fn unanswered<T>(command: Command, answers: &[Option<T>]) -> Vec<Change> {
     let Command::Batch { changes, .. } = command else {
         return Vec::new();

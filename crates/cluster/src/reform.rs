@@ -1,11 +1,11 @@
-//! A cluster that has lost the majority of its voters for good is over, and another one takes its place.
+//! Quorum recovery: replaces a cluster that has permanently lost the majority of its voters.
 //!
-//! An operator says so on one of the nodes that are left ([`give_up`]). At its next start that node notes in the store that the
-//! cluster is over, and founds another one there. Whoever belongs to the one that is over finds the note, wherever it was and
-//! whoever agrees with it: it ends ([`until_over`]), and is a new member of the other one when it is started again.
+//! An operator marks the cluster as lost on a surviving node ([`give_up`]). At its next start, that node records this
+//! in the store and founds a new cluster. Every node of the old cluster finds the record, whichever peers it can
+//! reach. It then stops ([`until_over`]), and joins the new cluster as a new member after a restart.
 //!
-//! Nobody acts for an account in both meanwhile: the homes of the later cluster have greater epochs, and the store refuses what
-//! those of the earlier one write.
+//! The two clusters never both write for an account: the homes of the new cluster have higher epochs, and the store
+//! rejects writes with older ones.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,18 +15,18 @@ use std::time::Duration;
 use rookery_storage::{ClaimStore, StoreError};
 use tokio::time::{sleep, timeout};
 
-use crate::admission::{CLAIM, PATIENCE, found};
-use crate::directory::{Directory, Heard};
+use crate::admission::{CLAIM, STORE_TIMEOUT, found};
+use crate::directory::{Directory, PeerStatuses};
 use crate::error::ClusterError;
 use crate::identity::{Identity, IdentityError, failed};
 use crate::node::Settings;
 use crate::retry::Retry;
 
-/// What an operator has said of the cluster of this node: its name is in there.
-const GIVEN_UP: &str = "given-up";
+/// Name of the marker file. It holds the id of the cluster that an operator declared lost.
+const LOST_MARKER_FILE: &str = "given-up";
 
-/// How often a node looks whether its cluster is over.
-const LOOK: Duration = Duration::from_secs(5);
+/// How often a node checks whether its cluster was replaced.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The cluster that the node of this directory belongs to, if it belongs to one.
 ///
@@ -37,12 +37,12 @@ pub fn cluster_in(directory: &Path) -> Result<Option<String>, IdentityError> {
     Ok(identity.map(|identity| identity.cluster))
 }
 
-/// Writes down that this cluster is lost, for the next start of the node of this directory.
+/// Marks `cluster` as lost. This takes effect at the next start of the node that owns `directory`.
 ///
 /// # Errors
 /// When it cannot be written.
 pub fn give_up(directory: &Path, cluster: &str) -> Result<(), IdentityError> {
-    let path = directory.join(GIVEN_UP);
+    let path = directory.join(LOST_MARKER_FILE);
     let write = || {
         fs::write(&path, cluster)?;
         File::open(&path)?.sync_all()?;
@@ -51,9 +51,9 @@ pub fn give_up(directory: &Path, cluster: &str) -> Result<(), IdentityError> {
     write().map_err(|source| failed(&path, source))
 }
 
-/// Whether an operator has given this cluster up on this node.
+/// Whether an operator has marked this cluster as lost on this node.
 fn is_given_up(directory: &Path, cluster: &str) -> Result<bool, IdentityError> {
-    let path = directory.join(GIVEN_UP);
+    let path = directory.join(LOST_MARKER_FILE);
     match fs::read_to_string(&path) {
         Ok(named) => Ok(named.trim() == cluster),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -61,21 +61,21 @@ fn is_given_up(directory: &Path, cluster: &str) -> Result<bool, IdentityError> {
     }
 }
 
-/// The claim in the store that says that a cluster is over.
+/// Key of the store claim that marks a cluster as replaced.
 fn over(cluster: &str) -> String {
     format!("{CLAIM}-over-{cluster}")
 }
 
-/// Whether a cluster is over.
+/// Whether a cluster was replaced.
 pub(crate) async fn is_over(claims: &dyn ClaimStore, cluster: &str) -> Result<bool, StoreError> {
     let claimed = claims.claimed(&over(cluster)).await?;
     Ok(claimed.is_some())
 }
 
-/// Returns when the cluster is over.
+/// Returns when the cluster has been replaced.
 pub(crate) async fn until_over(claims: &dyn ClaimStore, cluster: &str) {
     loop {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
         if matches!(is_over(claims, cluster).await, Ok(true)) {
             return;
         }
@@ -83,16 +83,16 @@ pub(crate) async fn until_over(claims: &dyn ClaimStore, cluster: &str) {
 }
 
 /// # Errors
-/// When the cluster is over. A store that does not answer says nothing.
+/// When the cluster was replaced. An unreachable store is not an error.
 pub(crate) async fn check(claims: &dyn ClaimStore, cluster: &str) -> Result<(), ClusterError> {
-    match timeout(PATIENCE, is_over(claims, cluster)).await {
+    match timeout(STORE_TIMEOUT, is_over(claims, cluster)).await {
         Ok(Ok(true)) => Err(ClusterError::Over(cluster.to_owned())),
         _ => Ok(()),
     }
 }
 
-/// What was heard, without the nodes of clusters that are over: some may not have noticed yet.
-pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: Heard) -> Heard {
+/// Drops the replies from replaced clusters, whose nodes may not have noticed yet.
+pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: PeerStatuses) -> PeerStatuses {
     for cluster in heard.clusters() {
         if check(claims, &cluster).await.is_err() {
             heard.ignore(&cluster);
@@ -101,8 +101,8 @@ pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: Heard) -> Heard {
     heard
 }
 
-/// Parts with a cluster that is over: what this member had is put away. Returns who it is then: nobody yet, or the founder of
-/// the next cluster.
+/// Leaves a replaced cluster and archives this member's files. Returns the identity to continue with: the unchanged
+/// one, none, or that of the new cluster's founder.
 pub(crate) async fn part(
     settings: &Settings,
     others: &Directory,
@@ -115,9 +115,10 @@ pub(crate) async fn part(
             cluster,
             leader,
             address,
-            "the cluster was given up on this node, and has a leader: it is not lost, and the node stays in it"
+            "the cluster was marked as lost on this node but still has a leader; the mark is removed and the node \
+             stays a member"
         );
-        fs::remove_file(directory.join(GIVEN_UP)).map_err(|source| failed(directory, source))?;
+        fs::remove_file(directory.join(LOST_MARKER_FILE)).map_err(|source| failed(directory, source))?;
         founds = false;
     }
     if !founds && check(&*settings.claims, &cluster).await.is_ok() {
@@ -127,19 +128,19 @@ pub(crate) async fn part(
     identity.put_away(directory)?;
     let directory = directory.display();
     if founds {
-        tracing::warn!(%directory, cluster, "the cluster is over: this node founds another one, and what it had is put away");
+        tracing::warn!(%directory, cluster, "the cluster was marked as lost; this node archives its old files and founds a new cluster");
         return found(settings).map(Some);
     }
-    tracing::warn!(%directory, cluster, "the cluster is over, and another one has its place: this node joins that one, and what it had is put away");
+    tracing::warn!(%directory, cluster, "the cluster was replaced; this node archives its old files and joins the new cluster");
     Ok(None)
 }
 
-/// Notes that a cluster is over, and that another one may have the store.
+/// Records in the store that a cluster was replaced, and releases its claim on the store.
 async fn end(settings: &Settings, cluster: &str) {
     let claims = &settings.claims;
     let mut retry = Retry::new(
         &settings.wait,
-        "the store to record that the cluster is over",
+        "the store to record that the cluster is being replaced",
     );
     loop {
         let noted = async {

@@ -14,7 +14,7 @@ use rookery_routing::{Answer, Command, MemberId, RunId};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admission::random;
-use crate::directory::{Directory, Heard};
+use crate::directory::{Directory, PeerStatuses};
 use crate::error::ClusterError;
 use crate::member::Member;
 use crate::node::{Settings, VERSIONS};
@@ -142,10 +142,10 @@ impl Registration<'_> {
         );
         loop {
             if member.has_stopped() {
-                let why = "it cannot be written: look at the disk".to_owned();
+                let why = "it cannot be written; check the disk".to_owned();
                 return Err(ClusterError::Stopped(why));
             }
-            let (mut done, mut heard) = (None, Heard::default());
+            let (mut done, mut heard) = (None, PeerStatuses::default());
             let attempt = Instant::now();
             // A former leader restarts as a leader without a quorum, whose log would hold the command for seconds.
             if member.is_led() {
@@ -173,7 +173,7 @@ impl Registration<'_> {
     }
 
     /// Names the voters that did not answer.
-    fn missing_voters(&self, heard: &Heard) -> String {
+    fn missing_voters(&self, heard: &PeerStatuses) -> String {
         let metrics = self.member.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
         let answers = |id: &u64| {

@@ -1,4 +1,4 @@
-//! How bytes travel between nodes: over TLS with certificates on both sides, or without where nobody else can reach them.
+//! Connections between nodes: mutual TLS, or plain TCP on a trusted network.
 
 use std::future::ready;
 use std::io;
@@ -13,17 +13,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-/// How long connecting takes at most, with the lookup and the handshake.
-const CONNECT: Duration = Duration::from_secs(2);
+/// Timeout for connecting, including the lookup and the handshake.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whoever has said nothing for so long is asked whether it is there, and has as long to answer.
+/// Interval and timeout of HTTP/2 keepalive pings.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
-/// As many handshakes go on at once.
-const HANDSHAKES: usize = 64;
+/// Maximum number of concurrent TLS handshakes.
+const MAX_CONCURRENT_HANDSHAKES: usize = 64;
 
-/// Those who are refused are told of once in this time.
-const QUIET: Duration = Duration::from_secs(10);
+/// Minimum interval between log lines about failed handshakes.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Connects to other nodes. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -34,12 +34,12 @@ pub(crate) struct Dialer {
 // === impl Dialer ===
 
 impl Dialer {
-    /// With TLS, if there is any.
+    /// Creates a dialer, which uses TLS if `tls` is set.
     pub(crate) fn new(tls: Option<NodeTls>) -> Self {
         Self { tls }
     }
 
-    /// Whether it goes without TLS.
+    /// Whether it connects without TLS.
     pub(crate) fn is_plain(&self) -> bool {
         self.tls.is_none()
     }
@@ -62,7 +62,7 @@ impl Dialer {
         let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = endpoint
             .unwrap_or_else(|_| Endpoint::from_static("http://[::]:0"))
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
             .keep_alive_while_idle(true);
@@ -83,7 +83,7 @@ async fn connect(located: impl Future<Output = io::Result<SocketAddr>>) -> io::R
     Ok(socket)
 }
 
-/// The nodes that connect. Whoever is none is refused, and named in the log.
+/// Accepts TLS connections from nodes. Failed handshakes are dropped and logged.
 pub(crate) fn incoming(
     listener: TcpListener,
     tls: NodeTls,
@@ -92,23 +92,23 @@ pub(crate) fn incoming(
         let accepted = accepted(listener.accept().await, "cluster").await;
         Some((accepted, listener))
     });
-    let mut told: Option<Instant> = None;
+    let mut last_logged: Option<Instant> = None;
     sockets
         .filter_map(ready)
-        .map(move |(socket, from)| welcome(socket, from, tls.clone()))
-        .buffer_unordered(HANDSHAKES)
+        .map(move |(socket, from)| accept_tls(socket, from, tls.clone()))
+        .buffer_unordered(MAX_CONCURRENT_HANDSHAKES)
         .filter_map(move |(from, handshake)| {
             if let Err(error) = &handshake
-                && told.is_none_or(|at| at.elapsed() > QUIET)
+                && last_logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL)
             {
-                told = Some(Instant::now());
-                tracing::warn!(%from, %error, "a connection to the port of the nodes has not shown that it comes from one");
+                last_logged = Some(Instant::now());
+                tracing::warn!(%from, %error, "TLS handshake failed on the cluster port; connection refused");
             }
             ready(handshake.ok().map(Ok))
         })
 }
 
-async fn welcome(
+async fn accept_tls(
     socket: TcpStream,
     from: SocketAddr,
     tls: NodeTls,
@@ -117,7 +117,7 @@ async fn welcome(
         socket.set_nodelay(true)?;
         tls.accept(socket).await
     };
-    let shaken = tokio::time::timeout(CONNECT, handshake).await;
+    let shaken = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await;
     let late = || Err(io::Error::from(io::ErrorKind::TimedOut));
     (from, shaken.unwrap_or_else(|_| late()))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::autopilot::voters::{Condition, Electorate};
+use crate::autopilot::voters::{Availability, Electorate};
 use crate::node::Node;
 
 /// How long a node that starts to serve waits for its promotion.
@@ -52,7 +52,7 @@ impl Node {
     fn is_dispensable(&self) -> bool {
         let mut others = self.electorate();
         others.members.remove(&self.id().0);
-        if !others.members.values().any(|it| *it == Condition::Serving) {
+        if !others.members.values().any(|it| *it == Availability::Serving) {
             return true;
         }
         let metrics = self.member.raft.metrics().borrow().clone();

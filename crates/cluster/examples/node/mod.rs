@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::{Applied, Bootstrap, Node, Secret, Settings};
+use rookery_cluster::{AppliedEntry, Bootstrap, Node, Secret, Settings};
 use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
 use rookery_routing::Table;
 use rookery_storage::memory::MemoryStore;
@@ -42,7 +42,7 @@ pub(crate) async fn start(
         clock: Clock::system(),
         secret: Secret([0; 32]),
     };
-    let (applied, mut events) = mpsc::channel::<Applied>(64);
+    let (applied, mut events) = mpsc::channel::<AppliedEntry>(64);
     scope.spawn(
         "events",
         async move { while events.recv().await.is_some() {} },

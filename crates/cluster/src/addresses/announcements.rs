@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two reads of the store by one node.
 const READ_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The most socket addresses of one node.
+/// Maximum number of socket addresses that one node announces.
 const MAX_SOCKETS: usize = 8;
 
 /// One node's entry in the store.
@@ -50,7 +50,7 @@ pub(crate) struct Announcements {
 
 /// The node that is announced.
 #[derive(Debug)]
-pub(crate) struct Own {
+pub(crate) struct LocalNode {
     /// Its advertised address.
     pub(crate) address: String,
     /// Where it listens; the IP address may be a wildcard.
@@ -83,7 +83,7 @@ impl Announcements {
     /// Announces this node for as long as the scope lives.
     pub(crate) fn announce(
         &self,
-        own: Own,
+        own: LocalNode,
         dns: &Dns,
         scope: &TaskScope,
     ) -> Result<(), ScopeClosed> {
@@ -109,7 +109,7 @@ impl Announcements {
 }
 
 #[expect(clippy::infinite_loop, reason = "its scope ends it")]
-async fn announce(store: Arc<dyn ClaimStore>, own: Own, dns: Dns) {
+async fn announce(store: Arc<dyn ClaimStore>, own: LocalNode, dns: Dns) {
     loop {
         let sockets = own.sockets(&dns).await;
         let mut words: Vec<String> = sockets.iter().map(ToString::to_string).collect();
@@ -165,9 +165,9 @@ pub(crate) fn digest(peers: &[String]) -> String {
     format!("{:08x}", crc32fast::hash(peers.join(" ").as_bytes()))
 }
 
-// === impl Own ===
+// === impl LocalNode ===
 
-impl Own {
+impl LocalNode {
     /// The socket addresses at which other nodes may reach this one.
     async fn sockets(&self, dns: &Dns) -> Vec<SocketAddr> {
         if let Ok(literal) = self.address.parse() {

@@ -15,51 +15,51 @@ use rookery_routing::{MemberId, Members};
 use tokio::time::{Instant, timeout};
 
 use crate::member::Member;
-use crate::metrics::{Operation, Success};
+use crate::metrics::{Operation, ChangeResult};
 use crate::raft::{Address, Membership};
-use voters::{Condition, Electorate};
+use voters::{Availability, Electorate};
 
-/// How often the leader looks.
-const PERIOD: Duration = Duration::from_millis(250);
+/// Interval between the leader's membership checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a reason to take a vote away has to last. Nodes that are all stopped at once keep their votes.
+/// How long the reason for a demotion must persist. Nodes that are all stopped at once keep their votes.
 const DEMOTION_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a change of the group may take to commit. It may still commit later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// So long a member has to show that it goes on, although a newer one is at its address. A leader may have to hear of it first,
-/// and there has to be something new that it can have.
-const DOUBT: Duration = Duration::from_secs(5);
+/// Time for a member to show that it still replicates after a newer member registers its address. The leader may have
+/// to reach it first, and there must be a new entry to replicate.
+const REPLACEMENT_DELAY: Duration = Duration::from_secs(5);
 
 /// A learner that lacks more entries than this has not caught up.
-const LAG: u64 = 16;
+const MAX_LEARNER_LAG: u64 = 16;
 
-/// Two members that say that they are at one address.
+/// Two members that advertise the same address.
 #[derive(Debug)]
-struct Doubt {
+struct AddressConflict {
     /// The older one first.
     pair: (MemberId, MemberId),
     since: Instant,
-    /// Whether it was said that both go on.
-    is_told: bool,
+    /// Whether the warning that both are running has been logged.
+    is_logged: bool,
 }
 
-/// A change of the group.
+/// A Raft membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipChange {
     AddLearners(BTreeMap<u64, Address>),
     SetAddresses(BTreeMap<u64, Address>),
     SetVoters(BTreeSet<u64>),
     RemoveLearners(BTreeSet<u64>),
 }
 
-/// Looks after the group for as long as the node lives.
+/// Reconciles the Raft membership until the node stops.
 pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let own = member.identity.member;
-    let (mut doubt, mut demotion_due) = (None, None);
+    let (mut conflict, mut demotion_due) = (None, None);
     while !member.has_stopped() {
         ticks.tick().await;
         let metrics = member.raft.metrics().borrow().clone();
@@ -67,12 +67,12 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
         member
             .peers
             .retain(|id| members.get(MemberId(id)).is_some());
-        // Without a majority nothing is decided, and what is begun then may cost it for ever.
+        // Without a quorum nothing commits, and a change begun now could lose the quorum permanently.
         if metrics.current_leader != Some(own) || !member.is_led() {
-            (doubt, demotion_due) = (None, None);
+            (conflict, demotion_due) = (None, None);
             continue;
         }
-        succeed(&member, &members, &mut doubt).await;
+        remove_replaced_member(&member, &members, &mut conflict).await;
         let group = metrics.membership_config.membership();
         let voters: BTreeSet<u64> = group.voter_ids().collect();
         let addresses = members
@@ -90,35 +90,35 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
         let due = *demotion_due.get_or_insert_with(|| Instant::now() + DEMOTION_DELAY);
         if chosen.is_superset(&voters) || Instant::now() >= due {
             demotion_due = None;
-            take(&member, &voters, Step::SetVoters(chosen)).await;
+            take(&member, &voters, MembershipChange::SetVoters(chosen)).await;
         }
     }
 }
 
-/// Removes a member that has lost its disk: a newer one is where it was. One that goes on with its log has not; somebody has
-/// given the newer one its address. That is said once of each.
-async fn succeed(member: &Member, members: &Members, doubt: &mut Option<Doubt>) {
-    let Some(pair) = succession(members) else {
+/// Removes a member that lost its disk, once a newer member has its address. If the old member still replicates, the
+/// address is a configuration error instead, which is logged once per pair.
+async fn remove_replaced_member(member: &Member, members: &Members, conflict: &mut Option<AddressConflict>) {
+    let Some(pair) = address_conflict(members) else {
         return;
     };
     let (former, successor) = pair;
-    let new = || Doubt {
+    let new = || AddressConflict {
         pair,
         since: Instant::now(),
-        is_told: false,
+        is_logged: false,
     };
-    let doubt = match doubt {
-        Some(doubt) if doubt.pair == pair => doubt,
-        _ => doubt.insert(new()),
+    let conflict = match conflict {
+        Some(conflict) if conflict.pair == pair => conflict,
+        _ => conflict.insert(new()),
     };
-    if follows(member, former, successor) {
-        if !std::mem::replace(&mut doubt.is_told, true) {
+    if is_replicating(member, former, successor) {
+        if !std::mem::replace(&mut conflict.is_logged, true) {
             let address = members.get(former).map(|member| &*member.address);
             tracing::warn!(%former, %successor, address, "two nodes have the same cluster.advertise");
         }
         return;
     }
-    if doubt.since.elapsed() < DOUBT {
+    if conflict.since.elapsed() < REPLACEMENT_DELAY {
         return;
     }
     if successor.0 != member.identity.member {
@@ -130,20 +130,20 @@ async fn succeed(member: &Member, members: &Members, doubt: &mut Option<Doubt>) 
             .await
             .is_none_or(|status| status.member != successor.0)
         {
-            tracing::debug!(%former, %successor, "two members say that they are at one address");
+            tracing::debug!(%former, %successor, "two members advertise the same address");
             return;
         }
     }
     match member.remove(former).await {
-        Ok(_) => tracing::info!(%former, %successor, "a member that lost its disk has a successor"),
+        Ok(_) => tracing::info!(%former, %successor, "removed a member that lost its disk; a new member has its address"),
         Err(error) => {
-            tracing::warn!(%former, %error, "a member that lost its disk was not removed");
+            tracing::warn!(%former, %error, "failed to remove a member that lost its disk");
         }
     }
 }
 
-/// Whether a member has entries that are newer than another one: those are numbered by the entries that admitted them.
-fn follows(member: &Member, former: MemberId, successor: MemberId) -> bool {
+/// Whether `former` has replicated past the entry that admitted `successor`. A member id is that entry's index.
+fn is_replicating(member: &Member, former: MemberId, successor: MemberId) -> bool {
     let metrics = member.raft.metrics().borrow().clone();
     let has = metrics.replication.iter().flatten();
     let has = has.filter(|(id, _)| **id == former.0);
@@ -151,8 +151,8 @@ fn follows(member: &Member, former: MemberId, successor: MemberId) -> bool {
     former.0 == member.identity.member || newest.is_some_and(|newest| newest > successor.0)
 }
 
-/// Two members that say that they are at one address: the older one first.
-fn succession(members: &Members) -> Option<(MemberId, MemberId)> {
+/// Finds two members that advertise the same address; the older one comes first.
+fn address_conflict(members: &Members) -> Option<(MemberId, MemberId)> {
     members.iter().find_map(|(id, member)| {
         let mut newer = members.iter().filter(|(other, _)| *other > id);
         let successor = newer.find(|(_, other)| other.address == member.address);
@@ -161,10 +161,10 @@ fn succession(members: &Members) -> Option<(MemberId, MemberId)> {
 }
 
 /// The next step that makes the group have the members of the table, at their addresses.
-fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<Step> {
+fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<MembershipChange> {
     if let [_, .., target] = group.get_joint_config().as_slice() {
         // A change of voters has two entries, and its leader wrote only the first.
-        return Some(Step::SetVoters(target.clone()));
+        return Some(MembershipChange::SetVoters(target.clone()));
     }
     let mut changed = members.clone();
     changed.retain(|id, address| group.get_node(id) != Some(address));
@@ -174,11 +174,11 @@ fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<Step> {
     let removed = group.learner_ids().filter(|id| !members.contains_key(id));
     let removed: BTreeSet<u64> = removed.collect();
     if !new.is_empty() {
-        Some(Step::AddLearners(new))
+        Some(MembershipChange::AddLearners(new))
     } else if !moved.is_empty() {
-        Some(Step::SetAddresses(moved))
+        Some(MembershipChange::SetAddresses(moved))
     } else {
-        (!removed.is_empty()).then_some(Step::RemoveLearners(removed))
+        (!removed.is_empty()).then_some(MembershipChange::RemoveLearners(removed))
     }
 }
 
@@ -202,7 +202,7 @@ async fn choose_verified(
         let unfit = chosen.iter().zip(fit).filter(|(_, fit)| !fit);
         electorate
             .members
-            .extend(unfit.map(|(id, _)| (*id, Condition::Unavailable)));
+            .extend(unfit.map(|(id, _)| (*id, Availability::Unavailable)));
     }
     None
 }
@@ -220,20 +220,20 @@ async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
         member.peers.status(id, address).await
     };
     status.is_some_and(|status| {
-        let is_ready = status.closed_gates.is_empty() && status.applied + LAG >= committed;
+        let is_ready = status.closed_gates.is_empty() && status.applied + MAX_LEARNER_LAG >= committed;
         status.member == id && !status.stopping && (votes || is_ready)
     })
 }
 
-async fn take(member: &Member, voters: &BTreeSet<u64>, step: Step) {
+async fn take(member: &Member, voters: &BTreeSet<u64>, step: MembershipChange) {
     let (operation, change) = match step.clone() {
-        Step::AddLearners(nodes) => (Operation::AddLearner, ChangeMembers::AddNodes(nodes)),
-        Step::SetAddresses(nodes) => (Operation::Move, ChangeMembers::SetNodes(nodes)),
-        Step::RemoveLearners(ids) => (Operation::Remove, ChangeMembers::RemoveNodes(ids)),
-        Step::SetVoters(ids) if ids.is_subset(voters) => {
+        MembershipChange::AddLearners(nodes) => (Operation::AddLearner, ChangeMembers::AddNodes(nodes)),
+        MembershipChange::SetAddresses(nodes) => (Operation::Move, ChangeMembers::SetNodes(nodes)),
+        MembershipChange::RemoveLearners(ids) => (Operation::Remove, ChangeMembers::RemoveNodes(ids)),
+        MembershipChange::SetVoters(ids) if ids.is_subset(voters) => {
             (Operation::Demote, ChangeMembers::ReplaceAllVoters(ids))
         }
-        Step::SetVoters(ids) => (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids)),
+        MembershipChange::SetVoters(ids) => (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids)),
     };
     let changed = match timeout(CHANGE_TIMEOUT, member.raft.change_membership(change, true)).await {
         Ok(changed) => changed.map_err(|error| error.to_string()),
@@ -242,11 +242,11 @@ async fn take(member: &Member, voters: &BTreeSet<u64>, step: Step) {
     let result = match changed {
         Ok(_) => {
             tracing::info!(?step, "Raft membership changed");
-            Success::Ok
+            ChangeResult::Ok
         }
         Err(error) => {
             tracing::warn!(?step, %error, "Raft membership change failed; it is tried again");
-            Success::Error
+            ChangeResult::Error
         }
     };
     member.metrics.changes.of(operation, result).increment();
@@ -270,7 +270,7 @@ mod tests {
     #[test]
     fn a_new_member_is_added_as_a_learner() {
         let step = next(&group(&[&[1]], &[1, 5]), &nodes(&[1, 5, 9]));
-        assert_eq!(step, Some(Step::AddLearners(nodes(&[9]))));
+        assert_eq!(step, Some(MembershipChange::AddLearners(nodes(&[9]))));
         assert_eq!(next(&group(&[&[1]], &[1, 5, 9]), &nodes(&[1, 5, 9])), None);
     }
 
@@ -279,7 +279,7 @@ mod tests {
         let members = nodes(&[1, 9]);
         assert_eq!(next(&group(&[&[1, 5, 9]], &[1, 5, 9]), &members), None);
         let step = next(&group(&[&[1]], &[1, 5, 9]), &members);
-        assert_eq!(step, Some(Step::RemoveLearners([5].into())));
+        assert_eq!(step, Some(MembershipChange::RemoveLearners([5].into())));
     }
 
     #[test]
@@ -288,12 +288,12 @@ mod tests {
         let mut members = nodes(&[1]);
         members.extend(moved.clone());
         let step = next(&group(&[&[1]], &[1, 5]), &members);
-        assert_eq!(step, Some(Step::SetAddresses(moved)));
+        assert_eq!(step, Some(MembershipChange::SetAddresses(moved)));
     }
 
     #[test]
     fn an_interrupted_change_of_voters_is_completed() {
         let step = next(&group(&[&[1], &[1, 5, 9]], &[1, 5, 9]), &nodes(&[1, 5, 9]));
-        assert_eq!(step, Some(Step::SetVoters([1, 5, 9].into())));
+        assert_eq!(step, Some(MembershipChange::SetVoters([1, 5, 9].into())));
     }
 }

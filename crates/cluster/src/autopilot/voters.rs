@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_routing::{Members, Standing};
+use rookery_routing::{Members, MemberState};
 
 /// A member's availability as a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Condition {
+pub(crate) enum Availability {
     /// It serves clients. Only these become voters.
     Serving,
     /// It has a run and does not serve yet. It keeps a vote that it has.
@@ -21,7 +21,7 @@ pub(crate) enum Condition {
 /// The members, as far as the choice of voters depends on them.
 #[derive(Clone, Debug)]
 pub(crate) struct Electorate {
-    pub(crate) members: BTreeMap<u64, Condition>,
+    pub(crate) members: BTreeMap<u64, Availability>,
     pub(crate) leader: Option<u64>,
     pub(crate) max_voters: usize,
 }
@@ -33,9 +33,9 @@ impl Electorate {
     pub(crate) fn of(members: &Members, leader: Option<u64>, max_voters: usize) -> Self {
         let members = members.iter().map(|(id, member)| {
             let condition = match (member.run, member.standing) {
-                (None, _) | (_, Standing::Draining) => Condition::Unavailable,
-                (_, Standing::Joining) => Condition::Starting,
-                (_, Standing::Serving) => Condition::Serving,
+                (None, _) | (_, MemberState::Draining) => Availability::Unavailable,
+                (_, MemberState::Joining) => Availability::Starting,
+                (_, MemberState::Serving) => Availability::Serving,
             };
             (id.0, condition)
         });
@@ -65,7 +65,7 @@ impl Electorate {
         let serving = self
             .members
             .iter()
-            .filter(|(_, it)| **it == Condition::Serving);
+            .filter(|(_, it)| **it == Availability::Serving);
         let mut serving: Vec<u64> = serving.map(|(id, _)| *id).collect();
         serving.sort_by_key(|id| (!voters.contains(id), self.leader != Some(*id), *id));
         let odd = serving.len().saturating_sub(1 - serving.len() % 2);
@@ -75,7 +75,7 @@ impl Electorate {
     /// How many more of these voters may fail; `None` if those that stay are no majority.
     pub(crate) fn tolerance(&self, voters: &BTreeSet<u64>) -> Option<usize> {
         let conditions = voters.iter().filter_map(|id| self.members.get(id));
-        let staying = conditions.filter(|it| **it != Condition::Unavailable);
+        let staying = conditions.filter(|it| **it != Availability::Unavailable);
         staying.count().checked_sub(voters.len() / 2 + 1)
     }
 }
@@ -84,11 +84,11 @@ impl Electorate {
 mod tests {
     use proptest::prelude::*;
 
-    use super::Condition::{Serving, Starting, Unavailable};
+    use super::Availability::{Serving, Starting, Unavailable};
     use super::*;
 
     /// Members 1, 2, ... in these conditions; member 1 leads.
-    fn electorate(members: &[Condition]) -> Electorate {
+    fn electorate(members: &[Availability]) -> Electorate {
         Electorate {
             members: (1..).zip(members.iter().copied()).collect(),
             leader: Some(1),
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    fn choose(voters: &[u64], members: &[Condition]) -> Option<Vec<u64>> {
+    fn choose(voters: &[u64], members: &[Availability]) -> Option<Vec<u64>> {
         let chosen = electorate(members).choose(&voters.iter().copied().collect());
         chosen.map(Vec::from_iter)
     }

@@ -1,4 +1,4 @@
-//! What another node is told about its peer messages.
+//! Progress reports to the node that sends peer messages.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,43 +13,43 @@ use rookery_delivery::Settlements;
 use rookery_wire::forwarding as wire;
 use tonic::Status;
 
-use super::pace::Pace;
-use super::progress::{Done, joined};
+use super::pace::Pacer;
+use super::progress::{CompletedRanges, joined};
 use super::receiving::{Inbox, over};
 
-/// What is known of the peer messages of one run of another node. It outlives their streams.
+/// Receive state for one run of another node. It survives reconnects.
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct ReceiveState {
     /// The run of this node.
     run: u32,
-    /// The last peer message that was handed in.
+    /// Number of the last peer message that was dispatched.
     received: AtomicU64,
     pub(super) settled: Arc<Settlements>,
-    told: Mutex<Told>,
-    /// Nothing is acknowledged any more.
+    told: Mutex<ReportState>,
+    /// Set when this node stops acknowledging.
     silent: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
-    settled: Done,
-    /// The stream that tells it: the last one.
+struct ReportState {
+    settled: CompletedRanges,
+    /// The newest stream, which alone sends reports.
     stream: u64,
 }
 
-/// The answers on one stream.
-pub(super) struct Answers {
-    record: Arc<Record>,
+/// The progress reports of one stream.
+pub(super) struct ProgressReporter {
+    record: Arc<ReceiveState>,
     stream: u64,
     has_greeted: bool,
-    /// Passes on what comes.
+    /// Passes incoming batches to the inbox.
     reading: Fuse<BoxFuture<'static, Result<(), Status>>>,
-    pace: Pace,
+    pace: Pacer,
 }
 
-// === impl Record ===
+// === impl ReceiveState ===
 
-impl Record {
+impl ReceiveState {
     pub(super) fn new(run: u32, silent: Arc<AtomicBool>) -> Self {
         Self {
             run,
@@ -60,7 +60,7 @@ impl Record {
         }
     }
 
-    /// Peer messages up to this number are handed in, itself excluded: the first that is new.
+    /// Marks all numbers below `end` as received, and returns the first that is new.
     pub(super) fn begin(&self, end: u64) -> u64 {
         let before = self
             .received
@@ -74,7 +74,7 @@ impl Record {
         told.stream
     }
 
-    /// What is new, or all there is to tell; `None` when this stream is to end.
+    /// Polls for the next report: the full state at first, then only changes. `None` ends the stream.
     fn poll(
         &self,
         stream: u64,
@@ -89,7 +89,7 @@ impl Record {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Asked after they were: what was dropped because this node stops is not settled.
+        // Checked after polling: messages dropped by the shutdown must not be reported as settled.
         if self.silent.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }
@@ -112,9 +112,9 @@ impl Record {
     }
 }
 
-// === impl Answers ===
+// === impl ProgressReporter ===
 
-impl Answers {
+impl ProgressReporter {
     pub(super) fn new(
         inbox: Inbox,
         mut messages: BoxStream<'static, Result<wire::Batch, Status>>,
@@ -133,12 +133,12 @@ impl Answers {
             record,
             has_greeted: false,
             reading: reading.boxed().fuse(),
-            pace: Pace::new(),
+            pace: Pacer::new(),
         }
     }
 }
 
-impl Stream for Answers {
+impl Stream for ProgressReporter {
     type Item = Result<wire::Progress, Status>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {

@@ -1,21 +1,21 @@
-//! What peer messages weigh.
+//! Size estimates and queue limits of peer messages.
 
 use rookery_delivery::{Delivery, Envelope, FromSession, Notice, PeerMessage, Stanzas, ToSession};
 use rookery_stanza::Kind;
 
 /// About how many bytes of memory a peer message takes besides its stanzas.
-const MESSAGE: usize = 200;
+const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
-/// How full a queue may be for a peer message: so many times what is allowed. What can be answered with an error is refused first,
-/// and other stanzas when there is far too much. The rest is bounded by the sessions that there are.
-pub(super) fn patience(envelope: &Envelope) -> Option<usize> {
+/// The multiple of the queue limit at which this message is refused. Stanzas that can be bounced are refused first,
+/// other stanzas much later. `None`: never, as the number of sessions bounds these.
+pub(super) fn limit_factor(envelope: &Envelope) -> Option<usize> {
     match &envelope.message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _)) | PeerMessage::ForService(stanza, _)
             if stanza.kind.is_answerable() =>
         {
             Some(1)
         }
-        // Without its error a sender takes its stanza for delivered. The sender's credit bounds errors and answers.
+        // Without the error, the sender would assume delivery. The sender's credit bounds errors and answers.
         PeerMessage::Stanzas(Stanzas::One(stanza, _))
             if envelope.permit.is_some() && !matches!(stanza.kind, Kind::Presence(_)) =>
         {
@@ -54,10 +54,10 @@ pub(super) fn bytes(message: &PeerMessage) -> usize {
         PeerMessage::Register(_, sessions) => sessions.iter().map(|it| it.state.len()).sum(),
         _ => 0,
     };
-    MESSAGE + content
+    MESSAGE_OVERHEAD_BYTES + content
 }
 
-/// How many stanzas a peer message has; one for several recipients is one.
+/// Number of stanzas in a peer message. A fan-out counts as one.
 pub(super) fn stanzas(message: &PeerMessage) -> u64 {
     let count = match message {
         PeerMessage::Stanzas(Stanzas::One(..) | Stanzas::Many(..))

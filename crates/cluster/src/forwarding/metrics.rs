@@ -1,13 +1,13 @@
-//! What is measured of queues, by the other node.
+//! Forwarding metrics, by peer.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, Gauge, Growing, Histogram, Registry, Seconds, label,
+    Counter, CounterFamily, Gauge, DynamicFamily, Histogram, Registry, Seconds, label,
 };
 
 use crate::metrics::PEER;
 
 label! {
-    /// Which way stanzas go.
+    /// Direction of forwarded stanzas.
     pub(super) enum Direction("direction") {
         /// From the other node.
         In = "in",
@@ -17,26 +17,26 @@ label! {
 }
 
 label! {
-    /// What became of a probe.
-    pub(super) enum Probed("result") {
+    /// Result of a probe.
+    pub(super) enum ProbeResult("result") {
         /// The other node has settled it in time.
         Ok = "ok",
-        /// It has not.
+        /// It timed out.
         Lost = "lost",
     }
 }
 
-/// The handles.
+/// Metric handles for all peers.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
-    forwarded: Growing<Counter, (Direction,)>,
-    messages: Growing<Gauge, ()>,
-    bytes: Growing<Gauge, ()>,
-    oldest: Growing<Seconds, ()>,
-    refused: Growing<Counter, ()>,
-    connected: Growing<Counter, ()>,
-    unreadable: Growing<Counter, ()>,
-    probes: Growing<Counter, (Probed,)>,
+    forwarded: DynamicFamily<Counter, (Direction,)>,
+    messages: DynamicFamily<Gauge, ()>,
+    bytes: DynamicFamily<Gauge, ()>,
+    oldest: DynamicFamily<Seconds, ()>,
+    refused: DynamicFamily<Counter, ()>,
+    connected: DynamicFamily<Counter, ()>,
+    unreadable: DynamicFamily<Counter, ()>,
+    probes: DynamicFamily<Counter, (ProbeResult,)>,
     probe_time: Histogram,
 }
 
@@ -47,21 +47,21 @@ pub(crate) struct PeerMetrics {
     pub(super) sent: Counter,
     /// Stanzas that came from it.
     pub(super) received: Counter,
-    /// Peer messages that wait for it.
+    /// Unsettled peer messages in its queue.
     pub(super) messages: Gauge,
     /// Their bytes.
     pub(super) bytes: Gauge,
-    /// How long the oldest of them waits.
+    /// Age of the oldest one.
     pub(super) oldest: Seconds,
     /// Peer messages that were refused.
     pub(super) refused: Counter,
     /// Streams to it.
     pub(super) connected: Counter,
-    /// Peer messages from it that made no sense.
+    /// Peer messages from it that could not be decoded.
     pub(super) unreadable: Counter,
     /// Probes to it.
-    pub(super) probes: CounterFamily<Probed>,
-    /// How long probes take, to whichever node.
+    pub(super) probes: CounterFamily<ProbeResult>,
+    /// Round-trip time of probes, over all peers.
     pub(super) probe_time: Histogram,
 }
 
@@ -72,52 +72,52 @@ impl Metrics {
         Self {
             forwarded: registry.growing(
                 "cluster_forwarded_stanzas_total",
-                "How many stanzas go to other nodes, and come from them?",
+                "Stanzas forwarded to and received from other nodes.",
                 PEER,
             ),
             messages: registry.growing(
                 "cluster_forward_queue_stanzas",
-                "How many peer messages to another node are not settled?",
+                "Peer messages queued for another node and not yet settled.",
                 PEER,
             ),
             bytes: registry.growing(
                 "cluster_forward_queue_bytes",
-                "How much memory do peer messages to another node take?",
+                "Memory used by the peer messages queued for another node.",
                 PEER,
             ),
             oldest: registry.growing(
                 "cluster_forward_queue_oldest_seconds",
-                "How long is the oldest peer message to another node not settled, to the second?",
+                "Age of the oldest unsettled peer message to another node, at a resolution of one second.",
                 PEER,
             ),
             refused: registry.growing(
                 "cluster_backpressure_total",
-                "How often was something refused because too much waits for another node?",
+                "Peer messages refused because the queue to another node was full.",
                 PEER,
             ),
             connected: registry.growing(
                 "cluster_forward_connections_total",
-                "How often was a stream for peer messages to another node opened?",
+                "Forwarding streams opened to another node.",
                 PEER,
             ),
             unreadable: registry.growing(
                 "cluster_unreadable_letters_total",
-                "How many peer messages of another node made no sense, and are lost?",
+                "Peer messages from another node that could not be decoded and were dropped.",
                 PEER,
             ),
             probes: registry.growing(
                 "cluster_probes_total",
-                "What became of the messages that go to another node every 5 seconds, to see that they arrive?",
+                "Delivery probes, sent to each other node every 5 seconds, by result.",
                 PEER,
             ),
             probe_time: registry.histogram(
                 "cluster_probe_duration_seconds",
-                "How long do these messages take to another node, until this one knows that they have arrived?",
+                "Round-trip time of delivery probes to other nodes.",
             ),
         }
     }
 
-    /// The handles for the node at this address, whose series exist from then on.
+    /// Returns the handles for the node at `address`, and creates its series.
     pub(crate) fn peer(&self, address: &str) -> PeerMetrics {
         let forwarded = self.forwarded.of(address);
         PeerMetrics {

@@ -1,9 +1,11 @@
-//! How peer messages travel between the homes of two nodes: in order, once, and kept until all that came of them is settled.
+//! Forwards peer messages between the homes of two nodes: in order, exactly once, and retained until their effects are
+//! settled.
 //!
-//! Each run of a peer has a queue of numbered peer messages. `sending` keeps one gRPC stream to it, reconnects, and continues where
-//! the last stream ended. `receiving` hands peer messages in, each with a permit; `answers` reports them settled when that is dropped.
+//! Each run of a peer has a queue of numbered peer messages. `sending` keeps one gRPC stream to the peer, and resumes
+//! after a reconnect. `receiving` dispatches each message with a permit; `answers` reports the message as settled when
+//! the permit is dropped.
 //!
-//! When the routing table says that a run is over, its queue is closed: what it has not settled is for the homes to send elsewhere.
+//! When a run ends in the routing table, its queue is closed and the homes reroute the unsettled messages.
 
 mod answers;
 pub mod codec;
@@ -38,14 +40,14 @@ use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
 
-use crate::peer_api::{Answers, PeerApi};
+use crate::peer_api::{ProgressStream, PeerApi};
 pub(crate) use metrics::Metrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;
 use receiving::Inbox;
 
-/// How much may wait for one node before messages and requests for accounts there, and what clients sent to homes there, are
-/// refused. Other stanzas are when there is four times as much.
+/// Limits of the queue to one node. At the limit, messages, requests and client submissions for homes on that node are
+/// refused. Other stanzas are refused at four times the limit.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueLimits {
     /// Peer messages.
@@ -54,7 +56,7 @@ pub struct QueueLimits {
     pub bytes: usize,
 }
 
-/// What queues read of the routing table.
+/// The part of the routing table that the queues read.
 pub trait TableView: Send + Sync + fmt::Debug {
     /// The index of the entry that the table of this node has applied last.
     fn applied(&self) -> u64;
@@ -62,18 +64,18 @@ pub trait TableView: Send + Sync + fmt::Debug {
     /// Waits until the table of this node has applied the entry of this index.
     fn reaches(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// Where the run of a node is reached, `host:port`; `None` when it is over.
+    /// The `host:port` of a run; `None` if the run has ended.
     fn address(&self, node: NodeId) -> Option<Arc<str>>;
 }
 
 /// The queues to all other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Forwarder {
-    shared: Arc<Shared>,
+    shared: Arc<ForwarderState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ForwarderState {
     settings: QueueLimits,
     table: Arc<dyn TableView>,
     peers: Arc<dyn PeerApi>,
@@ -81,7 +83,7 @@ struct Shared {
     run: RunId,
     metrics: Metrics,
     scope: TaskScope,
-    /// Few, and read for each peer message.
+    /// A short list, read for every peer message.
     forwarder: RwLock<Vec<Arc<PeerQueue>>>,
     inboxes: Mutex<HashMap<NodeId, Inbox>>,
     handler: SetOnce<Arc<dyn ClusterHandler>>,
@@ -103,7 +105,7 @@ impl Default for QueueLimits {
 // === impl Forwarder ===
 
 impl Forwarder {
-    /// Queues of a run of a node that sees this table, and calls others by `peers`. They run on tasks of this scope.
+    /// Creates the queues of the run `run`. They call other nodes through `peers`, on tasks of `scope`.
     pub fn new(
         settings: QueueLimits,
         table: Arc<dyn TableView>,
@@ -112,7 +114,7 @@ impl Forwarder {
         scope: &TaskScope,
     ) -> Self {
         Self {
-            shared: Arc::new(Shared {
+            shared: Arc::new(ForwarderState {
                 settings,
                 table,
                 peers,
@@ -128,36 +130,36 @@ impl Forwarder {
         }
     }
 
-    /// Peer messages are handed to the homes of this node from now on; what cannot be delivered is given back to them.
+    /// Starts dispatching incoming peer messages to `handler`.
     pub fn open(&self, handler: Arc<dyn ClusterHandler>) {
         if self.shared.handler.set(handler).is_err() {
             tracing::error!("the queues were opened twice");
         }
     }
 
-    /// Takes the peer messages of another node: what it is told of them.
+    /// Accepts a stream of peer messages from another node, and returns the stream of progress reports.
     ///
     /// # Errors
-    /// When the run that calls is over, or this node is being stopped.
+    /// When the caller's run has ended, or this node is stopping.
     pub fn accept(
         &self,
         caller: &Caller,
         messages: BoxStream<'static, Result<Batch, Status>>,
-    ) -> Result<Answers, Status> {
+    ) -> Result<ProgressStream, Status> {
         let inbox = self.shared.inbox(caller)?;
-        Ok(answers::Answers::new(inbox, messages).boxed())
+        Ok(answers::ProgressReporter::new(inbox, messages).boxed())
     }
 
-    /// Nothing that comes is acknowledged any more. To be called before the homes of this node are stopped: what they drop
-    /// then is not settled, and its senders find another way for it.
+    /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that they drop then
+    /// stay unsettled, and the senders reroute them.
     pub fn stop_acknowledging(&self) {
         self.shared.silent.store(true, Ordering::SeqCst);
     }
 
-    /// Posts a peer message: its number among those to this node. They arrive in order, once.
+    /// Queues a peer message and returns its sequence number. Messages arrive in order, exactly once.
     ///
     /// # Errors
-    /// With the peer message, when the node is gone, or when too much waits for it and the peer message can be refused.
+    /// Returns the message if the node is down, or if the queue is full and the message may be refused.
     pub fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>> {
         match self.queue(to) {
             Some(queue) => queue.post(envelope),
@@ -165,13 +167,13 @@ impl Forwarder {
         }
     }
 
-    /// All peer messages to a node up to this number are settled; 0 if the node is gone, since what it has not settled is on its way
-    /// back.
+    /// The number up to which all messages to a node are settled; 0 if the node is down, since its unsettled messages
+    /// are being returned.
     pub fn settled(&self, by: NodeId) -> u64 {
         self.known(by).map_or(0, |queue| queue.settled())
     }
 
-    /// Takes out of the peer messages to a node what it has not begun.
+    /// Removes and returns the queued messages that a node has reported as unprocessed.
     pub fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope> {
         let queue = self.known(from);
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
@@ -183,8 +185,7 @@ impl Forwarder {
         forwarder.iter().all(|queue| queue.is_empty())
     }
 
-    /// The routing table says that a node is gone: all peer messages that it has not settled, in order. Nothing comes from it any
-    /// more.
+    /// Closes the queue and inbox of a node that was declared dead, and returns its unsettled messages in order.
     pub fn close(&self, node: NodeId) -> Vec<Envelope> {
         self.shared.inboxes.lock().remove(&node);
         let mut forwarder = self.shared.forwarder.write();
@@ -199,7 +200,7 @@ impl Forwarder {
         forwarder.iter().find(|queue| queue.node == node).cloned()
     }
 
-    /// The queue to a node, which is made for the first peer message; none if the node is gone.
+    /// The queue to a node, created on first use; `None` if the node is down.
     fn queue(&self, node: NodeId) -> Option<Arc<PeerQueue>> {
         if let Some(queue) = self.known(node) {
             return Some(queue);
@@ -208,20 +209,20 @@ impl Forwarder {
         if let Some(queue) = forwarder.iter().find(|queue| queue.node == node) {
             return Some(Arc::clone(queue));
         }
-        let Shared {
+        let ForwarderState {
             settings,
             table,
             metrics,
             scope,
             ..
         } = &*self.shared;
-        // Looked up under the lock: the queue of a run that ends now is found when that is closed.
+        // Looked up under the lock, so that `close` finds the queue of a run that is ending right now.
         let address = table.address(node)?;
         let (metrics, table) = (metrics.peer(&address), Arc::clone(table));
         let queue = Arc::new(PeerQueue::new(node, address, *settings, table, metrics));
         let task = sending::run(Arc::clone(&queue), Arc::clone(&self.shared));
         if let Err(closed) = scope.spawn("peer messages to another node", task) {
-            tracing::error!(node = node.0, %closed, "peer messages to a node wait for ever");
+            tracing::error!(node = node.0, %closed, "cannot start the forwarding task; messages to this node stay queued");
         }
         forwarder.push(Arc::clone(&queue));
         Some(queue)

@@ -1,4 +1,4 @@
-//! Peer messages that were sent, or are about to be, and are not settled.
+//! The send window: unsettled peer messages that were sent or are about to be.
 
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
@@ -10,15 +10,15 @@ use tokio::time::Instant;
 use super::codec::Writer;
 use super::load;
 
-/// As many peer messages are in a batch at most.
-const MESSAGES: usize = 256;
+/// Maximum number of peer messages in a batch.
+const MAX_BATCH_MESSAGES: usize = 256;
 
-/// A batch with so many bytes gets no more peer messages.
-const BYTES: usize = 256 << 10;
+/// A batch is full at this size.
+const MAX_BATCH_BYTES: usize = 256 << 10;
 
-/// A peer message that waits.
+/// A queued peer message.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct QueuedMessage {
     pub(super) envelope: Envelope,
     /// About how much memory it takes.
     pub(super) bytes: usize,
@@ -28,7 +28,7 @@ pub(super) struct Entry {
 
 /// A batch that is to be sent.
 #[derive(Debug)]
-pub(super) struct Filled {
+pub(super) struct OutgoingBatch {
     pub(super) batch: wire::Batch,
     /// How many stanzas it has.
     pub(super) stanzas: u64,
@@ -36,24 +36,24 @@ pub(super) struct Filled {
     pub(super) is_followed: bool,
 }
 
-/// Peer messages that were sent, or are about to be, and are not settled.
+/// The send window of one queue.
 #[derive(Debug)]
-pub(super) struct Outstanding {
+pub(super) struct SendWindow {
     /// The peer messages, with gaps where some are settled.
-    messages: VecDeque<Option<Entry>>,
+    messages: VecDeque<Option<QueuedMessage>>,
     /// The number of the first of them.
     first: u64,
-    /// How many of them the present stream has sent, or need not send.
+    /// How many of them the current stream has sent or can skip.
     sent: usize,
-    /// The present stream, and whether it may send.
+    /// The current stream, and whether it may send.
     stream: u64,
     is_open: bool,
     writer: Writer,
 }
 
-// === impl Entry ===
+// === impl QueuedMessage ===
 
-impl Entry {
+impl QueuedMessage {
     /// Takes out these items, and says whether nothing is left. Each account of a fan-out returns its item separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
@@ -66,10 +66,10 @@ impl Entry {
     }
 }
 
-// === impl Outstanding ===
+// === impl SendWindow ===
 
-impl Outstanding {
-    /// Nothing yet.
+impl SendWindow {
+    /// Creates an empty window.
     pub(super) fn new() -> Self {
         Self {
             messages: VecDeque::new(),
@@ -113,36 +113,36 @@ impl Outstanding {
         self.is_open && self.sent < self.messages.len()
     }
 
-    /// How many peer messages would fill a batch.
+    /// How many more peer messages would fill a batch.
     pub(super) fn wanted(&self) -> usize {
-        MESSAGES.saturating_sub(self.messages.len() - self.sent)
+        MAX_BATCH_MESSAGES.saturating_sub(self.messages.len() - self.sent)
     }
 
-    /// Takes peer messages that follow those that are here.
-    pub(super) fn take(&mut self, messages: Drain<'_, Entry>) {
+    /// Appends peer messages to the window.
+    pub(super) fn take(&mut self, messages: Drain<'_, QueuedMessage>) {
         self.messages.extend(messages.map(Some));
     }
 
-    /// The next peer messages, decided on this table.
-    pub(super) fn batch(&mut self, table: u64) -> Filled {
+    /// Builds the next batch. `table` is the routing table index that the receiver must reach first.
+    pub(super) fn batch(&mut self, table: u64) -> OutgoingBatch {
         self.writer.at(Instant::now().into_std());
         let settled = self.messages.range(self.sent..);
         self.sent += settled.take_while(|message| message.is_none()).count();
         let first = self.first + self.sent as u64;
         let (mut bytes, mut stanzas) = (0, 0);
-        let mut messages = Vec::with_capacity(MESSAGES.min(self.messages.len() - self.sent));
+        let mut messages = Vec::with_capacity(MAX_BATCH_MESSAGES.min(self.messages.len() - self.sent));
         for entry in self.messages.range(self.sent..).map_while(Option::as_ref) {
             messages.push(self.writer.write(&entry.envelope));
             bytes += entry.bytes;
             stanzas += load::stanzas(&entry.envelope.message);
-            if messages.len() == MESSAGES || bytes >= BYTES {
+            if messages.len() == MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_BYTES {
                 break;
             }
         }
         self.sent += messages.len();
-        Filled {
+        OutgoingBatch {
             // It also ends where a peer message is settled already.
-            is_followed: messages.len() == MESSAGES || bytes >= BYTES || self.has_more(),
+            is_followed: messages.len() == MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_BYTES || self.has_more(),
             stanzas,
             batch: wire::Batch {
                 first,
@@ -153,11 +153,11 @@ impl Outstanding {
     }
 
     /// Takes out the peer messages in these ranges, each the number of its first and of its last one.
-    pub(super) fn settle(&mut self, ranges: &[u64]) -> Vec<Entry> {
+    pub(super) fn settle(&mut self, ranges: &[u64]) -> Vec<QueuedMessage> {
         let mut settled = Vec::new();
         for range in ranges.chunks_exact(2) {
             let &[first, last] = range else { continue };
-            // Also what this stream has yet to send again: the other end had it by then.
+            // Includes messages that this stream has not resent yet: the peer already had them.
             let end = self.index(last.saturating_add(1));
             let start = self.index(first).min(end);
             settled.extend(self.messages.range_mut(start..end).filter_map(Option::take));
@@ -166,8 +166,9 @@ impl Outstanding {
         settled
     }
 
-    /// Takes out what the other node has not begun: the peer messages or parts of them, and those of which nothing is left.
-    pub(super) fn take_back(&mut self, unbegun: &[Unprocessed]) -> (Vec<Envelope>, Vec<Entry>) {
+    /// Removes the messages, or parts of them, that the peer has not processed. Returns these, and the entries that
+    /// are now empty.
+    pub(super) fn take_back(&mut self, unbegun: &[Unprocessed]) -> (Vec<Envelope>, Vec<QueuedMessage>) {
         let (mut back, mut done) = (Vec::with_capacity(unbegun.len()), Vec::new());
         for Unprocessed { number, items } in unbegun {
             let index = self.index(*number);
@@ -190,7 +191,7 @@ impl Outstanding {
     }
 
     /// Takes out all peer messages. No stream sends any more.
-    pub(super) fn take_all(&mut self) -> Vec<Entry> {
+    pub(super) fn take_all(&mut self) -> Vec<QueuedMessage> {
         self.new_stream();
         std::mem::take(&mut self.messages)
             .into_iter()
@@ -206,7 +207,7 @@ impl Outstanding {
         self.sent = self.sent.saturating_sub(gone);
     }
 
-    /// Where the peer message of this number is, as far as it can be here.
+    /// Position of a message number in the window, clamped to its bounds.
     fn index(&self, number: u64) -> usize {
         let index = number.saturating_sub(self.first);
         usize::try_from(index).map_or(self.messages.len(), |index| index.min(self.messages.len()))
@@ -229,7 +230,7 @@ mod tests {
             let jid = |item: u32| Jid::parse(&format!("user{item}@example.com")).unwrap();
             let stanza = Stanza::message(MessageType::Groupchat);
             let message = PeerMessage::Stanzas(Stanzas::Many(stanza, (0..6).map(jid).collect()));
-            let mut entry = Entry { envelope: message.into(), bytes: 0, taken: Vec::new() };
+            let mut entry = QueuedMessage { envelope: message.into(), bytes: 0, taken: Vec::new() };
             for (count, item) in (1..).zip(order) {
                 let (taken, is_empty) = entry.take(&[item]);
                 let is_right = matches!(taken, PeerMessage::Stanzas(Stanzas::Many(_, to)) if to == [jid(item)]);

@@ -1,4 +1,4 @@
-//! How often something is sent that gathers meanwhile.
+//! Send pacing, which lets messages accumulate into batches.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// How long it rests. Timers end with a whole millisecond, so that it may be twice as long.
-const REST: Duration = Duration::from_millis(1);
+/// Pause after a send. Timers round up to a whole millisecond, so it may last twice as long.
+const SEND_PAUSE: Duration = Duration::from_millis(1);
 
-/// Rests after each time that something was sent. Who has little to say says it at once, and who has much says it in few
-/// parts, each of which wakes three tasks on the way.
+/// Pauses after each send. Light traffic is sent at once; heavy traffic is sent in few batches, since each batch wakes
+/// three tasks.
 #[derive(Debug)]
-pub(super) struct Pace(Pin<Box<Sleep>>);
+pub(super) struct Pacer(Pin<Box<Sleep>>);
 
-// === impl Pace ===
+// === impl Pacer ===
 
-impl Pace {
-    /// It has not begun, and so does not rest.
+impl Pacer {
+    /// Creates a pacer that is ready at once.
     pub(super) fn new() -> Self {
         Self(Box::pin(tokio::time::sleep(Duration::ZERO)))
     }
 
-    /// Waits until it does not rest any more.
+    /// Waits for the end of the pause.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         self.0.as_mut().poll(context)
     }
 
-    /// Something was sent.
+    /// Starts a pause after a send.
     pub(super) fn rest(&mut self) {
-        self.0.as_mut().reset(Instant::now() + REST);
+        self.0.as_mut().reset(Instant::now() + SEND_PAUSE);
     }
 }

@@ -11,13 +11,13 @@ use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
 use super::metrics::PeerMetrics;
-use super::outstanding::{Entry, Filled, Outstanding};
+use super::outstanding::{QueuedMessage, OutgoingBatch, SendWindow};
 use super::{QueueLimits, TableView, load};
 
-/// The queue of peer messages to one run of a node, which is the order in which they arrive there.
+/// The ordered queue of peer messages to one run of a node.
 ///
-/// A peer message is posted, then in transit, and forgotten when it is settled. Whoever posts touches only the first part, so that
-/// nobody waits while peer messages are written. Who locks both locks `outstanding` first.
+/// A message is first `posted`, then `outstanding`, and is removed once settled. Senders lock only `posted`, so they
+/// never wait for encoding. Lock order: `outstanding`, then `posted`.
 #[derive(Debug)]
 pub(super) struct PeerQueue {
     pub(super) node: NodeId,
@@ -25,36 +25,36 @@ pub(super) struct PeerQueue {
     pub(super) metrics: PeerMetrics,
     settings: QueueLimits,
     table: Arc<dyn TableView>,
-    outstanding: Mutex<Outstanding>,
-    posted: Mutex<Posted>,
+    outstanding: Mutex<SendWindow>,
+    posted: Mutex<PostedMessages>,
     /// All peer messages up to this one are settled.
     settled: AtomicU64,
     /// The number of this node's flush, or 0.
     pub(super) flush: AtomicU64,
     /// Whether the other node has sent a flush.
     pub(super) is_peer_exiting: AtomicBool,
-    /// It is closed.
+    /// Signalled when the queue is closed.
     closed: Notify,
 }
 
-/// What was posted, and is in no batch yet.
+/// Posted messages that are not in a batch yet.
 #[derive(Debug, Default)]
-struct Posted {
-    queue: VecDeque<Entry>,
+struct PostedMessages {
+    queue: VecDeque<QueuedMessage>,
     /// The number of the last peer message.
     last: u64,
-    /// What is not settled, in transit or here.
+    /// Number of unsettled messages, including those in transit.
     messages: usize,
     bytes: usize,
-    /// Of the stream, when it has nothing to send.
+    /// Wakes the stream when it is idle.
     waker: Option<Waker>,
-    /// The run is over, and nothing is taken any more.
+    /// The peer's run has ended; posts are refused.
     is_closed: bool,
 }
 
-/// What waits in a queue.
+/// The fill level of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Depth {
+pub(super) struct QueueDepth {
     pub(super) messages: usize,
     pub(super) bytes: usize,
     /// The number of the last peer message.
@@ -66,7 +66,7 @@ pub(super) struct Depth {
 // === impl PeerQueue: posting ===
 
 impl PeerQueue {
-    /// An empty queue to the run of a node that is reached there.
+    /// Creates an empty queue to the run `node` at `address`.
     pub(super) fn new(
         node: NodeId,
         address: Arc<str>,
@@ -80,7 +80,7 @@ impl PeerQueue {
             metrics,
             settings,
             table,
-            outstanding: Mutex::new(Outstanding::new()),
+            outstanding: Mutex::new(SendWindow::new()),
             posted: Mutex::default(),
             settled: AtomicU64::new(0),
             flush: AtomicU64::new(0),
@@ -89,7 +89,8 @@ impl PeerQueue {
         }
     }
 
-    /// Takes a peer message: its number. It comes back if the run is over, or if it can be refused and too much waits.
+    /// Queues a peer message and returns its number. Returns the message instead if the run has ended, or if the queue
+    /// is full and the message may be refused.
     pub(super) fn post(&self, mut envelope: Envelope) -> Result<u64, Box<Envelope>> {
         let bytes = load::bytes(&envelope.message);
         let mut posted = self.posted.lock();
@@ -104,7 +105,7 @@ impl PeerQueue {
             posted.messages >= messages.saturating_mul(times)
                 || posted.bytes >= limit.saturating_mul(times)
         };
-        if load::patience(&envelope).is_some_and(is_full) {
+        if load::limit_factor(&envelope).is_some_and(is_full) {
             drop(posted);
             self.metrics.refused.increment();
             return Err(Box::new(envelope));
@@ -113,7 +114,7 @@ impl PeerQueue {
         posted.messages += 1;
         posted.bytes += bytes;
         envelope.number = posted.last;
-        posted.queue.push_back(Entry {
+        posted.queue.push_back(QueuedMessage {
             envelope,
             bytes,
             taken: Vec::new(),
@@ -131,11 +132,11 @@ impl PeerQueue {
         self.settled.load(Ordering::Acquire)
     }
 
-    /// What waits; `None` when the queue is closed.
-    pub(super) fn depth(&self) -> Option<Depth> {
+    /// The fill level; `None` if the queue is closed.
+    pub(super) fn depth(&self) -> Option<QueueDepth> {
         let outstanding = self.outstanding.lock();
         let posted = self.posted.lock();
-        (!posted.is_closed).then(|| Depth {
+        (!posted.is_closed).then(|| QueueDepth {
             messages: posted.messages,
             bytes: posted.bytes,
             last: posted.last,
@@ -150,7 +151,7 @@ impl PeerQueue {
         depth.is_none_or(|it| it.messages <= usize::from(it.first <= flush))
     }
 
-    /// What the other node has not begun of its peer messages. It is not settled by that node any more.
+    /// Removes and returns the messages that the peer has reported as unprocessed. The peer will not settle them.
     pub(super) fn take_back(&self, unbegun: &[Unprocessed]) -> Vec<Envelope> {
         let mut outstanding = self.outstanding.lock();
         let (back, done) = outstanding.take_back(unbegun);
@@ -158,7 +159,7 @@ impl PeerQueue {
         back
     }
 
-    /// The run is over: all peer messages that it has not settled, in order. Nothing is taken any more.
+    /// Closes the queue, and returns all unsettled messages in order.
     pub(super) fn close(&self) -> Vec<Envelope> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
@@ -175,8 +176,8 @@ impl PeerQueue {
         back.into_iter().map(|entry| entry.envelope).collect()
     }
 
-    /// These are settled, or were taken back.
-    fn forget(&self, outstanding: MutexGuard<'_, Outstanding>, entries: Vec<Entry>) {
+    /// Releases entries that were settled or taken back.
+    fn forget(&self, outstanding: MutexGuard<'_, SendWindow>, entries: Vec<QueuedMessage>) {
         self.settled
             .fetch_max(outstanding.first() - 1, Ordering::AcqRel);
         drop(outstanding);
@@ -185,7 +186,7 @@ impl PeerQueue {
         let bytes = entries.iter().map(|entry| entry.bytes).sum();
         posted.bytes = posted.bytes.saturating_sub(bytes);
         drop(posted);
-        // Permits are dropped here, where nobody waits for a lock.
+        // Drop the permits outside the locks.
         drop(entries);
     }
 }
@@ -198,7 +199,7 @@ impl PeerQueue {
         self.closed.notified().await;
     }
 
-    /// A new stream, which is the only one from now on. It may not send yet.
+    /// Registers a new stream, which replaces the previous one. It may not send until it is opened.
     pub(super) fn new_stream(&self) -> u64 {
         self.outstanding.lock().new_stream()
     }
@@ -212,13 +213,13 @@ impl PeerQueue {
         }
     }
 
-    /// Whether the last stream has got so far that it could send.
+    /// Whether the newest stream was opened for sending.
     pub(super) fn is_open(&self) -> bool {
         self.outstanding.lock().is_open()
     }
 
     /// The next peer messages for a stream; `None` when it is to end.
-    pub(super) fn poll_batch(&self, stream: u64, context: &Context<'_>) -> Poll<Option<Filled>> {
+    pub(super) fn poll_batch(&self, stream: u64, context: &Context<'_>) -> Poll<Option<OutgoingBatch>> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
         if !outstanding.is_present(stream) || posted.is_closed {
@@ -233,14 +234,14 @@ impl PeerQueue {
             return Poll::Pending;
         }
         drop(posted);
-        // Read after the peer messages were taken: none of them was decided on a newer table.
+        // Read after taking the messages, so that none of them was routed with a newer table.
         let filled = outstanding.batch(self.table.applied());
         drop(outstanding);
         self.metrics.sent.add(filled.stanzas);
         Poll::Ready(Some(filled))
     }
 
-    /// The other node has said how far peer messages are.
+    /// Applies a progress report from the peer.
     pub(super) fn progress(&self, progress: &wire::Progress) {
         let mut outstanding = self.outstanding.lock();
         let settled = outstanding.settle(&progress.settled);

@@ -1,20 +1,20 @@
-//! Which numbers are done, in whatever order they are.
+//! Tracks sequence numbers that complete out of order.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Numbers from 1 on: all up to one are done, and some beyond it.
+/// A set of completed numbers from 1: a contiguous prefix, and ranges beyond it.
 #[derive(Debug, Default)]
-pub(super) struct Done {
+pub(super) struct CompletedRanges {
     upto: u64,
-    /// Ranges beyond that which do not touch: the first of each, and its end.
+    /// Disjoint ranges beyond the prefix, as start and exclusive end.
     beyond: BTreeMap<u64, u64>,
 }
 
-// === impl Done ===
+// === impl CompletedRanges ===
 
-impl Done {
-    /// These are done, too.
+impl CompletedRanges {
+    /// Marks a range as completed.
     pub(super) fn add(&mut self, numbers: Range<u64>) {
         if numbers.start > self.upto + 1 {
             let end = self.beyond.entry(numbers.start).or_default();
@@ -30,7 +30,7 @@ impl Done {
         }
     }
 
-    /// All that are done: the first and the last of each range.
+    /// All completed ranges, as pairs of first and last number.
     pub(super) fn all(&self) -> Vec<u64> {
         let beyond = self
             .beyond
@@ -40,7 +40,7 @@ impl Done {
     }
 }
 
-/// Puts ranges that touch together: the first and the last of each.
+/// Merges adjacent ranges, and returns pairs of first and last number.
 pub(super) fn joined(mut ranges: Vec<Range<u64>>) -> Vec<u64> {
     ranges.sort_unstable_by_key(|range| range.start);
     let mut joined: Vec<u64> = Vec::new();
@@ -62,7 +62,7 @@ mod tests {
     proptest! {
         #[test]
         fn numbers_are_done_in_any_order(order in Just((1..40_u64).collect::<Vec<_>>()).prop_shuffle()) {
-            let mut done = Done::default();
+            let mut done = CompletedRanges::default();
             let mut told = Vec::new();
             for (at, number) in order.iter().enumerate() {
                 done.add(*number..number + 1);

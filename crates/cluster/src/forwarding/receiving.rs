@@ -1,4 +1,4 @@
-//! Peer messages that come from another node are handed in, in order and once.
+//! Dispatches peer messages from another node, in order and exactly once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,32 +13,32 @@ use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::answers::Record;
+use super::answers::ReceiveState;
 use super::metrics::PeerMetrics;
-use super::{Forwarder, Shared, codec, load};
-use crate::peer_api::Answers;
+use super::{Forwarder, ForwarderState, codec, load};
+use crate::peer_api::ProgressStream;
 
-/// As many batches of one node wait at most; the others stay where they are.
-const BATCHES: usize = 8;
+/// Maximum number of queued batches per peer. Further batches are not read from the stream.
+const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Peer messages that were caused within this time have one age.
-const ABOUT: Duration = Duration::from_millis(10);
+/// Peer messages whose ages differ by less than this share one permit.
+const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
-/// Where other nodes hand in their peer messages. It is closed until this node has queues.
+/// The gRPC service that receives peer messages. It refuses calls until it has a forwarder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingService(Arc<SetOnce<Forwarder>>);
 
-/// What comes from one run of another node.
+/// The inbox for one run of another node.
 #[derive(Clone, Debug)]
 pub(super) struct Inbox {
     pub(super) batches: mpsc::Sender<wire::Batch>,
-    pub(super) record: Arc<Record>,
+    pub(super) record: Arc<ReceiveState>,
 }
 
-/// Hands peer messages of one run of another node in.
-struct Receiving {
+/// The task that dispatches the peer messages of one run.
+struct Dispatcher {
     from: NodeId,
-    record: Arc<Record>,
+    record: Arc<ReceiveState>,
     metrics: PeerMetrics,
     credit: Arc<Credit>,
     tracer: Tracer,
@@ -47,24 +47,24 @@ struct Receiving {
 // === impl ForwardingService ===
 
 impl ForwardingService {
-    /// Lets peer messages in.
+    /// Starts accepting peer messages.
     pub(crate) fn open(&self, forwarder: Forwarder) {
         if self.0.set(forwarder).is_err() {
-            tracing::error!("this node has queues already");
+            tracing::error!("the forwarding service was opened twice");
         }
     }
 }
 
 #[tonic::async_trait]
 impl Forwarding for ForwardingService {
-    type ForwardStream = Answers;
+    type ForwardStream = ProgressStream;
 
     async fn forward(
         &self,
         request: Request<Streaming<wire::Batch>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Response<ProgressStream>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("who calls?"))?;
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
         let forwarder = self.0.get();
         let forwarder =
             forwarder.ok_or_else(|| Status::unavailable("this node has no homes yet"))?;
@@ -74,10 +74,10 @@ impl Forwarding for ForwardingService {
     }
 }
 
-// === impl Shared ===
+// === impl ForwarderState ===
 
-impl Shared {
-    /// The inbox of whoever calls.
+impl ForwarderState {
+    /// Returns the caller's inbox, and creates it on first use.
     pub(super) fn inbox(self: &Arc<Self>, caller: &Caller) -> Result<Inbox, Status> {
         let from = NodeId(caller.run_id.into());
         let mut inboxes = self.inboxes.lock();
@@ -88,9 +88,9 @@ impl Shared {
                 Ok(inbox.clone())
             };
         }
-        let (batches, waiting) = mpsc::channel(BATCHES);
-        let record = Arc::new(Record::new(self.run.0, Arc::clone(&self.silent)));
-        let receiving = Receiving {
+        let (batches, waiting) = mpsc::channel(MAX_QUEUED_BATCHES);
+        let record = Arc::new(ReceiveState::new(self.run.0, Arc::clone(&self.silent)));
+        let receiving = Dispatcher {
             from,
             record: Arc::clone(&record),
             metrics: self.metrics.peer(&caller.address),
@@ -109,25 +109,25 @@ impl Shared {
     }
 }
 
-/// The caller has been given up by the others.
+/// The status for a caller that was declared dead.
 pub(super) fn over() -> Status {
-    Status::failed_precondition("this run of the caller is over")
+    Status::failed_precondition("the caller's run was declared dead")
 }
 
-// === impl Receiving ===
+// === impl Dispatcher ===
 
-impl Receiving {
-    /// Hands peer messages in until the run is over. Not done by the stream that they come by: what is handed in must not end
-    /// half way when that breaks.
-    async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<Shared>) {
+impl Dispatcher {
+    /// Dispatches peer messages until the run ends. This is a separate task, so that a broken stream cannot cancel a
+    /// dispatch halfway.
+    async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<ForwarderState>) {
         let handler = shared.handler.wait().await;
         while let Some(batch) = batches.recv().await {
             shared.table.reaches(batch.table).await;
-            // The table is as new as that of the sender was: if the run is not in it, it is over.
+            // The table is now at least as new as the sender's, so a run that is missing from it has ended.
             if shared.table.address(self.from).is_none() {
                 tracing::info!(
                     node = self.from.0,
-                    "peer messages of a run that is over are refused"
+                    "refusing peer messages from a run that was declared dead"
                 );
                 shared.inboxes.lock().remove(&self.from);
                 return;
@@ -143,8 +143,8 @@ impl Receiving {
         }
     }
 
-    /// The peer messages of a batch that are new.
-    fn open(&self, batch: wire::Batch, shared: &Arc<Shared>) -> Vec<Envelope> {
+    /// Decodes a batch and skips duplicates.
+    fn open(&self, batch: wire::Batch, shared: &Arc<ForwarderState>) -> Vec<Envelope> {
         let end = batch.first.saturating_add(batch.messages.len() as u64);
         let start = self.record.begin(end);
         if start == end {
@@ -163,7 +163,7 @@ impl Receiving {
             let since = opened.as_ref().map_or(now, |opened| opened.since);
             let permit = match common.take() {
                 Some(permit) if is_about(permit.since(), since) => permit,
-                _ => self.credit.take(NOTHING, since),
+                _ => self.credit.take(NO_LOAD, since),
             };
             common = Some(permit.clone());
             let is_awaited = opened.as_ref().is_ok_and(|opened| opened.is_awaited);
@@ -183,8 +183,8 @@ impl Receiving {
                     });
                 }
                 Err(error) => {
-                    // It would make no more sense the next time, and all others wait behind it.
-                    tracing::error!(node = self.from.0, number, %error, "a peer message is lost");
+                    // A retry would fail too, and would block all later messages.
+                    tracing::error!(node = self.from.0, number, %error, "dropped a peer message that cannot be decoded");
                     self.metrics.unreadable.increment();
                 }
             }
@@ -194,12 +194,12 @@ impl Receiving {
     }
 }
 
-/// Peer messages are bounded where they come from.
-const NOTHING: Load = Load {
+/// An empty load: the sender already bounds peer messages.
+const NO_LOAD: Load = Load {
     stanzas: 0,
     bytes: 0,
 };
 
 fn is_about(one: std::time::Instant, other: std::time::Instant) -> bool {
-    one.max(other).duration_since(one.min(other)) < ABOUT
+    one.max(other).duration_since(one.min(other)) < AGE_TOLERANCE
 }

@@ -1,4 +1,4 @@
-//! The task of a queue: a stream to the other node, and again when it breaks.
+//! The sender task of a queue: keeps a stream to the peer, and reconnects when it breaks.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,36 +11,36 @@ use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::Shared;
-use super::pace::Pace;
-use super::peer_queue::{Depth, PeerQueue};
+use super::ForwarderState;
+use super::pace::Pacer;
+use super::peer_queue::{QueueDepth, PeerQueue};
 
-/// How long it waits after the first failure; twice as long after each further one.
+/// Backoff after the first failure. It doubles after each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long it waits at most.
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Maximum backoff.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often the queue is looked at for the metrics.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between samples of the queue's metrics.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the other end gets: the batches of a queue, as they are made.
+/// The request stream: the batches of a queue.
 struct Batches {
     queue: Arc<PeerQueue>,
     stream: u64,
-    pace: Pace,
+    pace: Pacer,
 }
 
-/// When the last peer messages were posted, for each of the last looks.
+/// Samples of the newest message number, with the time of each.
 #[derive(Default)]
-struct Marks(VecDeque<(u64, Instant)>);
+struct AgeSamples(VecDeque<(u64, Instant)>);
 
 /// Sends what is posted until the queue is closed.
-pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<Shared>) {
+pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<ForwarderState>) {
     future::join(send(&queue, &shared), watch(&queue)).await;
 }
 
-async fn send(queue: &Arc<PeerQueue>, shared: &Shared) {
+async fn send(queue: &Arc<PeerQueue>, shared: &ForwarderState) {
     let mut pause = FIRST_PAUSE;
     let closed = queue.closed();
     tokio::pin!(closed);
@@ -51,7 +51,7 @@ async fn send(queue: &Arc<PeerQueue>, shared: &Shared) {
             status = connect(queue, shared) => status,
         };
         let (node, address) = (queue.node.0, &queue.address);
-        tracing::debug!(node, %address, %status, "no stream for peer messages");
+        tracing::debug!(node, %address, %status, "forwarding stream failed; reconnecting");
         if queue.is_open() {
             pause = FIRST_PAUSE;
         }
@@ -60,17 +60,17 @@ async fn send(queue: &Arc<PeerQueue>, shared: &Shared) {
             () = &mut closed => return,
             () = tokio::time::sleep(pause) => {}
         }
-        pause = LONGEST_PAUSE.min(pause * 2);
+        pause = MAX_PAUSE.min(pause * 2);
     }
 }
 
-/// Sends peer messages until the stream breaks: why it did.
-async fn connect(queue: &Arc<PeerQueue>, shared: &Shared) -> Status {
+/// Sends peer messages until the stream breaks, and returns the reason.
+async fn connect(queue: &Arc<PeerQueue>, shared: &ForwarderState) -> Status {
     let stream = queue.new_stream();
     let batches = Batches {
         queue: Arc::clone(queue),
         stream,
-        pace: Pace::new(),
+        pace: Pacer::new(),
     };
     let talk = async {
         let connecting = shared.peers.forward(&queue.address, batches.boxed());
@@ -78,7 +78,7 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &Shared) -> Status {
         let ended = || Status::unavailable("the stream has ended");
         let first = answers.try_next().await?.ok_or_else(ended)?;
         if u64::from(first.run) != queue.node.0 {
-            return Err(Status::failed_precondition("another run is there"));
+            return Err(Status::failed_precondition("the address belongs to a different run"));
         }
         queue.metrics.connected.increment();
         queue.progress(&first);
@@ -109,26 +109,26 @@ impl Stream for Batches {
 
 /// Measures the queue until the queue is closed.
 async fn watch(queue: &PeerQueue) {
-    let mut marks = Marks::default();
+    let mut marks = AgeSamples::default();
     while let Some(depth) = queue.depth() {
         let gauge = |size: usize| i64::try_from(size).unwrap_or(i64::MAX);
         queue.metrics.messages.set(gauge(depth.messages));
         queue.metrics.bytes.set(gauge(depth.bytes));
         queue.metrics.oldest.set(marks.age(depth, Instant::now()));
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
     queue.metrics.messages.set(0);
     queue.metrics.bytes.set(0);
     queue.metrics.oldest.set(Duration::ZERO);
 }
 
-// === impl Marks ===
+// === impl AgeSamples ===
 
-impl Marks {
-    /// How long the first peer message waits, as far as the looks so far tell.
-    fn age(&mut self, depth: Depth, now: Instant) -> Duration {
+impl AgeSamples {
+    /// Estimates the age of the oldest message from the samples.
+    fn age(&mut self, depth: QueueDepth, now: Instant) -> Duration {
         self.0.push_back((depth.last, now));
-        // The first peer message came after these looks.
+        // Drop the samples that precede the oldest message.
         while self.0.front().is_some_and(|(last, _)| *last < depth.first) {
             self.0.pop_front();
         }
@@ -144,10 +144,10 @@ mod tests {
 
     #[test]
     fn the_age_of_a_queue_is_that_of_its_first_letter() {
-        let mut marks = Marks::default();
+        let mut marks = AgeSamples::default();
         let start = Instant::now();
         let mut look = |second, first, last| {
-            let depth = Depth {
+            let depth = QueueDepth {
                 messages: 0,
                 bytes: 0,
                 last,

@@ -1,4 +1,4 @@
-//! The leader finds nodes that are gone, and has their runs end in the log: others take over what they had.
+//! Failure detector: the leader declares unresponsive runs dead in the log, and other nodes take over their work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,26 +8,26 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::boot_time;
-use rookery_routing::{Command, MemberId, RunId, Standing};
+use rookery_routing::{Command, MemberId, RunId, MemberState};
 use rookery_wire::leases::InquireRequest;
 use tokio::time::MissedTickBehavior;
 use tonic::Request;
 
-use super::{ANSWER, PERIOD, in_time};
-use crate::calls::Rpc;
+use super::{RPC_TIMEOUT, RENEW_INTERVAL, in_time};
+use crate::rpc_metrics::Rpc;
 use crate::member::Member;
 
-/// What the voters have said is old after this time. None of them can have started again and be in the table meanwhile.
-const FRESH: Duration = Duration::from_secs(1);
+/// The voters' replies expire after this time. No voter can restart and register again within it.
+const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
-/// Nodes do not notice at the same moment that they do not reach another one. So many looks in a row have to find the same.
-const AGREED: u32 = 4;
+/// Consecutive checks that must pick the same run, because nodes notice a partial partition at different times.
+const REQUIRED_CONFIRMATIONS: u32 = 4;
 
-/// Looks for as long as the node lives, whenever it leads.
+/// Checks for failed nodes while this node is the leader, until it stops.
 pub(crate) async fn run(member: Arc<Member>) {
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Who is to go although others hear it, and for how many looks.
+    // The partitioned run to evict, and the number of consecutive checks that picked it.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;
@@ -47,11 +47,11 @@ pub(crate) async fn run(member: Arc<Member>) {
         if !leads || !member.is_led() {
             continue;
         }
-        let odd = member.odd_one(own);
+        let odd = member.partitioned_run(own);
         found = (odd, if found.0 == odd { found.1 + 1 } else { 1 });
         let others = members.iter().filter_map(|(_, it)| Some(it.run?.run_id));
         for run in others.filter(|run| *run != own) {
-            let is_odd = found.0 == Some(run) && found.1 >= AGREED;
+            let is_odd = found.0 == Some(run) && found.1 >= REQUIRED_CONFIRMATIONS;
             let is_suspect = (member.leases.witness.lock()).is_suspect(run, boot_time());
             if is_odd || is_suspect {
                 end(&member, run, is_odd).await;
@@ -60,29 +60,30 @@ pub(crate) async fn run(member: Arc<Member>) {
     }
 }
 
-/// Ends a run in the log if a majority of the voters says that it is gone. One that others cannot reach is answered no more first.
+/// Declares a run dead if a majority of the voters confirms it. For a partly partitioned run (`is_odd`), the voters
+/// first stop renewing its lease.
 async fn end(member: &Member, run: RunId, is_odd: bool) {
     if !is_odd && !inquire(member, run, false).await {
         return;
     }
     let begun = boot_time();
-    if !inquire(member, run, true).await || boot_time().saturating_sub(begun) > FRESH {
+    if !inquire(member, run, true).await || boot_time().saturating_sub(begun) > INQUIRY_VALIDITY {
         return;
     }
     let members = member.table.members();
     let id = members.owner(run).unwrap_or(MemberId(0));
     let address = members.get(id).map(|node| &*node.address);
-    // Only while this node leads: whoever leads next asks anew.
+    // Only while this node leads: a new leader asks the voters again.
     match member.lead(Bytes::from(Command::Down(run).encode())).await {
         Ok(_) => {
             member.metrics.leases.given_up.increment();
-            tracing::warn!(%id, address, %run, "a node is gone: the others take over what it had");
+            tracing::warn!(%id, address, %run, "node declared dead; the other nodes take over its work");
         }
-        Err(error) => tracing::warn!(%id, address, ?error, "a node is gone, and was not given up"),
+        Err(error) => tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed"),
     }
 }
 
-/// Whether a majority of the voters says that a run is gone. Whoever does not answer holds nobody up.
+/// Whether a majority of the voters considers a run dead. Returns as soon as that majority has replied.
 async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
     let voters = member.voters();
     let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
@@ -99,7 +100,7 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
                 run: run.0,
                 give_up,
             });
-            request.set_timeout(ANSWER);
+            request.set_timeout(RPC_TIMEOUT);
             let answer = in_time(client.inquire(request));
             let answer = member.peers.calls.note(Rpc::Inquire, &address, answer);
             answer.await.ok()?.into_inner().gone.then_some(id)
@@ -120,8 +121,8 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
 // === impl Member ===
 
 impl Member {
-    /// A run that has to go although a majority hears it: others cannot reach it.
-    fn odd_one(&self, own: RunId) -> Option<RunId> {
+    /// Picks a run to evict that a majority reaches but some peers do not.
+    fn partitioned_run(&self, own: RunId) -> Option<RunId> {
         let unreachable = self.leases.unreachable.lock().clone();
         let witness = self.leases.witness.lock();
         let reports = witness.reports(boot_time());
@@ -130,15 +131,15 @@ impl Member {
         let members = self.table.members();
         let joining = members
             .iter()
-            .filter(|(_, it)| it.standing == Standing::Joining);
+            .filter(|(_, it)| it.standing == MemberState::Joining);
         let joining = joining.filter_map(|(_, it)| Some(it.run?.run_id)).collect();
-        odd_one(&reports, &joining, own)
+        partitioned_run(&reports, &joining, own)
     }
 }
 
 /// Picks the run to declare dead, from the runs that each reporter cannot reach. Of two that do not reach each other it is the one
 /// that is still `joining`; then the one that fewer others reach; then the newer one. It is never the leader, `own`.
-fn odd_one(
+fn partitioned_run(
     reports: &BTreeMap<RunId, BTreeSet<RunId>>,
     joining: &BTreeSet<RunId>,
     own: RunId,
@@ -148,7 +149,8 @@ fn odd_one(
         (*run != own, joining.contains(run), missed_by.count(), *run)
     };
     let pairs = reports.iter().flat_map(|(by, whom)| {
-        // Whoever is silent for all is no matter of opinion. The leader hears the others, or hears from them.
+        // A run that no node reaches is left to the timeout. Consider only runs that the leader or a follower
+        // reaches.
         let is_reached = |run: &&RunId| {
             let mut others = reports.iter().filter(|(other, _)| **other != own);
             reports.contains_key(run) || (*by == own && others.any(|(_, whom)| !whom.contains(run)))
@@ -172,7 +174,7 @@ mod tests {
     fn odd_while_joining(reports: &[(u32, &[u32])], joining: &[u32]) -> Option<u32> {
         let runs = |runs: &[u32]| runs.iter().copied().map(RunId).collect();
         let reports = reports.iter().map(|(run, whom)| (RunId(*run), runs(whom)));
-        odd_one(&reports.collect(), &runs(joining), RunId(1)).map(|run| run.0)
+        partitioned_run(&reports.collect(), &runs(joining), RunId(1)).map(|run| run.0)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! This node asks the others for its right to act.
+//! Renews this node's lease with the other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::{Lease, boot_time};
-use rookery_routing::{MemberId, Members, RunId, Standing};
+use rookery_routing::{MemberId, Members, RunId, MemberState};
 use rookery_wire::leases::RenewRequest;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
-use super::{ANSWER, LEASE, PERIOD, UNREACHABLE, in_time};
-use crate::calls::Rpc;
+use super::{RPC_TIMEOUT, LEASE_DURATION, RENEW_INTERVAL, UNREACHABLE, in_time};
+use crate::rpc_metrics::Rpc;
 use crate::member::Member;
 use crate::peers::Peers;
 
@@ -31,18 +31,19 @@ enum Reply {
     Missing,
 }
 
-/// When the newest requests were sent that others have answered.
+/// Send times of the newest renewal requests that peers have answered.
 #[derive(Debug, Default)]
-struct Answers {
-    /// By the members that have granted them.
+struct RenewalReplies {
+    /// By member, for granted requests.
     granted: BTreeMap<u64, Duration>,
-    /// By runs. One that never answered counts from when it was asked first.
+    /// By run, for any reply. A run that never replied counts from the first request.
     heard: BTreeMap<RunId, Duration>,
     /// The last reply of each run.
     last: BTreeMap<RunId, Reply>,
 }
 
-/// Renews the lease of the run `own` until that run is over. While somebody listens, `obstacle` says why the run cannot serve yet.
+/// Renews the lease of the run `own` until that run ends. While it has a receiver, `obstacle` reports why the run
+/// cannot serve yet.
 pub(crate) async fn run(
     member: Arc<Member>,
     own: RunId,
@@ -50,11 +51,11 @@ pub(crate) async fn run(
     obstacle: watch::Sender<Option<String>>,
 ) {
     let peers = member.peers.of_run(own.0);
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut under_way = FuturesUnordered::new();
     let mut asked = BTreeSet::new();
-    let mut answers = Answers::default();
+    let mut answers = RenewalReplies::default();
     let mut held = false;
     while !member.has_stopped() {
         tokio::select! {
@@ -84,7 +85,7 @@ pub(crate) async fn run(
         }
         let (voters, members) = (member.voters(), member.table.members());
         if let Some(since) = majority(&voters, &answers.granted) {
-            lease.extend(since + LEASE);
+            lease.extend(since + LEASE_DURATION);
         }
         if answers.is_refused(&voters, &members) {
             *member.leases.refused.lock() = Some(own);
@@ -107,7 +108,7 @@ fn note_change(member: &Member, lease: &Lease, held: bool) -> bool {
     let holds = lease.holds();
     member.metrics.leases.held.set(i64::from(holds));
     if held && !holds {
-        let seconds = LEASE.as_secs();
+        let seconds = LEASE_DURATION.as_secs();
         tracing::error!(
             "lease lost: no quorum has answered for {seconds} s; this node serves no clients until one does"
         );
@@ -128,7 +129,7 @@ async fn ask(
     let mut request = Request::new(RenewRequest {
         unreachable: unreachable.iter().map(|run| run.0).collect(),
     });
-    request.set_timeout(ANSWER);
+    request.set_timeout(RPC_TIMEOUT);
     let mut client = peers.leases(id, &address);
     let sent = boot_time();
     let answer = in_time(client.renew(request));
@@ -142,7 +143,7 @@ async fn ask(
     ((id, run), sent, reply)
 }
 
-/// The latest time at which a majority of each set had granted something.
+/// The latest time at which a majority of each voter set had granted the lease.
 fn majority(voters: &[BTreeSet<u64>], granted: &BTreeMap<u64, Duration>) -> Option<Duration> {
     let of = |set: &BTreeSet<u64>| {
         let mut times: Vec<_> = set.iter().filter_map(|id| granted.get(id)).collect();
@@ -152,10 +153,10 @@ fn majority(voters: &[BTreeSet<u64>], granted: &BTreeMap<u64, Duration>) -> Opti
     voters.iter().map(of).min().flatten()
 }
 
-// === impl Answers ===
+// === impl RenewalReplies ===
 
-impl Answers {
-    /// Forgets who is no member any more, and runs that are over.
+impl RenewalReplies {
+    /// Forgets removed members and ended runs.
     fn retain(&mut self, members: &Members) {
         (self.granted).retain(|id, _| members.get(MemberId(*id)).is_some());
         self.heard.retain(|run, _| members.is_alive(*run));
@@ -193,13 +194,13 @@ impl Answers {
         format!("{granted} of {} voters have granted it", all.len())
     }
 
-    /// Names a peer with sessions that is connected to this node in one direction only, or was not tried yet. A peer that is
-    /// silent in both directions may be dead, and holds nobody up.
+    /// Names a peer with sessions that is connected to this node in one direction only, or was not tried yet. A peer
+    /// that is silent in both directions may be dead, and is not waited for.
     fn one_way(&self, member: &Member, own: RunId) -> Option<String> {
         let members = member.table.members();
         let mut active = members
             .iter()
-            .filter(|(_, it)| it.standing != Standing::Joining);
+            .filter(|(_, it)| it.standing != MemberState::Joining);
         active.find_map(|(_, peer)| {
             let run = peer.run.map(|run| run.run_id).filter(|run| *run != own)?;
             let answers = self.last.get(&run).map(|reply| *reply != Reply::Missing);
@@ -216,7 +217,7 @@ impl Answers {
         })
     }
 
-    /// The runs that have not answered for long.
+    /// The runs that have not replied within [`UNREACHABLE`].
     fn unreachable(&self, now: Duration) -> BTreeSet<RunId> {
         let silent = self.heard.iter();
         let silent = silent.filter(|(_, last)| now.saturating_sub(**last) >= UNREACHABLE);
@@ -227,7 +228,7 @@ impl Answers {
 // === impl super ===
 
 impl super::Leases {
-    /// Whether this node, as a voter, lets itself go on.
+    /// Casts this node's own vote for its lease.
     fn grants_itself(&self, own: RunId) -> bool {
         self.witness.lock().renew(own, BTreeSet::new(), boot_time())
     }
@@ -266,7 +267,7 @@ mod tests {
     #[test]
     fn a_run_is_unreachable_when_it_has_not_answered_for_long_whatever_its_node_did_before() {
         let (at, run) = (Duration::from_secs, RunId);
-        let mut answers = Answers::default();
+        let mut answers = RenewalReplies::default();
         answers.note((2, run(5)), at(10), Reply::NoVote);
         assert_eq!(answers.unreachable(at(15)), BTreeSet::new());
         answers.note((2, run(5)), at(15), Reply::Missing);

@@ -1,12 +1,13 @@
-//! Which nodes may act, and which are gone.
+//! Leases and failure detection.
 //!
-//! * [`holder`]: this node asks the others for its right to act, the [`Lease`](rookery_lifecycle::Lease);
-//! * [`witness`]: what this node answers them, and how long it has heard nothing of each;
-//! * [`failure`]: the leader finds nodes that are gone, and has their runs end in the log.
+//! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
+//! * [`witness`]: grants renewals to other nodes, and tracks how long each has been silent;
+//! * [`failure`]: the leader declares failed runs dead in the log.
 //!
-//! Nobody takes over from a node that may still act: a run ends in the log when a majority of the voters has answered none of
-//! its requests for longer than a lease lasts, or when nothing listens any more where it was. From then on they answer none.
-//! Answers need neither disk nor leader, and time is that of the machine, which goes on while a process is frozen.
+//! No node takes over from one that may still be serving. A run is declared dead only when a majority of the voters
+//! has granted it no renewal for longer than a lease lasts, or when its port refuses connections. From then on the
+//! voters refuse its renewals. Renewals need neither disk nor leader. They use the machine's boot time, which keeps
+//! running while a process is frozen.
 
 pub(crate) mod failure;
 pub(crate) mod holder;
@@ -27,29 +28,30 @@ use crate::error::ClusterError;
 use crate::member::Member;
 use witness::Witness;
 
-/// How often a node asks, and how often the leader looks for those that do not.
-const PERIOD: Duration = Duration::from_millis(500);
+/// Interval between renewals, and between the leader's failure checks.
+const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a node may act after it has sent the requests that a majority has answered.
-const LEASE: Duration = Duration::from_secs(10);
+/// Lease duration, counted from sending the requests that a majority granted.
+const LEASE_DURATION: Duration = Duration::from_secs(10);
 
-/// How long a node may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
+/// Timeout of a lease RPC.
+const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A peer that has not answered for this long is reported to the leader as unreachable.
 pub(crate) const UNREACHABLE: Duration = Duration::from_secs(6);
 
-/// Waits for an answer no longer than it may take.
+/// Applies the RPC timeout to a call.
 async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let answer = tokio::time::timeout(ANSWER, answer).await;
+    let answer = tokio::time::timeout(RPC_TIMEOUT, answer).await;
     answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer")))
 }
 
-/// What this node knows of its own right to act, and of that of others.
+/// This node's state of its own lease and of its peers' leases.
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     witness: Mutex<Witness>,
-    /// The run of this node, once it is in its table. Before that it answers nobody: it may have forgotten whom it gave up.
+    /// This node's run, once it is in the local table. Until then the node grants nothing, because it may have
+    /// forgotten which runs it refused.
     own: Mutex<Option<RunId>>,
     /// A run of this node that so many voters refuse that it can get no lease again.
     refused: Mutex<Option<RunId>>,

@@ -1,4 +1,4 @@
-//! What the others ask this node about leases.
+//! The gRPC service for lease renewals and failure inquiries.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -7,24 +7,24 @@ use rookery_lifecycle::boot_time;
 use rookery_routing::{MemberId, RunId};
 use rookery_wire::leases::leases_server::Leases;
 use rookery_wire::leases::{InquireRequest, InquireResponse, RenewRequest, RenewResponse};
-use rookery_wire::{Caller, Calling};
+use rookery_wire::{Caller, TargetedCaller};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-use super::PERIOD;
+use super::RENEW_INTERVAL;
 use crate::member::Member;
 
-/// Answers for a member.
+/// The lease service of a member.
 #[derive(Debug)]
 pub(crate) struct Service(pub(crate) Arc<Member>);
 
 // === impl Service ===
 
 impl Service {
-    /// Another member may have the address of the one that is meant.
+    /// Rejects a call for another member that had this address before.
     fn is_meant<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Ok(Calling::is_for(self.0.identity.member, request.metadata())?)
+        Ok(TargetedCaller::is_for(self.0.identity.member, request.metadata())?)
     }
 }
 
@@ -74,7 +74,7 @@ impl Leases for Service {
 // === impl Member ===
 
 impl Member {
-    /// Whether a run is gone, as far as this voter knows. If it is to be given up, it is answered no more.
+    /// Whether this voter considers a run dead. With `give_up`, it also refuses the run's renewals from now on.
     pub(super) async fn is_gone(&self, run: RunId, give_up: bool) -> bool {
         if !self.votes() || self.leases.own.lock().is_none() {
             return false;
@@ -100,28 +100,28 @@ impl Member {
         witness.is_gone(run, refused, boot_time())
     }
 
-    /// Whether nothing listens any more where a run was.
+    /// Whether the run's last known address refuses connections.
     async fn is_refused(&self, run: RunId) -> bool {
         // Not by DNS: a stale answer would show a live node as ended.
-        let known = self.whereabouts(run);
+        let known = self.member_and_address(run);
         let Some(socket) = known.and_then(|(_, at)| self.peers.resolver.last_known(&at)) else {
             return false;
         };
-        let connected = timeout(PERIOD, TcpStream::connect(socket)).await;
+        let connected = timeout(RENEW_INTERVAL, TcpStream::connect(socket)).await;
         matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
     }
 
-    /// Whether the node of a run says how it is.
+    /// Whether the run's node replies to a status request.
     async fn answers(&self, run: RunId) -> bool {
-        let Some((id, address)) = self.whereabouts(run) else {
+        let Some((id, address)) = self.member_and_address(run) else {
             return false;
         };
-        let status = timeout(PERIOD, self.peers.status(id.0, &address)).await;
+        let status = timeout(RENEW_INTERVAL, self.peers.status(id.0, &address)).await;
         matches!(status, Ok(Some(status)) if status.member == id.0)
     }
 
-    /// The node of a run, and where it is.
-    fn whereabouts(&self, run: RunId) -> Option<(MemberId, Arc<str>)> {
+    /// Member id and address of a run.
+    fn member_and_address(&self, run: RunId) -> Option<(MemberId, Arc<str>)> {
         let members = self.table.members();
         let id = members.owner(run)?;
         Some((id, Arc::clone(&members.get(id)?.address)))

@@ -1,49 +1,49 @@
-//! What a voter knows of the runs of other nodes: when each has asked it last, and which it has given up.
+//! A voter's record of lease renewals: when each run last renewed, and which runs it refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_routing::RunId;
 
-use super::LEASE;
+use super::LEASE_DURATION;
 
-/// A run that has asked for nothing for so long is gone. Longer than a lease, which it may have by the answer before.
-const SILENCE: Duration = Duration::from_secs(15);
+/// A run that has not renewed for this long is dead. Longer than the lease that its last renewal may have granted.
+const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// The same for a run that is answered no more.
-const EXPIRY: Duration = LEASE.saturating_add(Duration::from_millis(500));
+/// The same limit for a run whose renewals are refused.
+const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
-/// The same where nothing listens any more: the process has ended. It would have asked three times.
-const ENDED: Duration = Duration::from_millis(1500);
+/// The same limit for a run whose port refuses connections, as its process has exited. It covers three renewals.
+const DEAD_AFTER_EXIT: Duration = Duration::from_millis(1500);
 
-/// A voter that was not asked anything for so long, not even by itself, stood still and heard nobody.
-const STILL: Duration = Duration::from_secs(2);
+/// A voter that had no request for this long, not even its own, was frozen and missed renewals.
+const FREEZE_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// Whom a voter has heard. Times are those of the machine.
+/// The renewals that a voter has seen. All times are boot times.
 #[derive(Debug)]
 pub(crate) struct Witness {
-    /// Since when this node listens without a break.
+    /// Since when this node has been running without a freeze.
     began: Duration,
-    /// When it was asked last.
+    /// Time of the last request.
     awake: Duration,
-    /// When each run was first in the table of this node.
+    /// When each run first appeared in this node's table.
     first: BTreeMap<RunId, Duration>,
-    heard: BTreeMap<RunId, Heard>,
+    heard: BTreeMap<RunId, Renewal>,
     given_up: BTreeSet<RunId>,
 }
 
-/// The last request of a run that was answered.
+/// The last granted renewal of a run.
 #[derive(Debug)]
-struct Heard {
+struct Renewal {
     at: Duration,
-    /// Whom it cannot reach.
+    /// The peers that the run cannot reach.
     unreachable: BTreeSet<RunId>,
 }
 
 // === impl Witness ===
 
 impl Witness {
-    /// One that has heard nobody yet.
+    /// Creates an empty record.
     pub(crate) fn new(now: Duration) -> Self {
         Self {
             began: now,
@@ -54,14 +54,14 @@ impl Witness {
         }
     }
 
-    /// These runs are alive by the table. A new one has time to ask.
+    /// Notes the runs that are alive in the table, which starts the grace period of new ones.
     pub(crate) fn see(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
         for run in runs {
             self.first.entry(run).or_insert(now);
         }
     }
 
-    /// A run wants to go on; whether it may.
+    /// Records a renewal request, and returns whether it is granted.
     pub(crate) fn renew(
         &mut self,
         run: RunId,
@@ -73,28 +73,28 @@ impl Witness {
             return false;
         }
         let at = now;
-        self.heard.insert(run, Heard { at, unreachable });
+        self.heard.insert(run, Renewal { at, unreachable });
         true
     }
 
-    /// Whether a run may have ended: then it is worth to look whether anything listens there.
+    /// Whether a run has been silent long enough to check its port.
     pub(crate) fn is_suspect(&mut self, run: RunId, now: Duration) -> bool {
         self.wake(now);
-        self.silence(run, now) >= ENDED
+        self.silence(run, now) >= DEAD_AFTER_EXIT
     }
 
-    /// Whether a run is gone. `refused`: nothing listens any more where it was.
+    /// Whether a run is dead. `refused` means that its port refuses connections.
     pub(crate) fn is_gone(&mut self, run: RunId, refused: bool, now: Duration) -> bool {
         self.wake(now);
         let enough = match (refused, self.given_up.contains(&run)) {
-            (true, _) => ENDED,
-            (false, true) => EXPIRY,
-            (false, false) => SILENCE,
+            (true, _) => DEAD_AFTER_EXIT,
+            (false, true) => DEAD_AFTER_REFUSAL,
+            (false, false) => DEAD_AFTER,
         };
         self.silence(run, now) >= enough
     }
 
-    /// A run is answered no more.
+    /// Refuses all further renewals of a run.
     pub(crate) fn give_up(&mut self, run: RunId) {
         self.given_up.insert(run);
     }
@@ -104,10 +104,10 @@ impl Witness {
         self.heard.contains_key(&run)
     }
 
-    /// Whom each run cannot reach that has asked of late.
+    /// The unreachable peers that each run has recently reported.
     pub(crate) fn reports(&self, now: Duration) -> impl Iterator<Item = (RunId, &BTreeSet<RunId>)> {
         let recent = self.heard.iter();
-        let recent = recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < ENDED);
+        let recent = recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
         recent.map(|(run, heard)| (*run, &heard.unreachable))
     }
 
@@ -118,15 +118,16 @@ impl Witness {
         self.given_up.retain(|run| !is_over(*run));
     }
 
-    /// Called often. A process that was frozen does not take the others for silent when it goes on.
+    /// Detects a freeze of this process, so that it does not mistake its peers for silent afterwards.
     fn wake(&mut self, now: Duration) {
-        if now.saturating_sub(self.awake) >= STILL {
+        if now.saturating_sub(self.awake) >= FREEZE_THRESHOLD {
             self.began = now;
         }
         self.awake = now;
     }
 
-    /// A voter that has just started may have answered a moment before: it counts from its start.
+    /// How long a run has been silent, counted from this voter's start at most: it may have granted a lease just
+    /// before.
     fn silence(&self, run: RunId, now: Duration) -> Duration {
         let first = || self.first.get(&run).copied().unwrap_or(now);
         let last = self.heard.get(&run).map_or_else(first, |heard| heard.at);
@@ -167,7 +168,7 @@ mod tests {
     fn a_silent_run_is_gone_when_its_lease_has_long_run_out() {
         assert!(!witness(24).is_gone(RUN, false, at(24)));
         assert!(witness(25).is_gone(RUN, false, at(25)));
-        assert!(SILENCE > LEASE);
+        assert!(DEAD_AFTER > LEASE_DURATION);
     }
 
     #[test]
@@ -198,7 +199,7 @@ mod tests {
         };
         assert!(!given_up(20));
         assert!(given_up(21));
-        assert!(EXPIRY > LEASE);
+        assert!(DEAD_AFTER_REFUSAL > LEASE_DURATION);
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! What a leader tells this node of the log.
+//! Limits concurrent `AppendEntries` requests from the leader.
 //!
-//! The library queues it without a bound, and a leader says again what is not answered before the next heartbeat: while a disk
-//! hangs, that would be more and more memory. So few messages are with the library at once, and the others wait before it, until
-//! the leader gives them up.
+//! openraft queues them without a bound, and a leader resends any request that is unanswered at the next heartbeat, so
+//! a stalled disk would use ever more memory. Only a few requests enter openraft at once; the others wait here until
+//! the leader cancels them.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -14,35 +14,35 @@ use tonic::Status;
 
 use super::{Group, Raft};
 
-/// As many messages are with the library at once. While it waits for the disk with one of them, there has to be another: it
-/// has heard the leader then before it asks itself for how long it has not.
-const TURNS: usize = 2;
+/// Maximum number of requests inside openraft. While one waits for the disk a second must be queued, so that openraft
+/// sees the leader before it checks its election timer.
+const MAX_CONCURRENT_APPENDS: usize = 2;
 
-/// As many messages without entries are. They are small, and each has to be heard at once: while this node takes a whole table,
-/// nothing is answered, and it would stand for election if it did not hear that there is a leader.
-const BEATS: usize = 256;
+/// The same limit for heartbeats. They are small, and each must be seen at once: nothing is answered during a snapshot
+/// installation, and without them this node would start an election.
+const MAX_CONCURRENT_HEARTBEATS: usize = 256;
 
-/// The way of a leader's messages to the library.
+/// Passes the leader's requests to openraft.
 #[derive(Clone, Debug)]
-pub(crate) struct Appends {
+pub(crate) struct AppendLimiter {
     turns: Arc<Semaphore>,
     beats: Arc<Semaphore>,
     scope: TaskScope,
 }
 
-// === impl Appends ===
+// === impl AppendLimiter ===
 
-impl Appends {
-    /// Messages are taken on tasks of this scope.
+impl AppendLimiter {
+    /// Requests are processed on tasks of `scope`.
     pub(crate) fn new(scope: TaskScope) -> Self {
         Self {
-            turns: Arc::new(Semaphore::new(TURNS)),
-            beats: Arc::new(Semaphore::new(BEATS)),
+            turns: Arc::new(Semaphore::new(MAX_CONCURRENT_APPENDS)),
+            beats: Arc::new(Semaphore::new(MAX_CONCURRENT_HEARTBEATS)),
             scope,
         }
     }
 
-    /// Takes entries, or the word that there are none. It is taken to the end when the leader has given up waiting.
+    /// Processes entries or a heartbeat. It runs to completion even if the leader cancels the call.
     pub(crate) async fn take(
         &self,
         raft: &Raft,
@@ -65,7 +65,7 @@ impl Appends {
     }
 }
 
-/// The library has stopped, and will not start again in this process.
+/// The status for a call after openraft has stopped, which is permanent in this process.
 pub(crate) fn stopped(error: impl Display) -> Status {
     Status::unavailable(error.to_string())
 }

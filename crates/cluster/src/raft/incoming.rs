@@ -1,4 +1,4 @@
-//! A whole table that comes from the leader.
+//! Receives a snapshot from the leader.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,20 +10,20 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::message::{self, Missing};
+use super::message::{self, MissingField};
 use super::snapshot_file::{self, FileError, Writer};
 use super::{Group, SnapshotFile, Vote, machine};
 
-/// Where tables are written down, one after the other.
+/// Writes incoming snapshots to disk, one at a time.
 #[derive(Clone, Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct SnapshotReceiver {
     directory: PathBuf,
     turn: Arc<Mutex<()>>,
 }
 
-// === impl Incoming ===
+// === impl SnapshotReceiver ===
 
-impl Incoming {
+impl SnapshotReceiver {
     pub(crate) fn new(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
@@ -31,8 +31,8 @@ impl Incoming {
         }
     }
 
-    /// Writes a table down, and says who leads by the word of its sender. The next one has its turn when this one is gone: the
-    /// library goes on with it when the sender gives up, and sends it again.
+    /// Writes a snapshot to disk, and returns it with the sender's vote. The next one waits until this one is dropped,
+    /// because openraft keeps installing it when the sender times out and resends.
     pub(crate) async fn take(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,
@@ -40,7 +40,7 @@ impl Incoming {
         let turn = Arc::clone(&self.turn).lock_owned().await;
         let first = chunks.try_next().await?.and_then(|chunk| chunk.chunk);
         let Some(Chunk::Header(header)) = first else {
-            return Err(Missing("header").into());
+            return Err(MissingField("header").into());
         };
         let vote = message::read_vote(header.vote)?;
         let path = self.directory.join("incoming");
@@ -49,15 +49,16 @@ impl Incoming {
         writer.chunk(Chunk::Header(header))?;
         let mut whole = false;
         while let Some(chunk) = chunks.try_next().await? {
-            let chunk = chunk.chunk.ok_or(Missing("piece"))?;
+            let chunk = chunk.chunk.ok_or(MissingField("piece"))?;
             whole = matches!(chunk, Chunk::End(_));
             writer.chunk(chunk)?;
         }
         if !whole {
-            return Err(Missing("end").into());
+            return Err(MissingField("end").into());
         }
         let (directory, id) = (self.directory.clone(), meta.snapshot_id.clone());
-        // It has its place before the library forgets the entries that it stands for: the node may be killed between the two.
+        // Move the file into place before openraft purges the entries that it covers: the node may be killed in
+        // between.
         let kept = tokio::task::spawn_blocking(move || {
             writer.finish()?;
             let path = snapshot_file::keep(&path, &directory, &id)?;
@@ -66,7 +67,7 @@ impl Incoming {
                 _turn: Some(turn),
             })
         });
-        let kept = kept.await.map_err(|_| Status::internal("not written"))??;
+        let kept = kept.await.map_err(|_| Status::internal("cannot write the snapshot"))??;
         let snapshot = Box::new(kept);
         Ok((vote, Snapshot { meta, snapshot }))
     }

@@ -1,4 +1,4 @@
-//! What is committed changes the routing table; snapshots of it on disk.
+//! The Raft state machine: applies committed entries to the routing table, and takes snapshots.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StorageIOError,
 };
-use rookery_routing::snapshot::Restoring;
+use rookery_routing::snapshot::SnapshotDecoder;
 use rookery_routing::{Answer, Command, Event, Table};
 use rookery_telemetry::Histogram;
 use rookery_wire::raft as wire;
@@ -22,27 +22,27 @@ use super::{
     Entry, Group, LogId, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, message,
 };
 
-/// What an applied entry means for this node.
+/// The events of an applied entry.
 #[derive(Debug)]
-pub struct Applied {
+pub struct AppliedEntry {
     /// The index of the entry.
     pub index: u64,
-    /// What others than its proposer have to know.
+    /// The events for nodes other than the proposer.
     pub events: Vec<Event>,
 }
 
-/// The table, and how far it is.
+/// The routing table, with its last applied entry and the Raft membership.
 #[derive(Debug)]
 pub(crate) struct Machine {
     table: Arc<Table>,
     directory: PathBuf,
     last: Option<LogId>,
     membership: StoredMembership,
-    applied: mpsc::Sender<Applied>,
+    applied: mpsc::Sender<AppliedEntry>,
     metrics: Metrics,
 }
 
-/// The table at one moment, on its way to the disk.
+/// Writes a point-in-time copy of the table to disk.
 #[derive(Debug)]
 pub(crate) struct Builder {
     snapshot: Option<rookery_routing::snapshot::Snapshot>,
@@ -55,11 +55,11 @@ pub(crate) struct Builder {
 // === impl Machine ===
 
 impl Machine {
-    /// The table as the newest snapshot in this directory has it.
+    /// Restores the table from the newest snapshot in `directory`.
     pub(crate) fn open(
         table: Arc<Table>,
         directory: &Path,
-        applied: mpsc::Sender<Applied>,
+        applied: mpsc::Sender<AppliedEntry>,
         metrics: &Metrics,
     ) -> Result<Self, FileError> {
         let mut machine = Self {
@@ -76,7 +76,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// The same, if this log goes on from there.
+    /// Checks that no entries were purged beyond the snapshot.
     pub(crate) fn before(self, log: &Log, directory: &Path) -> Result<Self, FileError> {
         if log.purged() > self.last {
             return Err(FileError::Lost(directory.display().to_string()));
@@ -84,24 +84,24 @@ impl Machine {
         Ok(self)
     }
 
-    /// The table has become what this snapshot says.
+    /// Records that the table was restored from this snapshot.
     fn is_at(&mut self, snapshot: SnapshotMeta) {
         self.last = snapshot.last_log_id;
         self.membership = snapshot.last_membership;
     }
 
-    /// Applies one command. What cannot be read is not skipped: the table would not be that of the others.
+    /// Applies one command. An undecodable command is fatal: skipping it would make the tables diverge.
     async fn command(&mut self, id: LogId, bytes: &Bytes) -> Result<Answer, StorageError> {
         let command = Command::decode(bytes).map_err(|error| {
-            tracing::error!(index = id.index, %error, "an entry of the cluster's log cannot be applied");
+            tracing::error!(index = id.index, %error, "cannot apply a Raft log entry");
             StorageIOError::apply(id, AnyError::new(&error))
         })?;
         let mut events = Vec::new();
         let answer = self.table.apply(id.index, command, &mut events);
         if !events.is_empty() {
             let index = id.index;
-            // Nobody listens when the node is being stopped.
-            drop(self.applied.send(Applied { index, events }).await);
+            // The receiver is closed during shutdown.
+            drop(self.applied.send(AppliedEntry { index, events }).await);
         }
         Ok(answer)
     }
@@ -118,10 +118,10 @@ impl Machine {
     }
 }
 
-/// Has a table become what a snapshot says. That of millions of sessions takes seconds.
+/// Restores a table from a snapshot. With millions of sessions this takes seconds.
 fn restore(table: &Table, mut reader: Reader) -> Result<SnapshotMeta, FileError> {
     let header = reader.header()?;
-    let mut restoring = Restoring::new();
+    let mut restoring = SnapshotDecoder::new();
     while let Some(frame) = reader.frame()? {
         restoring.frame(&frame)?;
     }
@@ -129,7 +129,7 @@ fn restore(table: &Table, mut reader: Reader) -> Result<SnapshotMeta, FileError>
     Ok(meta(header))
 }
 
-/// What the library wants to know of a snapshot.
+/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn meta(header: wire::SnapshotHeader) -> SnapshotMeta {
     let group = header.membership.map(message::read_membership);
     let group = group.unwrap_or_default();
@@ -217,14 +217,14 @@ impl RaftStateMachine<Group> for Machine {
         })?;
         self.is_at(restored.map_err(failed)?);
         done();
-        // What the entries would have said that it stands for.
+        // Emit the events of the entries that the snapshot replaces.
         let now = self.table.members();
         let runs = before.iter().filter_map(|(_, member)| member.run);
         let over = runs.filter(|run| !now.is_alive(run.run_id));
         let mut events: Vec<_> = over.map(|run| Event::Down(run.run_id)).collect();
         events.push(Event::Members);
         let index = self.last.map_or(0, |id| id.index);
-        drop(self.applied.send(Applied { index, events }).await);
+        drop(self.applied.send(AppliedEntry { index, events }).await);
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! The library's values as protobuf: its own form of them is no contract, this one is.
+//! Converts openraft's types to and from protobuf, because openraft's own serialisation is not stable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use rookery_wire::raft as wire;
 
 use super::{Address, Command, Entry, LogId, Membership, Vote};
 
-/// A message lacks what it has to have.
+/// A message lacks a required field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the message has no {0}")]
-pub(crate) struct Missing(pub(crate) &'static str);
+pub(crate) struct MissingField(pub(crate) &'static str);
 
 pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     wire::Vote {
@@ -20,12 +20,12 @@ pub(crate) fn vote(vote: &Vote) -> wire::Vote {
     }
 }
 
-pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, Missing> {
+pub(crate) fn read_vote(vote: Option<wire::Vote>) -> Result<Vote, MissingField> {
     let wire::Vote {
         term,
         node,
         committed,
-    } = vote.ok_or(Missing("vote"))?;
+    } = vote.ok_or(MissingField("vote"))?;
     Ok(Vote {
         leader_id: LeaderId::new(term, node),
         committed,
@@ -82,7 +82,7 @@ pub(crate) fn entry(entry: &Entry) -> wire::Entry {
     }
 }
 
-pub(crate) fn read_entry(entry: wire::Entry) -> Result<Entry, Missing> {
+pub(crate) fn read_entry(entry: wire::Entry) -> Result<Entry, MissingField> {
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(wire::entry::Payload::Command(bytes)) => EntryPayload::Normal(Command(bytes)),
@@ -91,7 +91,7 @@ pub(crate) fn read_entry(entry: wire::Entry) -> Result<Entry, Missing> {
         }
     };
     Ok(Entry {
-        log_id: read_log_id(entry.id.ok_or(Missing("id"))?),
+        log_id: read_log_id(entry.id.ok_or(MissingField("id"))?),
         payload,
     })
 }

@@ -1,10 +1,10 @@
-//! The group of nodes that agree on the log of the routing table. The library that does it is named here only.
+//! Raft replication of the routing table, built on openraft.
 //!
 //! * [`log`]: votes and entries on disk;
-//! * [`machine`]: entries that are committed change the table; [`snapshot_file`]: snapshots of it;
-//! * [`network`]: what this node asks the others; [`service`]: what they ask this one;
-//! * [`appends`]: what the leader tells this node of the log; [`incoming`]: a whole table that it sends;
-//! * [`message`]: the library's values as protobuf, on the wire and on disk.
+//! * [`machine`]: applies committed entries to the table; [`snapshot_file`]: snapshots on disk;
+//! * [`network`]: outgoing RPCs; [`service`]: incoming RPCs;
+//! * [`appends`]: limits the leader's `AppendEntries` requests; [`incoming`]: receives its snapshots;
+//! * [`message`]: openraft's types as protobuf, on the wire and on disk.
 
 pub(crate) mod appends;
 pub(crate) mod incoming;
@@ -47,7 +47,7 @@ pub(crate) struct Address(pub(crate) String);
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,
-    /// Of one that comes from another node: the next one would take its place, and waits until this is gone.
+    /// Held for a received snapshot, so that the next one cannot overwrite it.
     pub(crate) _turn: Option<OwnedMutexGuard<()>>,
 }
 
@@ -67,16 +67,17 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type Raft = openraft::Raft<Group>;
 pub(crate) type RaftMetrics = openraft::RaftMetrics<u64, Address>;
 
-/// Settings of the library.
+/// The openraft configuration.
 ///
-/// An entry holds a batch, so few of them travel at once. What a follower lacks is "little" by number of entries, which
-/// says nothing about how much that is: snapshots are made often, and what lies before them is not kept for long.
+/// An entry holds a whole batch, so few entries are sent at once. openraft measures lag in entries, whatever their
+/// size, so snapshots are frequent and older entries are purged early.
 pub(crate) fn config(heartbeat: Duration) -> Config {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     Config {
         cluster_name: "rookery".to_owned(),
         heartbeat_interval: millis(heartbeat),
-        // Nobody votes against a leader that was heard within the longest time: an election begins after 10 to 12 heartbeats.
+        // Voters reject candidates for the maximum timeout after a heartbeat, so an election begins after 10 to 12
+        // heartbeats.
         election_timeout_min: millis(heartbeat * 4),
         election_timeout_max: millis(heartbeat * 6),
         install_snapshot_timeout: 600_000,

@@ -1,4 +1,4 @@
-//! What this node asks the other members of the group.
+//! Outgoing Raft RPCs.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,28 +19,28 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{self as wire};
 use tonic::{Code, Request, Status};
 
-use super::message::{self, Missing};
+use super::message::{self, MissingField};
 use super::snapshot_file::{FileError, Reader};
 use super::{Address, Group, Vote};
-use crate::calls::Rpc;
+use crate::rpc_metrics::Rpc;
 use crate::metrics::{Metrics, Snapshot as Operation};
 use crate::peers::{Client, Peers};
-use crate::unresponsive::Unresponsive;
+use crate::last_contact::LastContact;
 
-/// Connects to the others when there is something to say.
+/// Creates Raft clients, which connect on first use.
 #[derive(Clone, Debug)]
 pub(crate) struct Network {
     peers: Peers,
-    unresponsive: Arc<Unresponsive>,
-    /// How often a leader says that it is there.
+    unresponsive: Arc<LastContact>,
+    /// The leader's heartbeat interval.
     heartbeat: Duration,
-    /// How long it takes to send a whole table.
+    /// Duration of snapshot transfers.
     sending: Histogram,
 }
 
-/// The way to one of them.
+/// The Raft client for one member.
 #[derive(Debug)]
-pub(crate) struct Link {
+pub(crate) struct MemberClient {
     network: Network,
     member: u64,
     address: String,
@@ -49,10 +49,9 @@ pub(crate) struct Link {
 // === impl Network ===
 
 impl Network {
-    /// The way to all members, for a node that says so often that it leads.
     pub(crate) fn new(
         peers: &Peers,
-        unresponsive: &Arc<Unresponsive>,
+        unresponsive: &Arc<LastContact>,
         heartbeat: Duration,
         metrics: &Metrics,
     ) -> Self {
@@ -68,11 +67,11 @@ impl Network {
 type Failure<E = RaftError<u64>> = RPCError<u64, Address, E>;
 
 impl RaftNetworkFactory<Group> for Network {
-    type Network = Link;
+    type Network = MemberClient;
 
-    async fn new_client(&mut self, member: u64, address: &Address) -> Link {
+    async fn new_client(&mut self, member: u64, address: &Address) -> MemberClient {
         self.unresponsive.follower_is_asked(member);
-        Link {
+        MemberClient {
             network: self.clone(),
             member,
             address: address.0.clone(),
@@ -80,7 +79,7 @@ impl RaftNetworkFactory<Group> for Network {
     }
 }
 
-impl Link {
+impl MemberClient {
     fn client(&self) -> Client {
         self.network.peers.member(self.member, &self.address)
     }
@@ -94,8 +93,8 @@ impl Link {
         calls.note(rpc, &self.address, call).await
     }
 
-    /// Says again and again who leads. The library says nothing to a member while that gets a whole table: one that votes would
-    /// stand for election in the middle of it, and have to begin anew.
+    /// Sends heartbeats during a snapshot transfer. openraft sends none then, so a voter would start an election and
+    /// the transfer would restart.
     async fn beat(&self, vote: wire::Vote) -> ! {
         let nothing_new = wire::AppendRequest {
             vote: Some(vote),
@@ -117,7 +116,7 @@ impl Link {
     }
 }
 
-impl RaftNetwork<Group> for Link {
+impl RaftNetwork<Group> for MemberClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<Group>,
@@ -135,15 +134,15 @@ impl RaftNetwork<Group> for Link {
         let answer = self.note(Rpc::Append, client.append(request)).await;
         let response = answer.map_err(failure)?;
         self.network.unresponsive.follower_answers(self.member);
-        let result = response.into_inner().result.ok_or(Missing("result"));
-        Ok(match result.map_err(nonsense)? {
+        let result = response.into_inner().result.ok_or(MissingField("result"));
+        Ok(match result.map_err(invalid_reply)? {
             Appended::Success(_) => AppendEntriesResponse::Success,
             Appended::Partial(partial) => {
                 AppendEntriesResponse::PartialSuccess(partial.upto.map(message::read_log_id))
             }
             Appended::Conflict(_) => AppendEntriesResponse::Conflict,
             Appended::HigherVote(vote) => {
-                let vote = message::read_vote(Some(vote)).map_err(nonsense)?;
+                let vote = message::read_vote(Some(vote)).map_err(invalid_reply)?;
                 AppendEntriesResponse::HigherVote(vote)
             }
         })
@@ -165,7 +164,7 @@ impl RaftNetwork<Group> for Link {
         let response = answer.map_err(failure)?;
         let response = response.into_inner();
         Ok(VoteResponse {
-            vote: message::read_vote(response.vote).map_err(nonsense)?,
+            vote: message::read_vote(response.vote).map_err(invalid_reply)?,
             vote_granted: response.granted,
             last_log_id: response.last.map(message::read_log_id),
         })
@@ -203,14 +202,14 @@ impl RaftNetwork<Group> for Link {
         }
     }
 
-    /// Tried again as often as heartbeats are: the library's half a second is long for a node that has started again.
+    /// Retries about as often as heartbeats are sent. openraft's default of 500 ms is too slow for a restarted node.
     fn backoff(&self) -> Backoff {
         Backoff::new(std::iter::repeat(Duration::from_millis(100)))
     }
 }
 
-/// The frames of a file, as fast as they are taken. One that cannot be read ends the stream before its end, which
-/// the receiver refuses.
+/// Streams the frames of a snapshot file. A read error ends the stream without its end marker, and the receiver
+/// rejects it.
 fn frames(
     reader: Reader,
 ) -> impl futures_util::Stream<Item = wire::SnapshotChunk> + Send + 'static {
@@ -231,7 +230,7 @@ fn frames(
     })
 }
 
-/// Nobody answered, or a stranger: the library waits a little. Anything else: it tries again.
+/// Maps a gRPC status. openraft backs off from an unreachable or wrong node, and retries other errors at once.
 fn failure(status: Status) -> Failure {
     match status.code() {
         Code::Unavailable
@@ -248,6 +247,6 @@ fn network(status: &Status) -> NetworkError {
     NetworkError::new(&AnyError::error(status.message()))
 }
 
-fn nonsense(error: Missing) -> Failure {
+fn invalid_reply(error: MissingField) -> Failure {
     RPCError::Network(NetworkError::new(&error))
 }

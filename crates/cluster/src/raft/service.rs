@@ -1,4 +1,4 @@
-//! What the other members of the group ask this one.
+//! The gRPC services for Raft and for status requests.
 
 use std::sync::Arc;
 
@@ -7,28 +7,28 @@ use rookery_wire::raft::append_response::Result as Appended;
 use rookery_wire::raft::directory_server::Directory as DirectoryService;
 use rookery_wire::raft::raft_server::Raft as RaftService;
 use rookery_wire::raft::{self as wire};
-use rookery_wire::{Caller, Calling, caller};
+use rookery_wire::{Caller, TargetedCaller, caller};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::appends::{Appends, stopped};
-use super::incoming::Incoming;
-use super::message::{self, Missing};
+use super::appends::{AppendLimiter, stopped};
+use super::incoming::SnapshotReceiver;
+use super::message::{self, MissingField};
 use super::snapshot_file::FileError;
 use crate::member::Member;
 
-/// Answers for a member.
+/// The Raft and directory services of a member.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
     pub(crate) member: Arc<Member>,
-    pub(crate) appends: Appends,
-    pub(crate) incoming: Incoming,
+    pub(crate) appends: AppendLimiter,
+    pub(crate) incoming: SnapshotReceiver,
 }
 
 impl Service {
-    /// Who calls says where it is, and whom it means: a member that has lost its disk is another one at the same address, and
-    /// must not confirm what the log of the former had.
-    fn heed<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Calling::is_for(self.member.identity.member, request.metadata())?;
+    /// Checks that the call is for this member, and records the caller's address. A node that lost its disk is a new
+    /// member at the same address, and must not answer for the old member's log.
+    fn check_caller<T>(&self, request: &Request<T>) -> Result<(), Status> {
+        TargetedCaller::is_for(self.member.identity.member, request.metadata())?;
         if let Some(caller) = request.extensions().get::<Caller>() {
             self.member.peers.learn(caller.member, &caller.address);
         }
@@ -42,7 +42,7 @@ impl RaftService for Service {
         &self,
         request: Request<wire::AppendRequest>,
     ) -> Result<Response<wire::AppendResponse>, Status> {
-        self.heed(&request)?;
+        self.check_caller(&request)?;
         let request = request.into_inner();
         let entries = request.entries.into_iter().map(message::read_entry);
         let rpc = AppendEntriesRequest {
@@ -73,7 +73,7 @@ impl RaftService for Service {
         &self,
         request: Request<wire::VoteRequest>,
     ) -> Result<Response<wire::VoteResponse>, Status> {
-        self.heed(&request)?;
+        self.check_caller(&request)?;
         let request = request.into_inner();
         let rpc = VoteRequest {
             vote: message::read_vote(request.vote)?,
@@ -91,7 +91,7 @@ impl RaftService for Service {
         &self,
         request: Request<Streaming<wire::SnapshotChunk>>,
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
-        self.heed(&request)?;
+        self.check_caller(&request)?;
         let (vote, snapshot) = self.incoming.take(request.into_inner()).await?;
         let installed = self.member.raft.install_full_snapshot(vote, snapshot);
         let response = installed.await.map_err(stopped)?;
@@ -103,7 +103,7 @@ impl RaftService for Service {
         &self,
         request: Request<wire::ProposeRequest>,
     ) -> Result<Response<wire::ProposeResponse>, Status> {
-        self.heed(&request)?;
+        self.check_caller(&request)?;
         let traceparent = caller::traceparent(request.metadata());
         let span = self.member.tracer.follow(traceparent, "raft.commit");
         let command = request.into_inner().command;
@@ -132,7 +132,7 @@ impl DirectoryService for Service {
     ) -> Result<Response<wire::StatusResponse>, Status> {
         let about = request.into_inner().about;
         let status = self.member.status(about);
-        let stopped = || Status::unavailable("the log of this node has stopped");
+        let stopped = || Status::unavailable("the Raft log of this node has stopped");
         Ok(Response::new(status.ok_or_else(stopped)?))
     }
 
@@ -145,8 +145,8 @@ impl DirectoryService for Service {
     }
 }
 
-impl From<Missing> for Status {
-    fn from(missing: Missing) -> Self {
+impl From<MissingField> for Status {
+    fn from(missing: MissingField) -> Self {
         Self::invalid_argument(missing.to_string())
     }
 }

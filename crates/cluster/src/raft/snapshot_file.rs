@@ -1,6 +1,6 @@
-//! Snapshots on disk: the pieces that also travel ([`SnapshotChunk`]), each with its length and checksum.
+//! Snapshot files: a sequence of [`SnapshotChunk`]s, each with its length and checksum.
 //!
-//! A file is written beside its place and moved there when it is whole and synced. The newest one is kept.
+//! A file is written under a temporary name, and renamed once it is complete and synced. Only the newest is kept.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -12,36 +12,36 @@ use rookery_routing::snapshot::SnapshotError;
 use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{SnapshotChunk, SnapshotHeader};
 
-/// No piece is longer.
-pub(crate) const LONGEST: usize = 64 << 20;
+/// Maximum size of a chunk.
+pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 20;
 
-const ENDING: &str = "snapshot";
+const EXTENSION: &str = "snapshot";
 
 /// Why a snapshot cannot be written or read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    /// The disk.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which file.
+        /// The file.
         path: String,
-        /// What it says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// It is not whole.
+    /// The file is truncated or corrupt.
     #[error("{0} is damaged")]
     Damaged(String),
-    /// There is none, and the log does not have everything.
+    /// The snapshot is missing, and the log has been purged.
     #[error(
-        "the snapshot in {0} is missing: remove the directory, and the node joins as a new member"
+        "the snapshot in {0} is missing: remove the directory to join as a new member"
     )]
     Lost(String),
-    /// It is no table.
-    #[error("no table: {0}")]
+    /// The content is not a valid routing table.
+    #[error("invalid routing table snapshot: {0}")]
     Table(#[from] SnapshotError),
 }
 
-/// Reads the pieces of a file.
+/// Reads the chunks of a snapshot file.
 #[derive(Debug)]
 pub(crate) struct Reader {
     path: PathBuf,
@@ -49,7 +49,7 @@ pub(crate) struct Reader {
     frames: u64,
 }
 
-/// Writes the pieces of a file.
+/// Writes the chunks of a snapshot file.
 #[derive(Debug)]
 pub(crate) struct Writer {
     path: PathBuf,
@@ -68,7 +68,7 @@ impl Reader {
         })
     }
 
-    /// The first piece.
+    /// Reads the header, which is the first chunk.
     pub(crate) fn header(&mut self) -> Result<SnapshotHeader, FileError> {
         match self.chunk()? {
             Chunk::Header(header) => Ok(header),
@@ -88,12 +88,11 @@ impl Reader {
         }
     }
 
-    /// The next piece.
     fn chunk(&mut self) -> Result<Chunk, FileError> {
         let length = u32::from_le_bytes(self.four()?);
         let checksum = u32::from_le_bytes(self.four()?);
         let length = usize::try_from(length).unwrap_or(usize::MAX);
-        if length > LONGEST {
+        if length > MAX_CHUNK_BYTES {
             return Err(self.damaged());
         }
         let mut body = vec![0; length];
@@ -149,7 +148,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Has all of it synced.
+    /// Flushes and syncs the file.
     pub(crate) fn finish(mut self) -> Result<(), FileError> {
         let flushed = self.file.flush();
         let synced = flushed.and_then(|()| self.file.get_ref().sync_all());
@@ -176,9 +175,9 @@ pub(crate) fn write(
     keep(&path, directory, &header.id)
 }
 
-/// Moves a file that is whole to its place, and removes the ones before it.
+/// Renames a complete file into place, and deletes older snapshots.
 pub(crate) fn keep(from: &Path, directory: &Path, id: &str) -> Result<PathBuf, FileError> {
-    let path = directory.join(format!("{id}.{ENDING}"));
+    let path = directory.join(format!("{id}.{EXTENSION}"));
     let moved = fs::rename(from, &path).and_then(|()| File::open(directory)?.sync_all());
     moved.map_err(|source| failed(&path, source))?;
     for old in all(directory)? {
@@ -189,8 +188,7 @@ pub(crate) fn keep(from: &Path, directory: &Path, id: &str) -> Result<PathBuf, F
     Ok(path)
 }
 
-/// The newest snapshot in a directory. The next one may take its place at any time: whoever has opened it can read it all the
-/// same.
+/// Opens the newest snapshot in a directory. The reader stays valid if a newer snapshot replaces the file.
 pub(crate) fn newest(directory: &Path) -> Result<Option<(PathBuf, Reader)>, FileError> {
     loop {
         let Some(path) = all(directory)?.into_iter().max() else {
@@ -209,7 +207,7 @@ fn all(directory: &Path) -> Result<Vec<PathBuf>, FileError> {
         files.collect()
     };
     let mut files = read().map_err(|source| failed(directory, source))?;
-    files.retain(|path| path.extension().is_some_and(|ending| ending == ENDING));
+    files.retain(|path| path.extension().is_some_and(|ending| ending == EXTENSION));
     Ok(files)
 }
 

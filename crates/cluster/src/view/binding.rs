@@ -1,4 +1,4 @@
-//! Sessions that wait for a resource which another one still has.
+//! Pending binds: sessions that wait for a resource that another session still holds.
 
 use std::collections::BTreeMap;
 
@@ -6,52 +6,52 @@ use parking_lot::Mutex;
 use rookery_delivery::{SessionId, SessionKey};
 use tokio::sync::oneshot;
 
-/// The sessions of this node that wait. There are no more of them than clients that bind.
+/// This node's pending binds. The number of binding clients bounds them.
 #[derive(Debug, Default)]
-pub(super) struct Binding(Mutex<BTreeMap<SessionId, Waiting>>);
+pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingBind>>);
 
-/// One of them.
+/// One pending bind.
 #[derive(Debug)]
-struct Waiting {
+struct PendingBind {
     key: SessionKey,
-    /// Whether it has got the resource.
+    /// Receives whether the resource was granted.
     answer: oneshot::Sender<bool>,
 }
 
-// === impl Binding ===
+// === impl PendingBinds ===
 
-impl Binding {
-    /// A session may have to wait: whether it got the resource. Registered before the resource is asked for, so that no
-    /// answer comes too early.
+impl PendingBinds {
+    /// Registers a bind, and returns the receiver of its result. Call it before proposing the bind, so that the result
+    /// is not missed.
     pub(super) fn expect(&self, key: &SessionKey) -> oneshot::Receiver<bool> {
         let (answer, answered) = oneshot::channel();
         let key = key.clone();
-        let waiting = Waiting { key, answer };
+        let waiting = PendingBind { key, answer };
         self.0.lock().insert(waiting.key.id, waiting);
         answered
     }
 
-    /// Whether it waits.
+    /// Whether the session has a pending bind.
     pub(super) fn is_expected(&self, session: SessionId) -> bool {
         self.0.lock().contains_key(&session)
     }
 
-    /// It does not wait (any more).
+    /// Cancels a pending bind.
     pub(super) fn forget(&self, session: SessionId) {
         self.0.lock().remove(&session);
     }
 
-    /// It has the resource, or will not get it.
+    /// Completes a pending bind as granted or refused.
     pub(super) fn decide(&self, session: SessionId, has_it: bool) {
         let Some(waiting) = self.0.lock().remove(&session) else {
             return;
         };
         if waiting.answer.send(has_it).is_err() {
-            tracing::debug!(session = %waiting.key.jid, "nobody waits for this resource any more");
+            tracing::debug!(session = %waiting.key.jid, "bind was decided after its client stopped waiting");
         }
     }
 
-    /// All that wait.
+    /// The sessions with pending binds.
     pub(super) fn all(&self) -> Vec<SessionKey> {
         let waiting = self.0.lock();
         waiting

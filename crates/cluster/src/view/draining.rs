@@ -1,37 +1,37 @@
-//! A node that drains: its sessions go to the others, at a pace that these can take.
+//! Drain: moves this node's sessions to the other nodes, at a rate that they can absorb.
 
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, NotMoved};
-use rookery_routing::Standing;
+use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{ClusterView, PeerSessions, node_id};
 
-/// At least so many sessions go in each [`TICK`]: 500 in a second. Each client logs in anew, which costs the other nodes
-/// milliseconds.
-const LEAST: usize = 25;
+/// Minimum number of sessions moved per [`TICK`], which makes 500 a second. Each client logs in again, at a cost of
+/// milliseconds for its new node.
+const MIN_MOVES_PER_TICK: usize = 25;
 const TICK: Duration = Duration::from_millis(50);
 
-/// Those that did not go are asked again so often.
-const ROUNDS: usize = 5;
+/// Maximum number of passes over the remaining sessions.
+const MAX_ROUNDS: usize = 5;
 
-/// What became of the sessions that could go.
+/// The result of moving the resumable sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DrainOutcome {
-    /// They live on other nodes.
+    /// Sessions that moved to other nodes.
     pub gone: usize,
-    /// They do not.
+    /// Sessions that are still here.
     pub left: usize,
 }
 
 // === impl PeerSessions ===
 
 impl PeerSessions {
-    /// Gives all sessions that can be resumed to the nodes that serve, in about this time or sooner. Their clients lose their
-    /// connections, and find their streams wherever they go. Tells of each that has `moved`.
+    /// Moves all resumable sessions to the serving nodes, in about `within` or less. Their clients are disconnected
+    /// and can resume on any node. Calls `moved` for each moved session.
     pub async fn give_all(
         &self,
         local_sessions: &dyn LocalSessions,
@@ -40,7 +40,7 @@ impl PeerSessions {
     ) -> DrainOutcome {
         let mut given = DrainOutcome::default();
         let until = Instant::now() + within;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             let streams = local_sessions.streams(Duration::ZERO);
             given.left = streams.len();
             let others = self.view.others();
@@ -50,7 +50,7 @@ impl PeerSessions {
             let ticks =
                 until.saturating_duration_since(Instant::now()).as_millis() / TICK.as_millis();
             let ticks = usize::try_from(ticks).unwrap_or(usize::MAX).max(1);
-            let pace = LEAST.max(streams.len().div_ceil(ticks));
+            let pace = MIN_MOVES_PER_TICK.max(streams.len().div_ceil(ticks));
             let mut ticks = interval(TICK);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let mut under_way = Vec::with_capacity(streams.len());
@@ -61,7 +61,7 @@ impl PeerSessions {
                     break;
                 }
                 let give = |((account, stream), to): (&(_, Box<str>), &NodeId)| {
-                    // It has begun when this returns.
+                    // The move starts with this call, before the future is polled.
                     let given = local_sessions.give(account, stream, *to, MoveReason::GivenAway);
                     given.inspect_ok(move |()| moved())
                 };
@@ -70,22 +70,22 @@ impl PeerSessions {
             let answers = join_all(under_way).await;
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
             given.gone += gone;
-            // One that is unknown by now has ended, or was fetched.
+            // A session that is unknown by now has ended, or another node has fetched it.
             let stays = |answer: &&Result<(), NotMoved>| **answer == Err(NotMoved::Stays);
             given.left = answers.iter().filter(stays).count();
         }
         given
     }
 
-    /// Returns when this node drains, by the table, or when it does not.
+    /// Waits until this node's draining state in the table equals `is_draining`.
     pub async fn until_draining(&self, is_draining: bool) {
         let mut standing = self.view.standing.subscribe();
-        let changed = standing.wait_for(|now| (*now == Standing::Draining) == is_draining);
+        let changed = standing.wait_for(|now| (*now == MemberState::Draining) == is_draining);
         // Its sender lives as long as this.
         drop(changed.await);
     }
 
-    /// Whether nothing is on its way to another node.
+    /// Whether all messages to other nodes are settled.
     pub fn is_quiet(&self) -> bool {
         self.view.forwarder.are_empty()
     }
@@ -98,7 +98,7 @@ impl PeerSessions {
             .await;
     }
 
-    /// Nothing that comes from other nodes is acknowledged any more: they find another way for it.
+    /// Stops acknowledging messages from other nodes, which then reroute them.
     pub fn stop_acknowledging(&self) {
         self.view.forwarder.stop_acknowledging();
     }

@@ -1,4 +1,4 @@
-//! What the log of the cluster means for this node, in the order of the log.
+//! Handles the routing table's events on this node, in log order.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,26 +12,27 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::{ClusterView, node_id};
-use crate::raft::machine::Applied;
+use crate::raft::machine::AppliedEntry;
 
-/// After a part of the table in which sessions have fallen: their accounts are read, and others need the store as well.
-const PAUSE: Duration = Duration::from_millis(2);
+/// Pause after sweeping a part of the table with dead sessions. Their accounts are loaded from the store, which other
+/// work needs too.
+const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
 impl ClusterView {
     /// Follows the log until the node is stopped.
     pub(super) async fn follow(
         self: Arc<Self>,
-        mut events: mpsc::Receiver<Applied>,
+        mut events: mpsc::Receiver<AppliedEntry>,
         homes: Arc<dyn ClusterHandler>,
         services: Services,
     ) {
-        // What came before nobody has heard.
-        self.look_at_standing();
+        // Catch up on changes from before this task started.
+        self.publish_own_state();
         if !self.others().is_empty() {
             // The serving nodes have announced these sessions. This one would do so again when the next node goes down.
             (0..Table::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
-        // The part of the table that is swept next, and how long that has time.
+        // The next part of the table to sweep, and the delay before it.
         let (mut unswept, mut pause) = (Table::PARTS, Duration::ZERO);
         loop {
             let applied = tokio::select! {
@@ -39,7 +40,7 @@ impl ClusterView {
                 applied = events.recv() => applied,
                 () = sleep(pause), if unswept < Table::PARTS => {
                     let departed = self.sweep(unswept);
-                    pause = if departed.is_empty() { Duration::ZERO } else { PAUSE };
+                    pause = if departed.is_empty() { Duration::ZERO } else { SWEEP_PAUSE };
                     homes.departed(departed).await;
                     unswept += 1;
                     continue;
@@ -55,14 +56,14 @@ impl ClusterView {
         }
     }
 
-    /// Frees the memory that routes of runs which are over take in a part of the table. Returns the sessions among them that this
-    /// node says are gone: each is said by one node, wherever their clients have logged in again by now.
+    /// Frees the routes of ended runs in one part of the table. Returns the sessions whose departure this node must
+    /// announce. Exactly one node announces each, wherever its client is now.
     fn sweep(&self, part: usize) -> Vec<Jid> {
         let over = self.table.sweep(part).into_iter();
         if part == 0 {
             self.table.sweep_rooms();
         }
-        // A home that lives has told the contacts.
+        // A surviving home has already notified the contacts.
         let untold = over.filter(|it| it.with_home);
         let here = untold.filter(|it| self.table.seat(&it.account) == Some(self.own));
         here.filter_map(|it| it.account.with_resource(&it.route.resource).ok())
@@ -71,7 +72,8 @@ impl ClusterView {
 
     async fn event(&self, event: Event, homes: &dyn ClusterHandler, services: &Services) {
         match event {
-            // The one that waits asks the other to stop, as long as its client waits: a login that was refused ends nobody.
+            // The waiting session asks the old one to close only while its client still waits, so a refused login
+            // closes no session.
             Event::Displaced {
                 account,
                 session,
@@ -103,7 +105,7 @@ impl ClusterView {
                 }
             }
             Event::Members => {
-                self.look_at_standing();
+                self.publish_own_state();
                 homes.nodes_changed().await;
                 services.nodes_changed();
             }
@@ -112,7 +114,7 @@ impl ClusterView {
                 let unsettled = self.forwarder.close(node_id(run));
                 if !unsettled.is_empty() {
                     let messages = unsettled.len();
-                    tracing::info!(%run, messages, "a node is gone; peer messages to it find another way");
+                    tracing::info!(%run, messages, "node is down; rerouting its unsettled peer messages");
                 }
                 homes.fell(node_id(run), unsettled).await;
                 services.nodes_changed();
@@ -125,8 +127,8 @@ impl ClusterView {
         }
     }
 
-    /// What this node takes may have changed.
-    fn look_at_standing(&self) {
+    /// Publishes this node's current state from the table.
+    fn publish_own_state(&self) {
         let members = self.table.members();
         if let Some(member) = members.get(self.own) {
             self.standing.send_if_modified(|standing| {
@@ -135,7 +137,7 @@ impl ClusterView {
         }
     }
 
-    /// Asks the session in a place to end, wherever it lives.
+    /// Asks a session to close, on whichever node it runs.
     async fn displace(&self, account: &BareJid, place: SessionRef, homes: &dyn ClusterHandler) {
         let routes = self.table.routes(account);
         let Some(route) = routes.iter().find(|route| route.place == place) else {
@@ -153,11 +155,11 @@ impl ClusterView {
         if node == self.own() {
             homes.receive(node, vec![close.into()]).await;
         } else if self.forwarder.post(node, close.into()).is_err() {
-            tracing::debug!(%account, "the session that has a resource is gone with its node");
+            tracing::debug!(%account, "the session to displace has already ended with its node");
         }
     }
 
-    /// A session lives on this run from now on.
+    /// Handles the move of a session to the run `to`.
     async fn entrusted(&self, session: SessionKey, to: RunId, homes: &dyn ClusterHandler) {
         if to != self.run {
             return homes.left(session).await;
@@ -165,15 +167,15 @@ impl ClusterView {
         let id = session.id;
         if let Some(written) = self.exit.arriving.get(id) {
             homes.arrived(session, written).await;
-            // Not earlier: a node that stops waits for it.
+            // Only now, because a stopping node waits for this entry to disappear.
             return self.exit.arriving.forget(id);
         }
-        // Its node thought too long about it.
-        tracing::error!(session = %session.jid, "a session that comes here was forgotten; it ends");
+        // The sending node took too long to commit the move.
+        tracing::error!(session = %session.jid, "the saved state of an incoming session has expired; the session ends");
         self.released(&session);
     }
 
-    /// A run is over: who waited for a resource of one of its sessions has it.
+    /// Completes the binds that waited for a session of an ended run.
     fn decide_all(&self) {
         for waiting in self.binding.all() {
             let resource = waiting.jid.resource().unwrap_or_default();

@@ -1,8 +1,8 @@
-//! The homes of all accounts, as the sessions of this node see them: wherever they are.
+//! Gives this node's sessions access to account homes on any node.
 //!
-//! A session goes to the shard of its account on this node, which knows the way to the home. Only a resource is asked for
-//! in the log first (RFC 6120 §7.7.2.2): its order decides who has it, and a session that another one displaces has stopped
-//! before the other one begins.
+//! A session calls its account's local shard, which routes to the home. Only binding goes through the log first (RFC
+//! 6120 §7.7.2.2): log order decides which session gets a resource, and a displaced session stops before its
+//! replacement starts.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ use rookery_telemetry::span;
 use tokio::sync::oneshot;
 
 use super::{ClusterView, named};
-use crate::proposals::NotChanged;
+use crate::proposals::ChangeError;
 
-/// How soon a shard whose mailbox is full is told again.
-const RETRY: std::time::Duration = std::time::Duration::from_millis(20);
-/// How long a client waits for the nodes to agree on its resource: it is told to try again before its stream is over.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(15);
+/// Retry interval for a shard whose mailbox is full.
+const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
+/// How long a bind waits for the cluster. Short enough to tell the client to retry before its stream times out.
+const BIND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 
 /// What happens when a client asks for a resource that another session has (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contest {
+pub enum ConflictPolicy {
     /// The old session ends.
     Displace,
     /// The new one is refused.
@@ -43,19 +43,18 @@ pub struct ClusterHomes {
     view: Arc<ClusterView>,
     /// The shards of this node.
     shards: Arc<dyn Homes>,
-    contest: Contest,
+    contest: ConflictPolicy,
     scope: TaskScope,
 }
 
 // === impl ClusterHomes ===
 
 impl ClusterHomes {
-    /// For sessions whose accounts have their shards there. Binding runs on tasks of this scope, and to its end even when
-    /// the client goes.
+    /// Wraps the local `shards`. Binds run on tasks of `scope`, and complete even if the client disconnects.
     pub fn new(
         view: Arc<ClusterView>,
         shards: Arc<dyn Homes>,
-        contest: Contest,
+        contest: ConflictPolicy,
         scope: TaskScope,
     ) -> Self {
         Self {
@@ -66,7 +65,7 @@ impl ClusterHomes {
         }
     }
 
-    /// Has the log grant the resource, and the home bind it.
+    /// Obtains the resource through the log, then binds it at the home.
     async fn granted(&self, mut request: BindRequest) -> Result<BoundResource, StanzaError> {
         let key = self.grant(&request).await?;
         let resource = key.jid.resource().unwrap_or_default();
@@ -76,13 +75,13 @@ impl ClusterHomes {
         if bound.is_err() {
             self.give_back(&key);
         } else if self.is_wanted(&key) {
-            // Its home may have heard of that before it knew the session.
+            // The close request may have reached the home before it knew the session.
             port.close(Close::Conflict);
         }
         bound.map_err(|BindRefused(error)| error)
     }
 
-    /// Asks the log for a resource, and waits until nobody else has it.
+    /// Proposes the bind, and waits until no other session holds the resource.
     async fn grant(&self, request: &BindRequest) -> Result<SessionKey, StanzaError> {
         let id = request.session;
         let mut jid = match request.resource.as_deref() {
@@ -94,8 +93,8 @@ impl ClusterHomes {
         loop {
             let key = SessionKey { jid, id };
             let conflict = match self.contest {
-                Contest::Displace => OnConflict::Displace,
-                Contest::Refuse | Contest::Rename => OnConflict::Yield,
+                ConflictPolicy::Displace => OnConflict::Displace,
+                ConflictPolicy::Refuse | ConflictPolicy::Rename => OnConflict::Yield,
             };
             let waited = self.view.binding.expect(&key);
             let outcome = self.propose(&key, conflict).await;
@@ -105,12 +104,12 @@ impl ClusterHomes {
             match outcome {
                 Ok(Outcome::Done) => return Ok(key),
                 Ok(Outcome::Pending(_)) if waited.await == Ok(true) => return Ok(key),
-                Ok(Outcome::Conflict(_)) if self.contest == Contest::Rename => {
+                Ok(Outcome::Conflict(_)) if self.contest == ConflictPolicy::Rename => {
                     jid = random(&request.account)?;
                 }
                 Ok(it @ (Outcome::Pending(_) | Outcome::Conflict(_))) => {
                     if let Outcome::Pending(_) = it {
-                        // Its client may have been told that it takes too long.
+                        // The bind may have timed out for the client.
                         self.give_back(&key);
                     }
                     // §7.7.2.2
@@ -118,7 +117,7 @@ impl ClusterHomes {
                 }
                 Ok(_) => return Err(Condition::ResourceConstraint.into()), // §7.6.2.1
                 Err(error) => {
-                    tracing::warn!(account = %request.account, %error, "the cluster grants no resource");
+                    tracing::warn!(account = %request.account, %error, "resource binding failed: the cluster did not commit it");
                     // It may be in the log all the same.
                     self.give_back(&key);
                     return Err(Condition::ResourceConstraint.into());
@@ -127,7 +126,7 @@ impl ClusterHomes {
         }
     }
 
-    async fn propose(&self, key: &SessionKey, conflict: OnConflict) -> Result<Outcome, NotChanged> {
+    async fn propose(&self, key: &SessionKey, conflict: OnConflict) -> Result<Outcome, ChangeError> {
         match named(key) {
             Some(named) => {
                 let change = Change::Bind(named, conflict);
@@ -152,7 +151,7 @@ impl ClusterHomes {
     }
 }
 
-/// A resource that nobody can guess: 128 random bits (RFC 6120 §7.5, §7.6).
+/// An unguessable resource of 128 random bits (RFC 6120 §7.5, §7.6).
 fn random(account: &BareJid) -> Result<Jid, StanzaError> {
     let failed = || StanzaError::from(Condition::InternalServerError);
     let mut bytes = [0; 16];
@@ -180,20 +179,20 @@ impl Homes for ClusterHomes {
             let Err(Ok(BoundResource { jid, .. })) = answer.send(bound) else {
                 return;
             };
-            // The client went while it waited.
+            // The client disconnected while it waited.
             let key = SessionKey { jid, id: session };
             while sessions.shards.unbind(&key, Vec::new()).is_err() {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
         let bind = span::running_under(span::current().as_ref(), bind);
         let spawned = self.scope.spawn("bind", bind);
         async move {
             spawned.map_err(|_| busy())?;
-            if let Ok(Ok(bound)) = tokio::time::timeout(PATIENCE, answered).await {
+            if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // What is granted all the same is given back, and nobody ends for it any more.
+            // A late grant is released again, and no longer displaces another session.
             view.binding.forget(session);
             Err(busy())
         }

@@ -1,4 +1,4 @@
-//! Sessions on their way here, as other nodes have written them down: kept until the log says that they live here.
+//! Saved sessions that are moving to this node, held until the log confirms the move.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 use tokio::time::Instant;
 
-/// As many bytes are kept at most. With more, sessions stay where they are for now.
-const BYTES: usize = 256 << 20;
+/// Maximum total size. Beyond it, transfers are refused and the sessions stay on their nodes.
+const MAX_BYTES: usize = 256 << 20;
 
-/// One of which the log says nothing in this time has stayed where it was.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// A session whose move is not committed within this time has stayed on its node.
+const EXPIRY: Duration = Duration::from_secs(300);
 
-/// The sessions on their way here.
+/// The saved sessions that are moving to this node.
 #[derive(Debug, Default)]
-pub(super) struct IncomingSessions(Mutex<HashMap<SessionId, Written>>);
+pub(super) struct IncomingSessions(Mutex<HashMap<SessionId, IncomingSession>>);
 
 #[derive(Debug)]
-struct Written {
+struct IncomingSession {
     account: BareJid,
     written: Bytes,
     since: Instant,
@@ -29,15 +29,15 @@ struct Written {
 // === impl IncomingSessions ===
 
 impl IncomingSessions {
-    /// Keeps a session; false when too much waits.
+    /// Stores a saved session; returns false if the size limit is reached.
     pub(super) fn keep(&self, account: BareJid, session: SessionId, written: Bytes) -> bool {
         let since = Instant::now();
         let mut waiting = self.0.lock();
-        waiting.retain(|_, it| since.duration_since(it.since) < PATIENCE);
+        waiting.retain(|_, it| since.duration_since(it.since) < EXPIRY);
         let kept: usize = waiting.values().map(|it| it.written.len()).sum();
-        let has_room = kept.saturating_add(written.len()) <= BYTES;
+        let has_room = kept.saturating_add(written.len()) <= MAX_BYTES;
         if has_room {
-            let written = Written {
+            let written = IncomingSession {
                 account,
                 written,
                 since,
@@ -47,22 +47,22 @@ impl IncomingSessions {
         has_room
     }
 
-    /// A session, as it was written down.
+    /// The serialised state of a session.
     pub(super) fn get(&self, session: SessionId) -> Option<Bytes> {
         self.0.lock().get(&session).map(|it| it.written.clone())
     }
 
-    /// A session lives here now.
+    /// Removes a session whose move is complete.
     pub(super) fn forget(&self, session: SessionId) {
         self.0.lock().remove(&session);
     }
 
-    /// Whether a session of this account is on its way.
+    /// Whether a session of this account is moving here.
     pub(super) fn has_some_of(&self, account: &BareJid) -> bool {
         self.0.lock().values().any(|it| it.account == *account)
     }
 
-    /// All that are.
+    /// All sessions that are moving here.
     pub(super) fn all(&self) -> Vec<(BareJid, SessionId)> {
         let waiting = self.0.lock();
         waiting
@@ -80,11 +80,11 @@ mod tests {
     async fn sessions_are_kept_as_far_as_there_is_room_and_not_for_ever() {
         let arriving = IncomingSessions::default();
         let juliet = BareJid::parse("juliet@capulet.example").unwrap();
-        let large = Bytes::from(vec![0; BYTES]);
+        let large = Bytes::from(vec![0; MAX_BYTES]);
         assert!(arriving.keep(juliet.clone(), SessionId(1), large.clone()));
         assert!(arriving.has_some_of(&juliet));
         assert!(!arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
-        tokio::time::advance(PATIENCE).await;
+        tokio::time::advance(EXPIRY).await;
         assert!(arriving.keep(juliet.clone(), SessionId(2), Bytes::from_static(b"more")));
         assert_eq!(arriving.get(SessionId(1)), None);
         assert_eq!(arriving.all(), [(juliet, SessionId(2))]);

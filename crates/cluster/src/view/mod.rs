@@ -1,13 +1,12 @@
-//! This node among the others, as its homes and its sessions see it.
+//! The cluster as this node's homes and sessions see it.
 //!
-//! * [`ClusterView`] is the port of the homes to the other nodes: the routing table says where each home is, queues bring
-//!   peer messages there;
-//! * [`ClusterHomes`] is the port of the sessions to the homes: a resource is granted by the log before its session is bound at
-//!   the home of its account, and free for others when that home has let the session go;
-//! * [`PeerSessions`] is the port of the sessions to the other nodes, for those that go from one to another; `exit` is where the
-//!   others ask for them, `draining` gives all of them away, and `rebalancing` some;
-//! * `incoming` keeps those that come here;
-//! * `events`: what the log means for this node.
+//! * [`ClusterView`] connects homes to other nodes: it looks up homes in the routing table and queues peer messages;
+//! * [`ClusterHomes`] connects sessions to homes: the log grants a resource before the home binds it, and frees it
+//!   after the home releases the session;
+//! * [`PeerSessions`] moves sessions between nodes; `service` handles the peers' requests, `draining` moves all
+//!   sessions away, and `rebalancing` some;
+//! * `incoming` holds sessions that are moving here;
+//! * `events` handles the routing table's events.
 
 mod binding;
 mod draining;
@@ -25,43 +24,43 @@ use rookery_delivery::{
     SessionKey, Unprocessed,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Change, MemberId, Named, Route, RunId, Standing, Table};
+use rookery_routing::{Change, MemberId, SessionName, Route, RunId, MemberState, Table};
 use rookery_stanza::BareJid;
 use tokio::sync::{mpsc, watch};
 
 use crate::forwarding::Forwarder;
 use crate::peer_api::PeerApi;
 use crate::proposals::Proposals;
-use crate::raft::machine::Applied;
+use crate::raft::machine::AppliedEntry;
 
-use binding::Binding;
+use binding::PendingBinds;
 pub use draining::DrainOutcome;
-pub use homes::{ClusterHomes, Contest};
+pub use homes::{ClusterHomes, ConflictPolicy};
 pub use peer_sessions::PeerSessions;
 pub use service::SessionsService;
 
-/// A run of this node, and how it reaches the others.
+/// The parts from which a run builds its [`ClusterView`].
 #[derive(Debug)]
-pub struct Run {
+pub struct ViewParts {
     /// The node.
     pub member: MemberId,
     /// The run.
     pub run: RunId,
-    /// From where on epochs of homes count: greater than those of any earlier cluster in the same store.
+    /// The base of home epochs, which exceeds those of any earlier cluster in the same store.
     pub first_epoch: u64,
     /// Its routing table.
     pub table: Arc<Table>,
-    /// The way for peer messages.
+    /// The queues for peer messages.
     pub forwarder: Forwarder,
-    /// The way to the log.
+    /// The queue for changes to the table.
     pub proposals: Proposals,
-    /// The way to ask other nodes.
+    /// The client for RPCs to other nodes.
     pub peers: Arc<dyn PeerApi>,
-    /// Where these ask.
+    /// The service for session RPCs from other nodes.
     pub exit: SessionsService,
 }
 
-/// Where the homes and sessions of this node live, and how they reach those elsewhere.
+/// Locates homes and sessions in the cluster, and sends messages to them.
 #[derive(Debug)]
 pub struct ClusterView {
     own: MemberId,
@@ -72,16 +71,16 @@ pub struct ClusterView {
     proposals: Proposals,
     peers: Arc<dyn PeerApi>,
     exit: SessionsService,
-    binding: Binding,
-    /// What this node takes, by the table.
-    standing: watch::Sender<Standing>,
+    binding: PendingBinds,
+    /// This node's state in the table.
+    standing: watch::Sender<MemberState>,
 }
 
 // === impl ClusterView ===
 
 impl ClusterView {
-    /// For this run of a node.
-    pub fn new(run: Run) -> Arc<Self> {
+    /// Creates the view of a run.
+    pub fn new(run: ViewParts) -> Arc<Self> {
         run.table.belong_to(run.member);
         Arc::new(Self {
             own: run.member,
@@ -92,13 +91,12 @@ impl ClusterView {
             proposals: run.proposals,
             peers: run.peers,
             exit: run.exit,
-            binding: Binding::default(),
-            standing: watch::Sender::new(Standing::Joining),
+            binding: PendingBinds::default(),
+            standing: watch::Sender::new(MemberState::Joining),
         })
     }
 
-    /// The homes of this node are there, and who serves other domains: they get the peer messages of the others, and hear of what
-    /// the log means for them.
+    /// Starts delivering peer messages and routing table events to this node's homes and services.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -106,7 +104,7 @@ impl ClusterView {
         self: &Arc<Self>,
         homes: Arc<dyn ClusterHandler>,
         services: Services,
-        events: mpsc::Receiver<Applied>,
+        events: mpsc::Receiver<AppliedEntry>,
         scope: &TaskScope,
     ) -> Result<(), ScopeClosed> {
         self.forwarder.open(Arc::clone(&homes));
@@ -114,7 +112,7 @@ impl ClusterView {
         scope.spawn("routing events", view.follow(events, homes, services))
     }
 
-    /// Sends messages to the other nodes that only show whether and how fast others arrive, while this node serves.
+    /// Starts probing the forwarding path to the other nodes while this node serves.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -123,8 +121,8 @@ impl ClusterView {
         let others = {
             let view = Arc::clone(self);
             move || match *view.standing.borrow() {
-                Standing::Serving => view.others(),
-                Standing::Joining | Standing::Draining => Vec::new(),
+                MemberState::Serving => view.others(),
+                MemberState::Joining | MemberState::Draining => Vec::new(),
             }
         };
         scope.spawn("probes", async move {
@@ -132,7 +130,7 @@ impl ClusterView {
         })
     }
 
-    /// These are the sessions of this node: clients that have gone to another one may have theirs come after them.
+    /// Lets other nodes fetch this node's sessions for clients that resume there.
     pub fn admit(&self, local_sessions: Arc<dyn LocalSessions>) {
         self.exit.open(local_sessions);
     }
@@ -173,7 +171,7 @@ impl Nodes for ClusterView {
             let Ok(jid) = account.with_resource(&route.resource) else {
                 continue;
             };
-            // Whoever comes second waits for the resource.
+            // A second route with the same resource is still waiting for it.
             if sessions.iter().all(|(session, _)| session.jid != jid) {
                 let node = node_id(route.acting());
                 let id = route.place.session;
@@ -242,9 +240,9 @@ fn run_of(node: NodeId) -> Option<RunId> {
     u32::try_from(node.0).ok().map(RunId)
 }
 
-/// As the table names a session.
-fn named(session: &SessionKey) -> Option<Named> {
-    Some(Named {
+/// Converts a session key to the table's form.
+fn named(session: &SessionKey) -> Option<SessionName> {
+    Some(SessionName {
         account: session.jid.bare(),
         resource: session.jid.resource()?.into(),
         session: session.id,

@@ -1,7 +1,7 @@
-//! The other nodes, as the sessions of this one see them: they come from there, and go there.
+//! Moves sessions between this node and its peers.
 //!
-//! Which node has a stream is not written anywhere: it is one of those where the account has sessions, which the routing table
-//! says, and there are few.
+//! No index maps a stream id to its node. Instead, the few nodes on which the routing table shows sessions of the
+//! account are asked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,28 +12,28 @@ use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
     HttpSessions, NodeId, Nodes as _, NotMoved, Peers, SessionId, SessionKey, SessionTransfer,
 };
-use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, Standing};
+use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, MemberState};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::{ClusterView, named, run_of};
-use crate::proposals::NotChanged;
+use crate::proposals::ChangeError;
 
-/// How long a session is asked for that does not come at once, since it is on its way from somewhere to somewhere.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to keep asking for a session that is moving between nodes.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long the table of this node may be behind, and a session on its way may be with nobody who is asked.
-const DOUBT: Duration = Duration::from_secs(2);
+/// How long to retry when no node knows the session: the local table may lag, or the session may be in transit.
+const UNKNOWN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a node that starts waits for other members to restore their sessions.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How soon it is asked for again.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Pause between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The other nodes, as the sessions of this one see them. Cheap to clone.
+/// Session transfer to and from the other nodes. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PeerSessions {
     pub(super) view: Arc<ClusterView>,
@@ -42,7 +42,7 @@ pub struct PeerSessions {
 // === impl PeerSessions ===
 
 impl PeerSessions {
-    /// For the sessions of a node.
+    /// Creates it from a node's cluster view.
     pub fn new(view: Arc<ClusterView>) -> Self {
         Self { view }
     }
@@ -52,7 +52,7 @@ impl PeerSessions {
         self.view.others().is_empty()
     }
 
-    /// Has the run of a node answer a client whose session over HTTP is there; `None` if it is gone.
+    /// Relays a client's request to the run that hosts its HTTP session; `None` if that run is unreachable.
     pub async fn relay(&self, run: NodeId, request: Bytes) -> Option<Bytes> {
         let members = self.view.table.members();
         let id = members.owner(run_of(run)?)?;
@@ -60,12 +60,12 @@ impl PeerSessions {
         let answer = self.view.peers.relay(id, &address, request).await;
         answer
             .inspect_err(|status| {
-                tracing::debug!(node = id.0, %status, "a session over HTTP cannot be reached");
+                tracing::debug!(node = id.0, %status, "cannot relay a request to the node of its HTTP session");
             })
             .ok()
     }
 
-    /// These are the sessions of this node that are over HTTP.
+    /// Registers this node's HTTP sessions for relayed requests.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         self.view.exit.open_http(over_http);
     }
@@ -75,9 +75,9 @@ impl PeerSessions {
         self.view.own()
     }
 
-    /// Asks for a session until it comes or is known not to.
+    /// Asks the peers for a session until one sends it or the result is final.
     async fn ask_all(self, account: BareJid, stream: String) -> Result<(), NotMoved> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + FETCH_TIMEOUT;
         let (mut unknown_since, mut is_sure) = (None, false);
         loop {
             let routes = self.view.table.routes(&account);
@@ -105,16 +105,16 @@ impl PeerSessions {
             }
             if is_moving {
                 unknown_since = None;
-            } else if unknown_since.get_or_insert_with(Instant::now).elapsed() >= DOUBT
+            } else if unknown_since.get_or_insert_with(Instant::now).elapsed() >= UNKNOWN_SESSION_TIMEOUT
                 || (routes.is_empty() && std::mem::replace(&mut is_sure, true))
             {
                 return Err(NotMoved::Unknown);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Asks a node for a session. Who does not answer is asked again, as long as the table says that it is there.
+    /// Asks one node for a session. An RPC failure causes a retry for as long as the table lists the node.
     async fn ask(&self, run: RunId, account: &BareJid, stream: &str) -> Result<(), NotMoved> {
         let members = self.view.table.members();
         let id = members.owner(run).ok_or(NotMoved::Unknown)?;
@@ -126,7 +126,7 @@ impl PeerSessions {
         };
         let answer = self.view.peers.give(id, &address, request);
         let GiveResponse { given, handled } = answer.await.map_err(|status| {
-            tracing::debug!(node = id.0, %status, "it is not known whether it has a session");
+            tracing::debug!(node = id.0, %status, "session transfer request failed");
             NotMoved::Stays
         })?;
         match Given::try_from(given) {
@@ -137,7 +137,7 @@ impl PeerSessions {
         }
     }
 
-    /// Has a session live on another node from now on: that keeps it first, and the log says so then.
+    /// Moves a session to another node: sends its saved state first, then commits the move to the log.
     async fn send(self, session: SessionKey, to: NodeId, written: Bytes) -> Result<(), NotMoved> {
         let ClusterView {
             table,
@@ -161,26 +161,26 @@ impl PeerSessions {
         // The session's home is paused meanwhile, so a node that has exited must not cost the timeout of the call.
         let ended = async {
             while table.members().is_alive(run) {
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
             Err(Status::unavailable("its run has ended"))
         };
         let taken = select(peers.take(member, &address, request), Box::pin(ended));
         if let (Err(status), _) = taken.await.factor_first() {
-            tracing::info!(session = %session.jid, %status, "another node does not take a session; it stays");
+            tracing::info!(session = %session.jid, %status, "the target node did not accept the session; it stays on this node");
             return Err(NotMoved::Stays);
         }
         loop {
             let change = Change::Entrust(named.clone(), run);
             match proposals.change(change).await {
                 Ok(Outcome::Done) => return Ok(()),
-                // An earlier try has got into the log, and it has gone on from there or died with that node.
+                // An earlier attempt was committed, and the session has since moved on or ended with that node.
                 Ok(_) if !self.lives_here(&session) => return Ok(()),
-                Ok(_) | Err(NotChanged::Refused(_) | NotChanged::Stopped) => {
+                Ok(_) | Err(ChangeError::Refused(_) | ChangeError::Stopped) => {
                     return Err(NotMoved::Stays);
                 }
                 // It may be in the log all the same.
-                Err(NotChanged::Unknown(_)) => sleep(PAUSE).await,
+                Err(ChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
             }
         }
     }
@@ -199,7 +199,7 @@ impl Peers for PeerSessions {
     fn is_any_returning(&self) -> bool {
         let members = self.view.table.members();
         let mut others = members.iter().filter(|(id, _)| *id != self.view.own);
-        others.any(|(_, member)| member.standing != Standing::Serving)
+        others.any(|(_, member)| member.standing != MemberState::Serving)
     }
 
     fn until_returned(&self) -> BoxFuture<'_, ()> {
@@ -212,7 +212,7 @@ impl Peers for PeerSessions {
                 if absent.is_empty() {
                     return;
                 }
-                sleep(PAUSE).await;
+                sleep(RETRY_INTERVAL).await;
             }
         })
     }
@@ -245,7 +245,7 @@ impl Peers for PeerSessions {
             let change = Change::Bind(named.clone(), OnConflict::Yield);
             let outcome = proposals.change(change).await;
             if let Err(error) = &outcome {
-                tracing::warn!(session = %session.jid, %error, "the cluster does not take a session back");
+                tracing::warn!(session = %session.jid, %error, "cannot register a restored session with the cluster");
                 // It may be in the log all the same.
                 proposals.tell(Change::Unbind(named));
             }

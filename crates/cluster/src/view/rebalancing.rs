@@ -1,8 +1,8 @@
-//! A node that has many more sessions than the others gives some of them away, when an operator says so: such as after nodes
-//! were added, which get only what is new.
+//! Rebalancing: on an operator's command, a node with many more sessions than the others moves some away. This helps
+//! after adding nodes, which otherwise get only new sessions.
 //!
-//! Sessions go as those of a node that drains do, but few in a second, and only those that have been there for a while: whoever comes
-//! back to the same node is not sent away again at once. When as many have gone as there were too many, it is over.
+//! Sessions move as in a drain, but slowly, and only above a minimum age, so that a client that reconnects to the same
+//! node is not moved again at once. It ends when the initial surplus has moved.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::iter;
@@ -23,49 +23,49 @@ use tonic::{Code, Status};
 
 use super::{PeerSessions, node_id};
 
-/// A node with less than so many percent more sessions than the average gives none away.
-const ENOUGH: u64 = 10;
+/// A node moves no sessions unless it exceeds the average by more than this percentage.
+const THRESHOLD_PERCENT: u64 = 10;
 
-/// No more go in a second, whatever an operator says.
-const FASTEST: u32 = 1000;
+/// Upper limit of the rate, in sessions per second.
+const MAX_RATE: u32 = 1000;
 
-/// As many are on their way at once at most.
-const AT_ONCE: usize = 256;
+/// Maximum number of concurrent moves.
+const MAX_CONCURRENT_MOVES: usize = 256;
 
 label! {
-    /// What became of a session that was to go to another node, since this one had too many.
-    pub(crate) enum Fate("outcome") {
-        /// It lives there.
+    /// The result of moving a session for rebalancing.
+    pub(crate) enum MoveOutcome("outcome") {
+        /// It moved.
         Moved = "moved",
         /// It has stayed, or had ended.
         Stayed = "stayed",
     }
 }
 
-/// What is measured.
+/// Rebalancing metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     left: Gauge,
-    fates: CounterFamily<Fate>,
+    fates: CounterFamily<MoveOutcome>,
 }
 
-/// What an operator wants of this node, and how many sessions are to go.
+/// The operator's current request, and the number of sessions left to move.
 #[derive(Debug, Default)]
 pub(crate) struct Rebalancing {
-    pace: watch::Sender<Option<Pace>>,
+    pace: watch::Sender<Option<RebalanceParameters>>,
     left: AtomicU64,
 }
 
-/// How sessions go.
+/// The parameters of a rebalancing.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
-    /// The time between two of them.
+struct RebalanceParameters {
+    /// Interval between moves.
     pause: Duration,
-    /// They have been here for so long.
+    /// Minimum time that a session has been on this node.
     age: Duration,
 }
 
-/// A stream that is to go somewhere.
+/// A stream and its target node.
 type Move = ((BareJid, Box<str>), NodeId);
 
 // === impl Metrics ===
@@ -75,11 +75,11 @@ impl Metrics {
         registry.shared(|registry| Self {
             left: registry.gauge(
                 "rebalance_sessions",
-                "How many sessions does this node still give away, since it has more than others?",
+                "Sessions that this node has yet to move to other nodes for rebalancing.",
             ),
             fates: registry.counters(
                 "rebalance_sessions_total",
-                "What became of the sessions that it was to give away?",
+                "Sessions that this node tried to move for rebalancing, by outcome.",
             ),
         })
     }
@@ -88,23 +88,23 @@ impl Metrics {
 // === impl Rebalancing ===
 
 impl Rebalancing {
-    /// Does what an operator wants.
-    pub(crate) fn obey(&self, request: RebalanceRequest) {
+    /// Starts or stops rebalancing as requested.
+    pub(crate) fn apply_request(&self, request: RebalanceRequest) {
         let RebalanceRequest { rate, age } = request;
-        let pause = Duration::from_secs(1).checked_div(rate.min(FASTEST));
+        let pause = Duration::from_secs(1).checked_div(rate.min(MAX_RATE));
         let age = Duration::from_secs(age.into());
-        // Until it is known how many go.
+        // A placeholder until the surplus is counted.
         self.left.store(rate.min(1).into(), Ordering::Relaxed);
         self.pace
-            .send_replace(pause.map(|pause| Pace { pause, age }));
+            .send_replace(pause.map(|pause| RebalanceParameters { pause, age }));
     }
 
-    /// How many sessions are still to go; at least one for as long as this is not over.
+    /// Sessions left to move; at least 1 until rebalancing has finished.
     pub(crate) fn left(&self) -> u64 {
         self.left.load(Ordering::Relaxed)
     }
 
-    /// So many are to go.
+    /// Records the number of sessions to move.
     fn begin(&self, sessions: u64, metrics: &Metrics) {
         self.left.store(sessions.max(1), Ordering::Relaxed);
         metrics
@@ -118,7 +118,7 @@ impl Rebalancing {
     }
 
     fn note(&self, given: Result<(), NotMoved>, metrics: &Metrics) {
-        let fate = given.map_or(Fate::Stayed, |()| Fate::Moved);
+        let fate = given.map_or(MoveOutcome::Stayed, |()| MoveOutcome::Moved);
         metrics.fates.of(fate).increment();
         metrics.left.add(-1);
         let less = |left: u64| Some(left.saturating_sub(1).max(1));
@@ -126,14 +126,14 @@ impl Rebalancing {
     }
 }
 
-/// How many sessions each other node gets from the one that has `own` of them, so that all have as many.
+/// How many of this node's `own` sessions each other node gets, so that all end up equal.
 fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     let all = own.saturating_add(others.values().sum());
     let average = all / (others.len() as u64 + 1);
-    if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(ENOUGH) {
+    if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(THRESHOLD_PERCENT) {
         return Vec::new();
     }
-    // Others may have too many as well: each gives its part.
+    // Other nodes may have a surplus too; each contributes in proportion.
     let surplus = |has: u64| has.saturating_sub(average);
     let surpluses: u64 = others.values().copied().map(surplus).sum::<u64>() + surplus(own);
     let share = |(run, has): (&RunId, &u64)| {
@@ -144,7 +144,7 @@ fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     others.iter().map(share).collect()
 }
 
-/// Each node as often as its share says. They take turns: fewer sessions may be able to go than there are places.
+/// Yields each node as often as its share, round-robin, because there may be fewer movable sessions than shares.
 fn in_turn(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
     let mut left: VecDeque<_> = shares.into();
     left.retain(|(_, share)| *share > 0);
@@ -160,15 +160,15 @@ fn in_turn(shares: Vec<(RunId, u64)>) -> impl Iterator<Item = RunId> {
 // === impl PeerSessions ===
 
 impl PeerSessions {
-    /// Has a node give sessions away if it has many more than the others: so many in a second, and only those that have been
-    /// there for so many seconds. With a rate of 0 it stops doing so.
+    /// Asks a node to move its surplus sessions away: `rate` per second, and only those older than `age` seconds. A
+    /// rate of 0 stops it.
     ///
     /// # Errors
-    /// When it does not answer, or is of a version that cannot.
+    /// When the node does not reply, or its version cannot rebalance.
     pub async fn have_rebalance(&self, id: MemberId, rate: u32, age: u32) -> Result<(), Status> {
         let request = RebalanceRequest { rate, age };
         if id == self.view.own {
-            self.view.exit.rebalancing.obey(request);
+            self.view.exit.rebalancing.apply_request(request);
             return Ok(());
         }
         let members = self.view.table.members();
@@ -178,25 +178,25 @@ impl PeerSessions {
         let told = self.view.peers.rebalance(id, &address, request).await;
         told.map_err(|status| match status.code() {
             Code::Unimplemented => {
-                Status::unimplemented("it is of an earlier version, which gives no sessions away")
+                Status::unimplemented("the node runs an earlier version that cannot rebalance")
             }
             _ => status,
         })
     }
 
-    /// Gives sessions away whenever an operator has said so and this node has many more than the others.
+    /// Carries out the operator's rebalancing requests on this node.
     pub async fn rebalance(&self, local_sessions: &dyn LocalSessions, registry: &Registry) {
         let metrics = Metrics::of(registry);
         let rebalancing = &self.view.exit.rebalancing;
         let mut wanted = rebalancing.pace.subscribe();
-        // It may have been said already.
+        // A request may have arrived already.
         wanted.mark_changed();
         while wanted.changed().await.is_ok() {
             let pace = *wanted.borrow_and_update();
             if let Some(pace) = pace {
                 let moves = self.surplus(local_sessions, pace.age).await;
                 let sessions = moves.len();
-                tracing::info!(sessions, "sessions go to nodes that have fewer");
+                tracing::info!(sessions, "rebalancing: moving sessions to nodes that have fewer");
                 let is_wanted = || !wanted.has_changed().unwrap_or(true);
                 self.give_some(local_sessions, (moves, pace.pause), is_wanted, &metrics)
                     .await;
@@ -207,7 +207,7 @@ impl PeerSessions {
         }
     }
 
-    /// The sessions that this node has too many, and where they go.
+    /// Picks this node's surplus sessions and their target nodes.
     async fn surplus(&self, local_sessions: &dyn LocalSessions, age: Duration) -> Vec<Move> {
         let table = Arc::clone(&self.view.table);
         let counted = tokio::task::spawn_blocking(move || table.session_counts());
@@ -217,7 +217,7 @@ impl PeerSessions {
         let mut all: BTreeMap<RunId, u64> = serving
             .map(|run| (run, counts.get(&run).copied().unwrap_or_default()))
             .collect();
-        // One that drains gives away what it has.
+        // A draining node is not in this map, and moves its sessions anyway.
         let own = all.remove(&self.view.run).unwrap_or_default();
         let places = in_turn(shares(own, &all)).map(node_id);
         local_sessions
@@ -227,7 +227,7 @@ impl PeerSessions {
             .collect()
     }
 
-    /// Gives these sessions away, one after each pause, as long as that is wanted.
+    /// Moves one session per `pause`, until done or cancelled.
     async fn give_some(
         &self,
         local_sessions: &dyn LocalSessions,
@@ -243,7 +243,7 @@ impl PeerSessions {
         let mut under_way = FuturesUnordered::new();
         loop {
             tokio::select! {
-                _ = ticks.tick(), if moves.len() > 0 && under_way.len() < AT_ONCE => {
+                _ = ticks.tick(), if moves.len() > 0 && under_way.len() < MAX_CONCURRENT_MOVES => {
                     let next = moves.next().filter(|_| is_wanted());
                     let Some(((account, stream), to)) = next else {
                         moves = Vec::new().into_iter();

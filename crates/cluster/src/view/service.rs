@@ -1,4 +1,4 @@
-//! Where other nodes ask for the sessions of their clients, and hand in those that come here.
+//! The gRPC service through which other nodes fetch and send sessions.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::incoming::IncomingSessions;
 use super::rebalancing::Rebalancing;
 
-/// Where other nodes ask. It is closed until this node has sessions.
+/// Handles session RPCs from other nodes. It refuses them until this node can host sessions.
 #[derive(Clone, Debug, Default)]
 pub struct SessionsService {
     local_sessions: Arc<SetOnce<Arc<dyn LocalSessions>>>,
@@ -27,39 +27,39 @@ pub struct SessionsService {
 // === impl SessionsService ===
 
 impl SessionsService {
-    /// These are the sessions of this node.
+    /// Registers this node's sessions.
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("the sessions of this node are known already");
+            tracing::error!("the local sessions were registered twice");
         }
     }
 
-    /// These are the sessions of this node that are over HTTP.
+    /// Registers this node's HTTP sessions.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         if self.over_http.set(over_http).is_err() {
-            tracing::error!("the sessions over HTTP are known already");
+            tracing::error!("the HTTP sessions were registered twice");
         }
     }
 }
 
 impl SessionsService {
-    /// The run of a node asks for a session.
+    /// Transfers a session to the run `to`, which has asked for it.
     ///
     /// # Errors
-    /// When this node has no sessions yet, or the question makes no sense.
+    /// When this node cannot host sessions yet, or the request is invalid.
     pub async fn give(&self, to: u32, request: GiveRequest) -> Result<GiveResponse, Status> {
         let to = NodeId(to.into());
         let local_sessions = self.local_sessions.get();
         let local_sessions = local_sessions.ok_or_else(not_yet)?;
         let GiveRequest { account, stream } = request;
         let account =
-            BareJid::parse(&account).map_err(|_| Status::invalid_argument("that is no account"))?;
+            BareJid::parse(&account).map_err(|_| Status::invalid_argument("invalid account JID"))?;
         let given = local_sessions.give(&account, &stream, to, MoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
             Err(NotMoved::Over(handled)) => (Given::Over, handled),
             Err(NotMoved::Stays) => (Given::Stays, 0),
-            // It may be one that is on its way here.
+            // The session may be moving to this node.
             Err(NotMoved::Unknown) if self.arriving.has_some_of(&account) => (Given::Stays, 0),
             Err(NotMoved::Unknown) => (Given::Unknown, 0),
         };
@@ -67,18 +67,18 @@ impl SessionsService {
         Ok(GiveResponse { given, handled })
     }
 
-    /// A session is about to come here: it is kept until the log says that it lives here.
+    /// Stores an incoming saved session until the log confirms its move.
     ///
     /// # Errors
-    /// When too many come at once, or this makes no sense.
+    /// When too many sessions are arriving, or the request is invalid.
     pub fn take(&self, request: TakeRequest) -> Result<(), Status> {
         self.local_sessions.get().ok_or_else(not_yet)?;
         let TakeRequest { jid, id, written } = request;
-        let jid = Jid::parse(&jid).map_err(|_| Status::invalid_argument("that is no session"))?;
+        let jid = Jid::parse(&jid).map_err(|_| Status::invalid_argument("invalid session JID"))?;
         if self.arriving.keep(jid.bare(), SessionId(id), written) {
             Ok(())
         } else {
-            Err(Status::resource_exhausted("too many sessions come at once"))
+            Err(Status::resource_exhausted("too many incoming session transfers"))
         }
     }
 }
@@ -87,7 +87,7 @@ impl SessionsService {
 impl Sessions for SessionsService {
     async fn give(&self, request: Request<GiveRequest>) -> Result<Response<GiveResponse>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let to = caller.ok_or_else(|| Status::unauthenticated("who calls?"))?;
+        let to = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
         let to = to.run_id;
         Self::give(self, to, request.into_inner())
             .await
@@ -103,7 +103,7 @@ impl Sessions for SessionsService {
         &self,
         request: Request<wire::RebalanceRequest>,
     ) -> Result<Response<wire::Rebalancing>, Status> {
-        self.rebalancing.obey(request.into_inner());
+        self.rebalancing.apply_request(request.into_inner());
         Ok(Response::new(wire::Rebalancing {}))
     }
 

@@ -147,7 +147,7 @@ async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_tha
         "{refused}"
     );
     let words = refused.to_string();
-    assert!(words.contains("the node joins"), "{words}");
+    assert!(words.contains("as a new member"), "{words}");
     first.stop().await;
 }
 

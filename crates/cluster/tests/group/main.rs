@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use rookery_cluster::{ClusterError, IdentityError};
 use rookery_delivery::SessionId;
-use rookery_routing::{Answer, Change, Command, MemberId, Named, Outcome, RunId};
+use rookery_routing::{Answer, Change, Command, MemberId, SessionName, Outcome, RunId};
 
 use tempfile::TempDir;
 
@@ -270,7 +270,7 @@ async fn a_node_whose_snapshot_is_lost_does_not_go_on_without_what_it_had() {
     let directory = first.stop().await;
     remove(&directory, "snapshot");
     let refused = start(directory, &[]).await.err().unwrap().to_string();
-    assert!(refused.contains("joins as a new member"), "{refused}");
+    assert!(refused.contains("join as a new member"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -280,7 +280,7 @@ async fn changes_of_one_run_are_made_in_their_order() {
     let mut waiting = Vec::new();
     for session in 0..500 {
         let account = "juliet@example.com";
-        let named = Named {
+        let named = SessionName {
             account: account.parse().unwrap(),
             resource: "balcony".into(),
             session: SessionId(session),

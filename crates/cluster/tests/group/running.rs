@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rookery_cluster::{Applied, Bootstrap, ClusterError, Node, Proposals, Secret, Settings};
+use rookery_cluster::{AppliedEntry, Bootstrap, ClusterError, Node, Proposals, Secret, Settings};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
-use rookery_routing::{Answer, Change, Named, OnConflict, Outcome, Table};
+use rookery_routing::{Answer, Change, SessionName, OnConflict, Outcome, Table};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry;
 use rookery_testkit::Wire;
@@ -83,7 +83,7 @@ impl Plan {
         let address = self.settings.address.clone();
         let registry = self.settings.registry.clone();
         let scope = TaskScope::new("node", Handle::current(), 16);
-        let (applied, mut events) = mpsc::channel::<Applied>(64);
+        let (applied, mut events) = mpsc::channel::<AppliedEntry>(64);
         let listening = async move { while events.recv().await.is_some() {} };
         scope.spawn("events", listening).unwrap();
         let table = Arc::new(Table::new());
@@ -160,7 +160,7 @@ impl Running {
 }
 
 pub(crate) fn bind(account: &str, session: u64) -> Change {
-    let named = Named {
+    let named = SessionName {
         account: account.parse().unwrap(),
         resource: "balcony".into(),
         session: SessionId(session),

@@ -10,7 +10,7 @@ use rookery_cluster::{Forwarder, QueueLimits};
 use rookery_delivery::{
     ClusterHandler, Envelope, NodeId, PeerMessage, SessionId, SessionKey, ToSession,
 };
-use rookery_routing::{Answer, Change, Command, Named, OnConflict, Outcome, Table};
+use rookery_routing::{Answer, Change, Command, SessionName, OnConflict, Outcome, Table};
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
@@ -144,7 +144,7 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
     let mut second = plan(&first).await;
     second.settings.heartbeat = heartbeat;
     let second = second.start().await.unwrap();
-    let named = Named {
+    let named = SessionName {
         account: "juliet@example.com".parse().unwrap(),
         resource: "o".repeat(5 << 20).into(),
         session: SessionId(1),

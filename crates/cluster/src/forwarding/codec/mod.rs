@@ -1,13 +1,13 @@
-//! Peer messages as they travel: `forwarding.proto`.
+//! Wire encoding of peer messages (`forwarding.proto`).
 //!
-//! Stanzas are written as XML and read again. What is lost on the way: who else has a part of the same fan-out, which every
-//! node finds out for itself, and the permit of the sender, which stays there; the receiver makes its own. Times
-//! travel as ages, so that no two clocks have to agree: the time on the way is not counted.
+//! Stanzas are serialised as XML. Two things are not sent: the other recipients of a fan-out, which each node works
+//! out itself, and the sender's permit, for which the receiver creates its own. Times are sent as ages, so clocks need
+//! not agree; time in transit is not counted.
 
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
-pub use read::{Opened, Unreadable, open};
+pub use read::{DecodedMessage, DecodeError, open};
 pub use write::Writer;

@@ -1,4 +1,4 @@
-//! Peer messages are read.
+//! Decodes peer messages.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,12 +15,12 @@ use rookery_stanza::{
 };
 use rookery_wire::forwarding as wire;
 use rookery_xml::{Element, Limits, StreamNamespaces};
-use wire::from_session::Said;
-use wire::peer_message::Content as Written;
-use wire::to_session::Said as Heard;
+use wire::from_session::Said as FromSessionEvent;
+use wire::peer_message::Content as WireContent;
+use wire::to_session::Said as ToSessionEvent;
 
-/// What a node has passed the limits of before.
-const TRUSTED: Limits = Limits {
+/// No parser limits: the sending node has already enforced them.
+const NO_LIMITS: Limits = Limits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,
@@ -28,38 +28,38 @@ const TRUSTED: Limits = Limits {
     max_name_bytes: usize::MAX,
 };
 
-/// A peer message that was read.
+/// A decoded peer message.
 #[derive(Debug)]
-pub struct Opened {
-    /// What it says.
+pub struct DecodedMessage {
+    /// The content.
     pub message: PeerMessage,
-    /// Whether somebody is told when it is settled.
+    /// Whether the sender waits for it to be settled.
     pub is_awaited: bool,
-    /// When a server has read what caused it.
+    /// When the server read the input that caused it.
     pub since: Instant,
 }
 
-/// A peer message that makes no sense: what of it.
+/// A peer message cannot be decoded. Names the invalid part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a peer message between nodes has no readable {0}")]
-pub struct Unreadable(pub &'static str);
+#[error("peer message has a missing or invalid {0}")]
+pub struct DecodeError(pub &'static str);
 
-/// Reads a peer message that comes now.
+/// Decodes a peer message that was received at `now`.
 ///
 /// # Errors
-/// When it makes no sense.
-pub fn open(message: wire::PeerMessage, now: Instant) -> Result<Opened, Unreadable> {
-    let content = message.content.ok_or(Unreadable("content"))?;
-    Ok(Opened {
+/// When a part is missing or invalid.
+pub fn open(message: wire::PeerMessage, now: Instant) -> Result<DecodedMessage, DecodeError> {
+    let content = message.content.ok_or(DecodeError("content"))?;
+    Ok(DecodedMessage {
         message: content_of(content, now)?,
         is_awaited: !message.unawaited,
         since: before(now, message.age),
     })
 }
 
-fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable> {
+fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, DecodeError> {
     Ok(match content {
-        Written::Stanza(single) => {
+        WireContent::Stanza(single) => {
             let ingress = single.ingress.map(ingress);
             let stanza = stanza(single.stanza)?;
             if single.notice {
@@ -70,39 +70,39 @@ fn content_of(content: Written, now: Instant) -> Result<PeerMessage, Unreadable>
                 PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
             }
         }
-        Written::FanOut(many) => {
+        WireContent::FanOut(many) => {
             PeerMessage::Stanzas(Stanzas::Many(stanza(many.stanza)?, addresses(&many.to)?))
         }
-        Written::Probe(probe) if probe.flush => PeerMessage::Flush,
-        Written::Probe(probe) => {
+        WireContent::Probe(probe) if probe.flush => PeerMessage::Flush,
+        WireContent::Probe(probe) => {
             PeerMessage::Stanzas(Stanzas::Probe(address(&probe.from)?, addresses(&probe.to)?))
         }
-        Written::FromSession(from) => {
-            let said = from.said.ok_or(Unreadable("word of a session"))?;
-            PeerMessage::FromSession(session(from.session)?, said_of(said, now)?)
+        WireContent::FromSession(from) => {
+            let said = from.said.ok_or(DecodeError("event from a session"))?;
+            PeerMessage::FromSession(session(from.session)?, decode_from_session(said, now)?)
         }
-        Written::ToSession(to) => {
-            let heard = to.said.ok_or(Unreadable("word to a session"))?;
-            PeerMessage::ToSession(session(to.session)?, heard_of(heard, now)?)
+        WireContent::ToSession(to) => {
+            let heard = to.said.ok_or(DecodeError("event for a session"))?;
+            PeerMessage::ToSession(session(to.session)?, decode_to_session(heard, now)?)
         }
-        Written::Register(it) => {
+        WireContent::Register(it) => {
             let sessions = it.sessions.into_iter().map(registration);
             PeerMessage::Register(account(&it.account)?, sessions.collect::<Result<_, _>>()?)
         }
-        Written::AskToRegister(it) => PeerMessage::AskToRegister(account(&it)?),
-        Written::Recall(it) => PeerMessage::Recall(account(&it)?),
-        Written::Returned(it) => PeerMessage::Returned(Returned {
+        WireContent::AskToRegister(it) => PeerMessage::AskToRegister(account(&it)?),
+        WireContent::Recall(it) => PeerMessage::Recall(account(&it)?),
+        WireContent::Returned(it) => PeerMessage::Returned(Returned {
             key: account(&it.account)?,
             unbegun: it.unbegun.into_iter().map(unbegun).collect(),
             upto: it.upto,
         }),
-        Written::CloseAccount(it) => {
+        WireContent::CloseAccount(it) => {
             PeerMessage::CloseAccount(account(&it.account)?, close(it.why))
         }
     })
 }
 
-fn registration(it: wire::Registration) -> Result<Registration, Unreadable> {
+fn registration(it: wire::Registration) -> Result<Registration, DecodeError> {
     Ok(Registration {
         key: session(it.session)?,
         state: own(&it.state),
@@ -126,15 +126,15 @@ fn ingress(id: wire::IngressId) -> IngressId {
     }
 }
 
-fn said_of(said: Said, now: Instant) -> Result<FromSession, Unreadable> {
+fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSession, DecodeError> {
     Ok(match said {
-        Said::Bind(terms) => FromSession::Bind(BindTerms {
+        FromSessionEvent::Bind(terms) => FromSession::Bind(BindTerms {
             connected: terms.connected,
             client: client(&terms.client)?,
             carbons: terms.carbons,
             archive: terms.archive,
         }),
-        Said::Submit(batch) => {
+        FromSessionEvent::Submit(batch) => {
             let mut ids = batch.ingress.into_iter().map(ingress);
             let sent = batch.stanzas.into_iter().map(|it| {
                 Ok(Sent {
@@ -144,38 +144,38 @@ fn said_of(said: Said, now: Instant) -> Result<FromSession, Unreadable> {
             });
             FromSession::Submit(sent.collect::<Result<_, _>>()?)
         }
-        Said::Unbind(batch) => FromSession::Unbind(deliveries(batch, now)?),
-        Said::Confirmed(rows) => FromSession::Confirmed(rows.rows.into_iter().map(row).collect()),
-        Said::Detached(batch) => FromSession::Detached(deliveries(batch, now)?),
-        Said::Active(active) => FromSession::Connected(state(active)),
-        Said::RefusedBusy(batch) => FromSession::Refused(Refusal::Busy, deliveries(batch, now)?),
-        Said::RefusedGone(batch) => FromSession::Refused(Refusal::Gone, deliveries(batch, now)?),
-        Said::Queued(bytes) => FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX)),
-        Said::Suspend(_) => FromSession::Suspend,
+        FromSessionEvent::Unbind(batch) => FromSession::Unbind(deliveries(batch, now)?),
+        FromSessionEvent::Confirmed(rows) => FromSession::Confirmed(rows.rows.into_iter().map(row).collect()),
+        FromSessionEvent::Detached(batch) => FromSession::Detached(deliveries(batch, now)?),
+        FromSessionEvent::Active(active) => FromSession::Connected(state(active)),
+        FromSessionEvent::RefusedBusy(batch) => FromSession::Refused(Refusal::Busy, deliveries(batch, now)?),
+        FromSessionEvent::RefusedGone(batch) => FromSession::Refused(Refusal::Gone, deliveries(batch, now)?),
+        FromSessionEvent::Queued(bytes) => FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX)),
+        FromSessionEvent::Suspend(_) => FromSession::Suspend,
     })
 }
 
-fn heard_of(heard: Heard, now: Instant) -> Result<ToSession, Unreadable> {
+fn decode_to_session(heard: ToSessionEvent, now: Instant) -> Result<ToSession, DecodeError> {
     Ok(match heard {
-        Heard::Bound(bound) => ToSession::Bound(Ok(BoundResource {
+        ToSessionEvent::Bound(bound) => ToSession::Bound(Ok(BoundResource {
             jid: address(&bound.jid)?,
             archive: bound.archive.map(archive).transpose()?,
         })),
-        Heard::NotBound(error) => {
+        ToSessionEvent::NotBound(error) => {
             let namespaces = StreamNamespaces::with_default(ns::CLIENT);
-            let error = Element::parse(&error, &namespaces, &TRUSTED);
-            let error = error.map_err(|_| Unreadable("stanza error"))?;
+            let error = Element::parse(&error, &namespaces, &NO_LIMITS);
+            let error = error.map_err(|_| DecodeError("stanza error"))?;
             ToSession::Bound(Err(StanzaError::parse(&error)))
         }
-        Heard::Deliver(batch) => ToSession::Deliver(deliveries(batch, now)?),
-        Heard::Close(why) => ToSession::Close(close(why)),
-        Heard::Released(_) => ToSession::Released,
-        Heard::State(state) => ToSession::State(own(&state)),
-        Heard::Suspended(_) => ToSession::Suspended,
+        ToSessionEvent::Deliver(batch) => ToSession::Deliver(deliveries(batch, now)?),
+        ToSessionEvent::Close(why) => ToSession::Close(close(why)),
+        ToSessionEvent::Released(_) => ToSession::Released,
+        ToSessionEvent::State(state) => ToSession::State(own(&state)),
+        ToSessionEvent::Suspended(_) => ToSession::Suspended,
     })
 }
 
-fn deliveries(batch: wire::Deliveries, now: Instant) -> Result<Vec<Delivery>, Unreadable> {
+fn deliveries(batch: wire::Deliveries, now: Instant) -> Result<Vec<Delivery>, DecodeError> {
     let delivery = |delivery: wire::Delivery| {
         Ok(Delivery {
             stanza: stanza(delivery.stanza)?,
@@ -194,10 +194,10 @@ fn deliveries(batch: wire::Deliveries, now: Instant) -> Result<Vec<Delivery>, Un
 }
 
 /// Reads a stanza.
-fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, Unreadable> {
-    let written = written.ok_or(Unreadable("stanza"))?;
+fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, DecodeError> {
+    let written = written.ok_or(DecodeError("stanza"))?;
     let number = usize::try_from(written.kind).unwrap_or(usize::MAX);
-    let kind = *Kind::ALL.get(number).ok_or(Unreadable("kind of stanza"))?;
+    let kind = *Kind::ALL.get(number).ok_or(DecodeError("kind of stanza"))?;
     let names = written.children.iter().map(|child| {
         let range = child.begin as usize..child.end as usize;
         Ok(PayloadName::new(
@@ -206,7 +206,7 @@ fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, Unreadable> {
             range,
         ))
     });
-    let names = names.collect::<Result<Vec<_>, Unreadable>>()?;
+    let names = names.collect::<Result<Vec<_>, DecodeError>>()?;
     let (attributes, payload) = (own(&written.attributes), own(&written.payload));
     let address = |jid: &Bytes| (!jid.is_empty()).then(|| address(jid)).transpose();
     let word = |word: Option<Bytes>| word.map(|word| text(&word).map(Arc::from)).transpose();
@@ -218,7 +218,7 @@ fn stanza(written: Option<wire::Stanza>) -> Result<Stanza, Unreadable> {
     Ok(stanza)
 }
 
-/// The same bytes in memory of their own: one that waits long for its client shall not keep a whole batch.
+/// Copies the bytes, so that a stanza queued for a slow client does not keep the whole batch in memory.
 fn own(bytes: &Bytes) -> Bytes {
     if bytes.is_empty() {
         return Bytes::new();
@@ -226,35 +226,35 @@ fn own(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-fn text(bytes: &Bytes) -> Result<&str, Unreadable> {
-    std::str::from_utf8(bytes).map_err(|_| Unreadable("address"))
+fn text(bytes: &Bytes) -> Result<&str, DecodeError> {
+    std::str::from_utf8(bytes).map_err(|_| DecodeError("address"))
 }
 
-fn address(bytes: &Bytes) -> Result<Jid, Unreadable> {
-    Jid::parse(text(bytes)?).map_err(|_| Unreadable("address"))
+fn address(bytes: &Bytes) -> Result<Jid, DecodeError> {
+    Jid::parse(text(bytes)?).map_err(|_| DecodeError("address"))
 }
 
-fn addresses(list: &[Bytes]) -> Result<Vec<Jid>, Unreadable> {
+fn addresses(list: &[Bytes]) -> Result<Vec<Jid>, DecodeError> {
     list.iter().map(address).collect()
 }
 
-fn account(bytes: &Bytes) -> Result<BareJid, Unreadable> {
-    BareJid::parse(text(bytes)?).map_err(|_| Unreadable("account"))
+fn account(bytes: &Bytes) -> Result<BareJid, DecodeError> {
+    BareJid::parse(text(bytes)?).map_err(|_| DecodeError("account"))
 }
 
-fn session(session: Option<wire::SessionKey>) -> Result<SessionKey, Unreadable> {
-    let session = session.ok_or(Unreadable("session"))?;
+fn session(session: Option<wire::SessionKey>) -> Result<SessionKey, DecodeError> {
+    let session = session.ok_or(DecodeError("session"))?;
     Ok(SessionKey {
         jid: address(&session.jid)?,
         id: SessionId(session.id),
     })
 }
 
-fn client(bytes: &Bytes) -> Result<Option<ClientId>, Unreadable> {
+fn client(bytes: &Bytes) -> Result<Option<ClientId>, DecodeError> {
     if bytes.is_empty() {
         return Ok(None);
     }
-    let id = <[u8; 16]>::try_from(&**bytes).map_err(|_| Unreadable("client"))?;
+    let id = <[u8; 16]>::try_from(&**bytes).map_err(|_| DecodeError("client"))?;
     Ok(Some(ClientId::new(id)))
 }
 
@@ -262,7 +262,7 @@ fn row(row: wire::RowId) -> RowId {
     RowId::from_halves(row.order, row.salt)
 }
 
-fn archive(archive: wire::Archive) -> Result<Metadata, Unreadable> {
+fn archive(archive: wire::Archive) -> Result<Metadata, DecodeError> {
     let mark = |mark: wire::Mark| Mark {
         id: mark.id.into(),
         timestamp: mark.timestamp,
@@ -273,7 +273,7 @@ fn archive(archive: wire::Archive) -> Result<Metadata, Unreadable> {
             end: mark(end),
         }),
         (None, None) => None,
-        _ => return Err(Unreadable("archive")),
+        _ => return Err(DecodeError("archive")),
     };
     Ok(Metadata { extent })
 }
@@ -286,7 +286,7 @@ fn state(active: bool) -> ClientState {
     }
 }
 
-/// A reason that a later version has is a mistake of the server for this one.
+/// Maps a reason that only a later version knows to an internal error.
 fn close(why: i32) -> Close {
     match wire::Close::try_from(why) {
         Ok(wire::Close::Conflict) => Close::Conflict,
@@ -298,7 +298,7 @@ fn close(why: i32) -> Close {
     }
 }
 
-/// So many microseconds before now; now when that is before this machine was started.
+/// The instant `age` microseconds before `now`, or `now` if that would precede the machine's boot.
 fn before(now: Instant, age: u64) -> Instant {
     now.checked_sub(Duration::from_micros(age)).unwrap_or(now)
 }

@@ -19,7 +19,7 @@ use rookery_stanza::{BareJid, ClientId, Condition, IngressId, Jid, RowId, Stanza
 use rookery_wire::forwarding as wire;
 use rookery_xml::Element;
 
-use super::{Opened, Writer, open};
+use super::{DecodedMessage, Writer, open};
 
 /// Any moment, far enough from the start of the machine.
 fn now() -> Instant {
@@ -258,7 +258,7 @@ fn permit(now: Instant, age: u64, is_awaited: bool) -> Permit {
     }
 }
 
-fn sent(envelope: &Envelope, now: Instant) -> Result<Opened, String> {
+fn sent(envelope: &Envelope, now: Instant) -> Result<DecodedMessage, String> {
     let written = Writer::new(now).write(envelope).encode_to_vec();
     let read = wire::PeerMessage::decode(&*written).map_err(|error| error.to_string())?;
     open(read, now).map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! Peer messages are written.
+//! Encodes peer messages.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -13,30 +13,30 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, IngressId, Jid, Kind, PayloadName, RowId, Stanza, ns};
 use rookery_telemetry::Span;
 use rookery_wire::forwarding as wire;
-use wire::from_session::Said;
-use wire::peer_message::Content as Written;
-use wire::to_session::Said as Heard;
+use wire::from_session::Said as FromSessionEvent;
+use wire::peer_message::Content as WireContent;
+use wire::to_session::Said as ToSessionEvent;
 
-/// As much is allocated at once for the stanzas of a batch.
-const BLOCK: usize = 16 << 10;
+/// Size of the buffers that a batch is encoded into.
+const BUFFER_BYTES: usize = 16 << 10;
 
-/// What each of these is recognised by; nothing when none is.
+/// The ingress id of each stanza; empty if none has one.
 fn ingress_of(batch: &[Sent]) -> Vec<wire::IngressId> {
-    let ids = batch.iter().map(|sent| sent.ingress.map(recognised));
+    let ids = batch.iter().map(|sent| sent.ingress.map(encode_ingress));
     if ids.clone().all(|id| id.is_none()) {
         return Vec::new();
     }
     ids.map(Option::unwrap_or_default).collect()
 }
 
-fn recognised(id: IngressId) -> wire::IngressId {
+fn encode_ingress(id: IngressId) -> wire::IngressId {
     wire::IngressId {
         session: id.session,
         count: id.count,
     }
 }
 
-/// Writes peer messages at one moment. Their texts lie in few blocks of memory, one behind the other.
+/// Encodes peer messages. Their strings are packed into a few shared buffers.
 #[derive(Debug)]
 pub struct Writer {
     now: Instant,
@@ -46,7 +46,7 @@ pub struct Writer {
 // === impl Writer ===
 
 impl Writer {
-    /// Writes peer messages that are sent now.
+    /// Creates a writer that computes ages relative to `now`.
     pub fn new(now: Instant) -> Self {
         Self {
             now,
@@ -54,7 +54,7 @@ impl Writer {
         }
     }
 
-    /// The peer messages that follow are sent now.
+    /// Sets the send time of the following messages.
     pub fn at(&mut self, now: Instant) {
         self.now = now;
     }
@@ -73,54 +73,54 @@ impl Writer {
         }
     }
 
-    fn content(&mut self, message: &PeerMessage) -> Written {
+    fn content(&mut self, message: &PeerMessage) -> WireContent {
         match message {
             PeerMessage::Stanzas(Stanzas::One(stanza, ingress))
-            | PeerMessage::ForService(stanza, ingress) => Written::Stanza(wire::Single {
+            | PeerMessage::ForService(stanza, ingress) => WireContent::Stanza(wire::Single {
                 stanza: Some(self.stanza(stanza)),
-                ingress: ingress.map(recognised),
+                ingress: ingress.map(encode_ingress),
                 for_service: matches!(message, PeerMessage::ForService(..)),
                 notice: false,
             }),
-            PeerMessage::Notice(notice) => Written::Stanza(wire::Single {
+            PeerMessage::Notice(notice) => WireContent::Stanza(wire::Single {
                 stanza: Some(self.stanza(&notice.to_stanza())),
                 notice: true,
                 ..wire::Single::default()
             }),
-            PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => Written::FanOut(wire::FanOut {
+            PeerMessage::Stanzas(Stanzas::Many(stanza, to)) => WireContent::FanOut(wire::FanOut {
                 stanza: Some(self.stanza(stanza)),
                 to: self.addresses(to),
             }),
-            PeerMessage::Stanzas(Stanzas::Probe(from, to)) => Written::Probe(wire::Probe {
+            PeerMessage::Stanzas(Stanzas::Probe(from, to)) => WireContent::Probe(wire::Probe {
                 from: self.text(from.as_str()),
                 to: self.addresses(to),
                 flush: false,
             }),
-            PeerMessage::Flush => Written::Probe(wire::Probe {
-                from: self.text(crate::forwarding::probing::NOBODY),
+            PeerMessage::Flush => WireContent::Probe(wire::Probe {
+                from: self.text(crate::forwarding::probing::PROBE_SENDER),
                 to: Vec::new(),
                 flush: true,
             }),
-            PeerMessage::FromSession(session, said) => Written::FromSession(wire::FromSession {
+            PeerMessage::FromSession(session, said) => WireContent::FromSession(wire::FromSession {
                 session: Some(self.session(session)),
                 said: Some(self.said(said)),
             }),
-            PeerMessage::ToSession(session, heard) => Written::ToSession(wire::ToSession {
+            PeerMessage::ToSession(session, heard) => WireContent::ToSession(wire::ToSession {
                 session: Some(self.session(session)),
                 said: Some(self.heard(heard)),
             }),
-            PeerMessage::Register(account, sessions) => Written::Register(wire::Register {
+            PeerMessage::Register(account, sessions) => WireContent::Register(wire::Register {
                 account: self.account(account),
                 sessions: sessions.iter().map(|it| self.registration(it)).collect(),
             }),
-            PeerMessage::AskToRegister(account) => Written::AskToRegister(self.account(account)),
-            PeerMessage::Recall(account) => Written::Recall(self.account(account)),
-            PeerMessage::Returned(back) => Written::Returned(wire::Returned {
+            PeerMessage::AskToRegister(account) => WireContent::AskToRegister(self.account(account)),
+            PeerMessage::Recall(account) => WireContent::Recall(self.account(account)),
+            PeerMessage::Returned(back) => WireContent::Returned(wire::Returned {
                 account: self.account(&back.key),
                 unbegun: back.unbegun.iter().map(unbegun).collect(),
                 upto: back.upto,
             }),
-            PeerMessage::CloseAccount(account, why) => Written::CloseAccount(wire::CloseAccount {
+            PeerMessage::CloseAccount(account, why) => WireContent::CloseAccount(wire::CloseAccount {
                 account: self.account(account),
                 why: close(*why).into(),
             }),
@@ -137,9 +137,9 @@ impl Writer {
         }
     }
 
-    fn said(&mut self, said: &FromSession) -> Said {
+    fn said(&mut self, said: &FromSession) -> FromSessionEvent {
         match said {
-            FromSession::Bind(terms) => Said::Bind(wire::Bind {
+            FromSession::Bind(terms) => FromSessionEvent::Bind(wire::Bind {
                 connected: terms.connected,
                 client: terms
                     .client
@@ -147,37 +147,37 @@ impl Writer {
                 carbons: terms.carbons,
                 archive: terms.archive,
             }),
-            FromSession::Submit(batch) => Said::Submit(wire::Stanzas {
+            FromSession::Submit(batch) => FromSessionEvent::Submit(wire::Stanzas {
                 stanzas: batch.iter().map(|sent| self.stanza(&sent.stanza)).collect(),
                 ingress: ingress_of(batch),
             }),
-            FromSession::Unbind(batch) => Said::Unbind(self.deliveries(batch)),
-            FromSession::Confirmed(rows) => Said::Confirmed(wire::Rows {
+            FromSession::Unbind(batch) => FromSessionEvent::Unbind(self.deliveries(batch)),
+            FromSession::Confirmed(rows) => FromSessionEvent::Confirmed(wire::Rows {
                 rows: rows.iter().copied().map(row).collect(),
             }),
-            FromSession::Detached(batch) => Said::Detached(self.deliveries(batch)),
-            FromSession::Connected(state) => Said::Active(*state == ClientState::Active),
-            FromSession::Refused(Refusal::Busy, batch) => Said::RefusedBusy(self.deliveries(batch)),
-            FromSession::Refused(Refusal::Gone, batch) => Said::RefusedGone(self.deliveries(batch)),
-            FromSession::Queued(bytes) => Said::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX)),
-            FromSession::Suspend => Said::Suspend(true),
+            FromSession::Detached(batch) => FromSessionEvent::Detached(self.deliveries(batch)),
+            FromSession::Connected(state) => FromSessionEvent::Active(*state == ClientState::Active),
+            FromSession::Refused(Refusal::Busy, batch) => FromSessionEvent::RefusedBusy(self.deliveries(batch)),
+            FromSession::Refused(Refusal::Gone, batch) => FromSessionEvent::RefusedGone(self.deliveries(batch)),
+            FromSession::Queued(bytes) => FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX)),
+            FromSession::Suspend => FromSessionEvent::Suspend(true),
         }
     }
 
-    fn heard(&mut self, heard: &ToSession) -> Heard {
+    fn heard(&mut self, heard: &ToSession) -> ToSessionEvent {
         match heard {
-            ToSession::Bound(Ok(bound)) => Heard::Bound(wire::Bound {
+            ToSession::Bound(Ok(bound)) => ToSessionEvent::Bound(wire::Bound {
                 jid: self.text(bound.jid.as_str()),
                 archive: bound.archive.as_ref().map(archive),
             }),
             ToSession::Bound(Err(error)) => {
-                Heard::NotBound(error.to_element().to_bytes(ns::CLIENT))
+                ToSessionEvent::NotBound(error.to_element().to_bytes(ns::CLIENT))
             }
-            ToSession::Deliver(batch) => Heard::Deliver(self.deliveries(batch)),
-            ToSession::Close(why) => Heard::Close(close(*why).into()),
-            ToSession::Released => Heard::Released(true),
-            ToSession::State(state) => Heard::State(state.clone()),
-            ToSession::Suspended => Heard::Suspended(true),
+            ToSession::Deliver(batch) => ToSessionEvent::Deliver(self.deliveries(batch)),
+            ToSession::Close(why) => ToSessionEvent::Close(close(*why).into()),
+            ToSession::Released => ToSessionEvent::Released(true),
+            ToSession::State(state) => ToSessionEvent::State(state.clone()),
+            ToSession::Suspended => ToSessionEvent::Suspended(true),
         }
     }
 
@@ -237,7 +237,7 @@ impl Writer {
         take(&mut self.texts, text.as_bytes())
     }
 
-    /// Microseconds since then.
+    /// Microseconds elapsed since `since`.
     fn age(&self, since: Instant) -> u64 {
         let age = self.now.saturating_duration_since(since).as_micros();
         u64::try_from(age).unwrap_or(u64::MAX)
@@ -263,10 +263,10 @@ fn child(child: &PayloadName) -> wire::Child {
     }
 }
 
-/// A copy of these bytes behind those that were taken before.
+/// Appends `bytes` to the shared buffer and returns the copy.
 fn take(block: &mut BytesMut, bytes: &[u8]) -> Bytes {
     if block.capacity() < bytes.len() {
-        *block = BytesMut::with_capacity(BLOCK.max(bytes.len()));
+        *block = BytesMut::with_capacity(BUFFER_BYTES.max(bytes.len()));
     }
     block.extend_from_slice(bytes);
     block.split().freeze()

@@ -13,7 +13,7 @@ use rookery_routing::RunId;
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza};
 use rookery_telemetry::Registry;
 use rookery_testkit::Wire;
-use rookery_wire::{Caller, Checking};
+use rookery_wire::{Caller, ClusterCheck};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
@@ -143,7 +143,7 @@ impl End {
         let scope = TaskScope::new("node", Handle::current(), 64);
         let cluster = "verona".to_owned();
         let door = ForwardingService::default();
-        let checking = Checking {
+        let checking = ClusterCheck {
             cluster: cluster.clone(),
         };
         let server = listener::server()

@@ -1,8 +1,8 @@
 //! Votes and entries on disk.
 //!
-//! The log is a row of files, *segments*, to which records are appended and in which nothing is ever changed: an
-//! entry, a vote, "entries from here on are void", "entries up to here are not needed". What they say together is
-//! also in memory. Everything that comes in while the disk is busy is written and synced together.
+//! The log is a sequence of append-only files called *segments*. A record is an entry, a vote, a truncation, a purge
+//! or a commit index. The resulting state is also held in memory. Records that arrive while the disk is busy are
+//! written and synced together.
 
 mod record;
 mod segment;
@@ -23,20 +23,20 @@ use crate::metrics::Metrics;
 
 use super::{Command, Entry, Group, LogId, StorageError, Vote};
 use record::Record;
-use writer::{Done, Job, Writer};
+use writer::{Completion, Job, Writer};
 
-/// Entries for another node are read until they have so many bytes. It has to have them before the next heartbeat is due, or
-/// the library begins to send them anew, for ever: so much passes a link of 10 Mbit/s.
+/// Size limit of one replication read. The follower must receive it before the next heartbeat, or openraft resends it
+/// for ever. This size fits a link of 10 Mbit/s.
 const READ_BYTES: usize = 256 << 10;
 
-/// The log of a node. Clones read the same.
+/// A node's Raft log. Clones share the same state.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
     held: Arc<Mutex<LogContents>>,
     writer: Arc<Writer>,
 }
 
-/// What the records say together.
+/// The state that results from replaying the records.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct LogContents {
     vote: Option<Vote>,
@@ -48,23 +48,23 @@ pub(crate) struct LogContents {
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
-    /// The disk.
+    /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// Which file.
+        /// The file.
         path: String,
-        /// What it says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A record that was synced cannot be read: what this node has promised to others may be forgotten.
+    /// A synced record is corrupt, so this node may have lost votes or acknowledged entries.
     #[error(
-        "{path} is damaged at byte {at}, before records that are whole: this node must not go on under its old \
-         identity; remove its directory, and it joins as a new member"
+        "{path} is damaged at byte {at}, before intact records, so this node cannot keep its identity: remove its \
+         directory to join as a new member"
     )]
     Damaged {
-        /// Which file.
+        /// The file.
         path: String,
-        /// Where.
+        /// The byte offset.
         at: u64,
     },
 }
@@ -87,12 +87,12 @@ impl Log {
         Ok(Self { held, writer })
     }
 
-    /// Whether anything was ever written.
+    /// Whether nothing was ever written.
     pub(crate) fn is_empty(&self) -> bool {
         *self.held.lock() == LogContents::default()
     }
 
-    /// The last entry that is not needed any more.
+    /// The last purged entry.
     pub(crate) fn purged(&self) -> Option<LogId> {
         self.held.lock().purged
     }
@@ -100,12 +100,12 @@ impl Log {
     /// Adds records, and waits until they are synced.
     async fn write(&self, records: Vec<Record>) -> io::Result<()> {
         let (done, synced) = tokio::sync::oneshot::channel();
-        self.add(records, Done::Waiting(done)).await?;
+        self.add(records, Completion::Waiting(done)).await?;
         synced.await.unwrap_or_else(|_| Err(writer::stopped()))
     }
 
     /// Adds records, which can be read at once and are synced later.
-    async fn add(&self, records: Vec<Record>, done: Done) -> io::Result<()> {
+    async fn add(&self, records: Vec<Record>, done: Completion) -> io::Result<()> {
         let job = Job::new(&records, done);
         self.take(records);
         self.writer.send(job).await
@@ -177,7 +177,7 @@ impl RaftLogStorage<Group> for Log {
     /// Not synced: a node that has forgotten what was committed learns it from the next leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let records = committed.map(Record::Committed).into_iter().collect();
-        let added = self.add(records, Done::Unsynced).await;
+        let added = self.add(records, Completion::Unsynced).await;
         added.map_err(|error| StorageIOError::write(&error).into())
     }
 
@@ -195,7 +195,7 @@ impl RaftLogStorage<Group> for Log {
         I::IntoIter: OptionalSend,
     {
         let records = entries.into_iter().map(Record::Entry).collect();
-        let added = self.add(records, Done::Flushed(flushed)).await;
+        let added = self.add(records, Completion::Flushed(flushed)).await;
         added.map_err(|error| StorageIOError::write_logs(&error).into())
     }
 
@@ -221,7 +221,7 @@ fn size(entry: &Entry) -> usize {
 // === impl LogContents ===
 
 impl LogContents {
-    /// What is known after one more record.
+    /// Applies one record.
     fn take(&mut self, record: Record) {
         match record {
             Record::Vote(vote) => self.vote = Some(vote),
@@ -237,7 +237,7 @@ impl LogContents {
         }
     }
 
-    /// That an entry is committed may have reached the disk before the entry did.
+    /// Caps the commit index, which may have reached the disk before its entry did.
     fn forget_lost(&mut self) {
         let last = self.entries.values().next_back().map(|entry| entry.log_id);
         self.committed = self.committed.min(last.or(self.purged));

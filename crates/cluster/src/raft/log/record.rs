@@ -1,4 +1,4 @@
-//! Records as bytes: length, checksum, and a message of protobuf.
+//! Log record encoding: length, checksum and a protobuf message.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::{Message, Oneof};
@@ -13,7 +13,7 @@ pub(crate) enum Record {
     Vote(Vote),
     /// An entry.
     Entry(Entry),
-    /// The entries from this index on are void.
+    /// The entries from this index on are deleted.
     Truncated(u64),
     /// The entries up to this one are not needed.
     Purged(LogId),
@@ -42,10 +42,10 @@ enum KindMessage {
 }
 
 /// Bytes before the message: its length and its checksum.
-pub(crate) const HEADER: usize = 8;
+pub(crate) const HEADER_BYTES: usize = 8;
 
-/// No record is longer.
-const LONGEST: usize = 64 << 20;
+/// Maximum size of a record.
+const MAX_RECORD_BYTES: usize = 64 << 20;
 
 // === impl Record ===
 
@@ -65,15 +65,15 @@ impl Record {
         bytes.extend(body);
     }
 
-    /// Reads the record at the front of `bytes`, and takes it away; `None` when there is none that is whole.
+    /// Decodes and consumes the first record of `bytes`; `None` if it is incomplete or corrupt.
     pub(crate) fn decode(bytes: &mut Bytes) -> Option<Self> {
         let mut rest = bytes.clone();
-        if rest.len() < HEADER {
+        if rest.len() < HEADER_BYTES {
             return None;
         }
         let length = usize::try_from(rest.get_u32_le()).ok()?;
         let checksum = rest.get_u32_le();
-        if length > LONGEST.min(rest.len()) {
+        if length > MAX_RECORD_BYTES.min(rest.len()) {
             return None;
         }
         let body = rest.split_to(length);

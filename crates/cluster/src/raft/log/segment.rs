@@ -7,25 +7,25 @@ use std::path::{Path, PathBuf};
 use bytes::{Buf, Bytes};
 
 use super::LogError;
-use super::record::{HEADER, Record};
+use super::record::{HEADER_BYTES, Record};
 
 /// A file of the log.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    /// Where it is.
+    /// The file.
     pub(crate) path: PathBuf,
     /// Its number.
     pub(crate) number: u64,
     /// The highest index of an entry in it.
     pub(crate) last: u64,
-    /// How long it is.
+    /// Its length in bytes.
     pub(crate) length: u64,
 }
 
 // === impl Segment ===
 
 impl Segment {
-    /// The segment of this number, which has nothing in it.
+    /// Describes an empty segment with this number.
     pub(crate) fn new(directory: &Path, number: u64) -> Self {
         Self {
             path: directory.join(format!("{number:020}.log")),
@@ -35,7 +35,7 @@ impl Segment {
         }
     }
 
-    /// Opens it for appending, and has its name synced.
+    /// Opens it for appending, and syncs its directory entry.
     pub(crate) fn open(&self) -> Result<File, LogError> {
         let open = || {
             let file = OpenOptions::new()
@@ -53,11 +53,11 @@ impl Segment {
     }
 }
 
-/// Reads all segments in their order. What a crash left half written at the very end is no record; the next one
-/// takes its place.
+/// Reads all segments in order. A torn write at the very end is ignored, and the next record overwrites it.
 ///
-/// An older segment ends in whole records. Earlier versions did not see to that: a loss of power could take its last records
-/// when these had needed no sync. The next segment begins with all that they said, as long as no entry was among them.
+/// Older segments end in complete records. Earlier versions did not ensure that: a power loss could drop trailing
+/// records that needed no sync. The next segment repeats their state, so this is harmless unless an entry was among
+/// them.
 pub(crate) fn read_all(
     directory: &Path,
     mut take: impl FnMut(Record),
@@ -93,19 +93,19 @@ pub(crate) fn read_all(
     Ok(segments)
 }
 
-/// Whether the entries go on behind the damaged end of a segment.
+/// Checks that no entries are missing after the damaged end of a segment.
 #[derive(Debug, Default)]
 struct Continuity {
     /// The index of the next entry.
     next: u64,
-    /// What was damaged since the last entry.
+    /// Damage found since the last entry.
     damage: Option<LogError>,
 }
 
 // === impl Continuity ===
 
 impl Continuity {
-    /// Takes note of one more record, and fails when entries are missing in front of it.
+    /// Processes the next record, and fails if entries are missing before it.
     fn follow(&mut self, record: &Record) -> Result<(), LogError> {
         match record {
             Record::Entry(entry) => {
@@ -125,9 +125,9 @@ impl Continuity {
     }
 }
 
-/// Whether there is a record anywhere behind one that is not whole.
+/// Whether an intact record follows a damaged one.
 fn has_record(mut bytes: Bytes) -> bool {
-    while bytes.len() > HEADER {
+    while bytes.len() > HEADER_BYTES {
         bytes.advance(1);
         if Record::decode(&mut bytes.clone()).is_some() {
             return true;

@@ -17,13 +17,13 @@ use tokio::sync::mpsc;
 
 use super::{Log, LogError};
 use crate::metrics::Metrics;
-use crate::raft::machine::{Applied, Machine};
+use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::{Group, StorageError};
 
 struct Builder;
 
 /// What has to live as long as a store under test.
-type Guard = (TempDir, mpsc::Receiver<Applied>);
+type Guard = (TempDir, mpsc::Receiver<AppliedEntry>);
 
 impl StoreBuilder<Group, Log, Machine, Guard> for Builder {
     async fn build(&self) -> Result<(Guard, Log, Machine), StorageError> {

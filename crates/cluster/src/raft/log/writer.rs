@@ -17,29 +17,29 @@ use super::segment::{Segment, failed};
 use super::{LogContents, LogError};
 use crate::raft::Group;
 
-/// As many writes wait at most; the library has few under way.
-const QUEUE: usize = 256;
+/// Maximum number of queued writes. openraft has few in flight.
+const MAX_QUEUED_WRITES: usize = 256;
 
-/// A segment that is longer is followed by a new one.
+/// Size at which a new segment is started.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// What is to be written.
+/// A queued write.
 pub(crate) struct Job {
     bytes: Vec<u8>,
     /// The highest index of an entry in it.
     last: Option<u64>,
     /// Entries up to here are not needed.
     purged: Option<u64>,
-    done: Done,
+    done: Completion,
 }
 
-/// Who wants to know that it is synced.
-pub(crate) enum Done {
-    /// Nobody.
+/// How the completion of a write is reported.
+pub(crate) enum Completion {
+    /// Not reported; the write needs no sync.
     Unsynced,
-    /// The library.
+    /// Through openraft's callback.
     Flushed(LogFlushed<Group>),
-    /// Somebody who waits.
+    /// To a waiting caller.
     Waiting(oneshot::Sender<io::Result<()>>),
 }
 
@@ -50,8 +50,8 @@ pub(crate) struct Writer {
     thread: Option<JoinHandle<()>>,
 }
 
-/// What the thread has.
-struct Appending {
+/// The state of the writer thread.
+struct WriterThread {
     directory: PathBuf,
     file: File,
     /// The newest is the last.
@@ -64,7 +64,7 @@ struct Appending {
 // === impl Job ===
 
 impl Job {
-    pub(crate) fn new(records: &[Record], done: Done) -> Self {
+    pub(crate) fn new(records: &[Record], done: Completion) -> Self {
         let mut job = Self {
             bytes: Vec::new(),
             last: None,
@@ -83,7 +83,7 @@ impl Job {
     }
 }
 
-impl Done {
+impl Completion {
     fn tell(self, result: &io::Result<()>) {
         let result = match result {
             Ok(()) => Ok(()),
@@ -92,7 +92,7 @@ impl Done {
         match self {
             Self::Unsynced => {}
             Self::Flushed(flushed) => flushed.log_io_completed(result),
-            // Whoever waited has gone: nobody has to be told.
+            // The caller may have stopped waiting.
             Self::Waiting(done) => drop(done.send(result)),
         }
     }
@@ -115,7 +115,7 @@ impl Writer {
             None => return Err(failed(directory, stopped())),
         };
         let directory = directory.to_owned();
-        let appending = Appending {
+        let appending = WriterThread {
             directory: directory.clone(),
             file,
             segments,
@@ -123,7 +123,7 @@ impl Writer {
             purged: 0,
             duration: appending,
         };
-        let (jobs, queue) = mpsc::channel(QUEUE);
+        let (jobs, queue) = mpsc::channel(MAX_QUEUED_WRITES);
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || appending.run(queue))
@@ -132,7 +132,7 @@ impl Writer {
         Ok(Self { jobs, thread })
     }
 
-    /// Has it written; waits while the queue is full.
+    /// Queues a write. Waits while the queue is full.
     pub(crate) async fn send(&self, job: Job) -> io::Result<()> {
         let jobs = self.jobs.as_ref().ok_or_else(stopped)?;
         jobs.send(job).await.map_err(|_| stopped())
@@ -145,7 +145,7 @@ impl Drop for Writer {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread that writes the log of the cluster has panicked");
+            tracing::error!("the Raft log writer thread panicked");
         }
     }
 }
@@ -155,11 +155,10 @@ pub(crate) fn stopped() -> io::Error {
     io::Error::other("the log is closed")
 }
 
-// === impl Appending ===
+// === impl WriterThread ===
 
-impl Appending {
-    /// Writes what comes, all that waits at once. After an error nothing more is written: what the disk has is not
-    /// known then.
+impl WriterThread {
+    /// Writes queued jobs in batches. After an error it writes nothing more, because the state on disk is unknown.
     fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let mut failure: Option<io::Error> = None;
         while let Some(first) = queue.blocking_recv() {
@@ -177,7 +176,7 @@ impl Appending {
                 job.done.tell(&result);
             }
             if let (None, Err(error)) = (&failure, result) {
-                tracing::error!(%error, "the log of the cluster cannot be written");
+                tracing::error!(%error, "cannot write the Raft log");
                 failure = Some(error);
             }
         }
@@ -186,7 +185,7 @@ impl Appending {
     fn write(&mut self, jobs: &[Job]) -> io::Result<()> {
         let bytes: Vec<u8> = jobs.iter().flat_map(|job| &job.bytes).copied().collect();
         self.file.write_all(&bytes)?;
-        if jobs.iter().any(|job| !matches!(job.done, Done::Unsynced)) {
+        if jobs.iter().any(|job| !matches!(job.done, Completion::Unsynced)) {
             self.file.sync_data()?;
         }
         if let Some(newest) = self.segments.last_mut() {
@@ -205,7 +204,7 @@ impl Appending {
             return Ok(());
         };
         if newest.length >= SEGMENT_BYTES {
-            // Its last records may have needed no sync. What lies before a newer segment has to be whole.
+            // Its last records may be unsynced, and every segment but the newest must be complete.
             self.file.sync_data()?;
             let mut next = Segment::new(&self.directory, newest.number + 1);
             let mut bytes = Vec::new();

@@ -28,14 +28,14 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::addresses::Resolver;
 use crate::config::Config;
 use crate::identity::{Identity, Secret};
-use crate::member::{Member, TURNS};
+use crate::member::{Member, MAX_CONCURRENT_PROPOSALS};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::raft::appends::Appends;
+use crate::raft::appends::AppendLimiter;
 use crate::raft::log::Log;
-use crate::raft::machine::{Applied, Machine};
+use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::{self, Address, Entry, LogId, Raft, StorageError, Vote};
-use crate::unresponsive::Unresponsive;
+use crate::last_contact::LastContact;
 
 /// Members 1, 2 and 3, of which the first leads.
 pub(super) struct Group {
@@ -46,11 +46,11 @@ pub(super) struct Group {
 }
 
 /// What has to be there as long as a member.
-pub(super) type Disk = (TempDir, mpsc::Receiver<Applied>);
+pub(super) type Disk = (TempDir, mpsc::Receiver<AppliedEntry>);
 
 /// The way to the others: there is nothing in between.
 #[derive(Clone, Default)]
-struct Room(Arc<Mutex<BTreeMap<u64, (Raft, Appends)>>>);
+struct Room(Arc<Mutex<BTreeMap<u64, (Raft, AppendLimiter)>>>);
 
 /// A member that is in the same room.
 struct PeerSession {
@@ -86,7 +86,7 @@ impl Group {
             let config = Arc::new(raft::config(Config::default().heartbeat()));
             let raft = Raft::new(id, config, room.clone(), log, machine).await;
             let raft = raft.unwrap();
-            let appends = Appends::new(scope.clone());
+            let appends = AppendLimiter::new(scope.clone());
             room.0.lock().insert(id, (raft.clone(), appends));
             members.push(member(id, raft));
             disks.push(disk);
@@ -130,13 +130,13 @@ fn member(id: u64, raft: Raft) -> Member {
         table: Arc::new(Table::new()),
         metrics: Metrics::of(&registry),
         clock: Clock::system(),
-        pause: crate::succession::Pause::default(),
-        unresponsive: Arc::<Unresponsive>::default(),
+        pause: crate::leader_transfer::ProposalPause::default(),
+        unresponsive: Arc::<LastContact>::default(),
         rebalancing: Arc::default(),
         leases: crate::lease::Leases::default(),
         tracer: Tracer::default(),
         readiness: Mutex::default(),
-        turns: Semaphore::new(TURNS),
+        turns: Semaphore::new(MAX_CONCURRENT_PROPOSALS),
     }
 }
 
@@ -154,7 +154,7 @@ impl RaftNetworkFactory<raft::Group> for Room {
 type Failure = RPCError<u64, Address, RaftError<u64>>;
 
 impl PeerSession {
-    fn find(&self) -> (Raft, Appends) {
+    fn find(&self) -> (Raft, AppendLimiter) {
         self.room.0.lock()[&self.member].clone()
     }
 }

@@ -12,7 +12,7 @@ use rookery_wire::raft::snapshot_chunk::Chunk;
 use rookery_wire::raft::{SnapshotChunk, SnapshotHeader, Vote};
 use tokio::time::{Instant, timeout};
 
-use super::incoming::Incoming;
+use super::incoming::SnapshotReceiver;
 use super::snapshot_file;
 use group::Group;
 
@@ -76,7 +76,7 @@ async fn a_table_that_comes_is_read_where_it_holds_up_nobody() {
 #[tokio::test(start_paused = true)]
 async fn a_table_that_comes_again_is_not_written_over_the_one_that_is_being_read() {
     let directory = tempfile::tempdir().unwrap();
-    let incoming = Incoming::new(directory.path());
+    let incoming = SnapshotReceiver::new(directory.path());
     let header = SnapshotHeader {
         vote: Some(Vote::default()),
         id: "1".to_owned(),

@@ -1,11 +1,12 @@
-//! Who leads next, when the leader is asked to let another one lead.
+//! Leadership transfer.
 //!
-//! The library has no way for that, and a voter grants nothing to anybody while it hears from a leader. So the leader
-//! takes no more proposals until the successor has the whole log; then it tells every voter, itself included, of the next
-//! term in the name of the successor, which ends what they owe to the old one; and the successor asks for their votes as
-//! always. Whatever goes wrong on the way, an election comes by itself.
+//! openraft does not support it, and a voter grants no vote while it receives heartbeats. So the leader pauses
+//! proposals until the successor has the whole log. It then announces the next term, in the successor's name, to every
+//! voter including itself, which releases them from the old leader. The successor then starts a normal election. If
+//! any step fails, an election timeout elects a leader anyway.
 //!
-//! They are told by entries that follow one which nobody has: a voter takes note of the term, and changes nothing in its log.
+//! The announcement is an `AppendEntries` request whose previous entry does not exist: a voter adopts the term and
+//! leaves its log unchanged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,39 +20,39 @@ use crate::member::{Member, ProposeError};
 use crate::raft::message;
 use crate::raft::{Address, LogId, Vote};
 
-/// How long the successor may take to get the rest of the log, and then to be elected.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for the successor to catch up, and again for its election.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a voter may take to take note of the next term.
-const ANSWER: Duration = Duration::from_millis(500);
+/// Timeout for a voter to adopt the next term.
+const RPC_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why the wanted node does not lead.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SuccessionError {
-    /// It lacks entries, and does not get them in time.
-    #[error("node {0} does not keep up with the log; look at its disk, or have another one lead")]
+pub enum LeaderTransferError {
+    /// The successor did not catch up in time.
+    #[error("node {0} is behind on the Raft log; check its disk, or choose another node")]
     Behind(u64),
-    /// It was asked, and does not lead.
-    #[error("node {0} was not elected in time; `rookery raft status` says who leads now")]
+    /// The successor was not elected in time.
+    #[error("node {0} was not elected in time; `rookery raft status` shows the current leader")]
     NotElected(u64),
-    /// Nobody leads who could hand over.
+    /// There is no leader to transfer from.
     #[error(transparent)]
     NoLeader(#[from] ProposeError),
-    /// The leader said no.
+    /// The leader or the successor refused the request.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Whether this node takes no proposals, because it is about to lead no longer.
+/// Whether proposals are paused for a leadership transfer.
 #[derive(Debug, Default)]
-pub(crate) struct Pause(AtomicBool);
+pub(crate) struct ProposalPause(AtomicBool);
 
-/// Proposals wait while this lives.
-struct PausedProposals<'a>(&'a Pause);
+/// Guard that pauses proposals until it is dropped.
+struct PausedProposals<'a>(&'a ProposalPause);
 
-// === impl Pause ===
+// === impl ProposalPause ===
 
-impl Pause {
+impl ProposalPause {
     pub(crate) fn is_on(&self) -> bool {
         self.0.load(Ordering::Acquire)
     }
@@ -71,15 +72,15 @@ impl Drop for PausedProposals<'_> {
 // === impl Member ===
 
 impl Member {
-    /// Has a member lead: this one, by standing for election; another one, if this one leads.
-    pub(crate) async fn have_lead(&self, successor: u64) -> Result<(), SuccessionError> {
-        let stopped = |error: String| SuccessionError::from(ProposeError::Stopped(error));
+    /// Makes `successor` the leader: starts an election if it is this node, and otherwise transfers leadership to it.
+    pub(crate) async fn have_lead(&self, successor: u64) -> Result<(), LeaderTransferError> {
+        let stopped = |error: String| LeaderTransferError::from(ProposeError::Stopped(error));
         if successor == self.identity.member {
             let stands = self.raft.trigger().elect().await;
             return stands.map_err(|error| stopped(error.to_string()));
         }
         let _held = self.pause.hold();
-        self.until_it_has_all(successor).await?;
+        self.until_caught_up(successor).await?;
         let metrics = self.raft.metrics().borrow().clone();
         let group = metrics.membership_config.membership();
         let address = |id: u64| group.get_node(&id).map(|Address(at)| at.clone());
@@ -98,10 +99,10 @@ impl Member {
                 previous: Some(message::log_id(&nowhere)),
                 ..wire::AppendRequest::default()
             });
-            request.set_timeout(ANSWER);
+            request.set_timeout(RPC_TIMEOUT);
             Some(async move { client.append(request).await })
         });
-        // Those that do not hear it vote no, as if they were not there.
+        // A voter that misses the announcement votes no, which is no worse than its absence.
         futures_util::future::join_all(told).await;
         let own = AppendEntriesRequest {
             vote: next,
@@ -113,30 +114,30 @@ impl Member {
         stepped_down.map_err(|error| stopped(error.to_string()))?;
         let address = address(successor).unwrap_or_default();
         let mut request = Request::new(wire::LeadRequest { member: successor });
-        request.set_timeout(ANSWER);
+        request.set_timeout(RPC_TIMEOUT);
         let asked = self.peers.member(successor, &address).lead(request).await;
-        asked.map_err(|status| SuccessionError::Refused(status.message().to_owned()))?;
+        asked.map_err(|status| LeaderTransferError::Refused(status.message().to_owned()))?;
         self.until_it_leads(successor).await
     }
 
-    async fn until_it_has_all(&self, successor: u64) -> Result<(), SuccessionError> {
+    async fn until_caught_up(&self, successor: u64) -> Result<(), LeaderTransferError> {
         let mut metrics = self.raft.metrics();
         let has_all = metrics.wait_for(|now| {
             let has = now.replication.as_ref().and_then(|all| all.get(&successor));
             has.is_some_and(|has| has.map(|id| id.index) >= now.last_log_index)
         });
-        match tokio::time::timeout(PATIENCE, has_all).await {
+        match tokio::time::timeout(STEP_TIMEOUT, has_all).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(SuccessionError::Behind(successor)),
+            _ => Err(LeaderTransferError::Behind(successor)),
         }
     }
 
-    pub(crate) async fn until_it_leads(&self, successor: u64) -> Result<(), SuccessionError> {
+    pub(crate) async fn until_it_leads(&self, successor: u64) -> Result<(), LeaderTransferError> {
         let mut metrics = self.raft.metrics();
         let leads = metrics.wait_for(|now| now.current_leader == Some(successor));
-        match tokio::time::timeout(PATIENCE, leads).await {
+        match tokio::time::timeout(STEP_TIMEOUT, leads).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(SuccessionError::NotElected(successor)),
+            _ => Err(LeaderTransferError::NotElected(successor)),
         }
     }
 }

@@ -1,78 +1,78 @@
-//! What this node asks the others, and how they answer.
+//! Metrics of RPCs to other nodes.
 
-use rookery_telemetry::{Counter, CounterFamily2, Growing, HistogramFamily, Registry, label};
+use rookery_telemetry::{Counter, CounterFamily2, DynamicFamily, HistogramFamily, Registry, label};
 use tonic::{Code, Status};
 
 use crate::metrics::{Metrics, PEER};
 
 label! {
-    /// What another node is asked.
+    /// The RPC method.
     pub(crate) enum Rpc("method") {
-        /// To take entries of the log.
+        /// Append log entries.
         Append = "append",
-        /// For its vote.
+        /// Request a vote.
         Vote = "vote",
-        /// To take a whole table.
+        /// Install a snapshot.
         Snapshot = "install_snapshot",
-        /// To put something into the log.
+        /// Propose a command.
         Propose = "propose",
-        /// How it is.
+        /// Read the node's status.
         Status = "status",
-        /// To have somebody lead.
+        /// Transfer leadership.
         Lead = "lead",
-        /// For the right to act.
+        /// Renew the lease.
         Renew = "renew",
-        /// Whether a node is gone.
+        /// Ask whether a run is dead.
         Inquire = "inquire",
-        /// For the secret of the cluster.
+        /// Fetch the cluster secret.
         Secret = "secret",
     }
 }
 
 label! {
-    /// What came of that.
-    pub(crate) enum Answered("code") {
-        /// An answer.
+    /// The result of an RPC.
+    pub(crate) enum RpcResult("code") {
+        /// It succeeded.
         Ok = "ok",
-        /// Nobody was reached.
+        /// The peer was unreachable.
         Unavailable = "unavailable",
-        /// It took too long.
+        /// It timed out.
         Timeout = "timeout",
-        /// No.
+        /// The peer returned another error.
         Refused = "refused",
     }
 }
 
-/// What is asked of the other nodes.
+/// Metric handles for outgoing RPCs.
 #[derive(Clone, Debug)]
-pub(crate) struct Calls {
-    answers: CounterFamily2<Rpc, Answered>,
+pub(crate) struct RpcMetrics {
+    answers: CounterFamily2<Rpc, RpcResult>,
     durations: HistogramFamily<Rpc>,
-    failures: Growing<Counter, ()>,
+    failures: DynamicFamily<Counter, ()>,
 }
 
-// === impl Calls ===
+// === impl RpcMetrics ===
 
-impl Calls {
+impl RpcMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
         Self {
             answers: registry.family(
                 "cluster_rpc_client_total",
-                "What are other nodes asked, and do they answer?",
+                "RPCs to other nodes, by method and result.",
             ),
             durations: registry.histograms(
                 "cluster_rpc_client_duration_seconds",
-                "How long do they take to answer?",
+                "Duration of RPCs to other nodes, by method.",
             ),
             failures: registry.growing(
                 "cluster_rpc_peer_failures_total",
-                "How many of these calls does another node not answer?",
+                "Failed RPCs, by peer.",
                 PEER,
             ),
         }
     }
 
-    /// Waits for the answer of whoever is at this address, and takes note of it.
+    /// Awaits an RPC to `address` and records its duration and result.
     pub(crate) async fn note<T>(
         &self,
         rpc: Rpc,
@@ -84,10 +84,10 @@ impl Calls {
         let answer = call.await;
         done();
         let code = match answer.as_ref().map_err(Status::code) {
-            Ok(_) => Answered::Ok,
-            Err(Code::Unavailable) => Answered::Unavailable,
-            Err(Code::DeadlineExceeded | Code::Cancelled) => Answered::Timeout,
-            Err(_) => Answered::Refused,
+            Ok(_) => RpcResult::Ok,
+            Err(Code::Unavailable) => RpcResult::Unavailable,
+            Err(Code::DeadlineExceeded | Code::Cancelled) => RpcResult::Timeout,
+            Err(_) => RpcResult::Refused,
         };
         self.answers.of(rpc, code).increment();
         if answer.is_err() {

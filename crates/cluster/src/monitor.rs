@@ -1,4 +1,4 @@
-//! Looks at the log and at the other nodes, for the metrics, for as long as the node lives.
+//! Monitors Raft and the peers, updates the metrics, and logs changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -8,31 +8,31 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use openraft::ServerState;
-use rookery_routing::{MemberId, Members, Standing};
+use rookery_routing::{MemberId, Members, MemberState};
 use rookery_telemetry::{Gauge, Label};
 use rookery_wire::raft::StatusResponse;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::member::Member;
-use crate::metrics::{Listed, Metrics, Part, Peer, Pointer, Role};
+use crate::metrics::{EntryKind, Metrics, MemberRole, PeerState, LogPosition, Role};
 use crate::raft::{Address, RaftMetrics};
-use crate::unresponsive::Unresponsive;
+use crate::last_contact::LastContact;
 
-/// How often it looks at the log.
-const LOG: Duration = Duration::from_secs(1);
+/// Interval between samples of the Raft state.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The others are asked how they are each time that the log was looked at so often, and when they are others.
-const PEERS: u32 = 5;
+/// Peers are polled at every such number of samples, and whenever the members change.
+const SAMPLES_PER_PEER_POLL: u32 = 5;
 
 /// The other members that answer, and whether each is ready.
-type Answering = BTreeMap<u64, bool>;
+type ReachablePeers = BTreeMap<u64, bool>;
 
-/// Looks until the log has stopped.
+/// Samples until Raft stops.
 pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBuf) {
-    let mut ticks = tokio::time::interval(LOG);
+    let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut leader, mut led_by) = (None, None);
-    let (mut up, mut asked) = (Answering::new(), Vec::new());
+    let (mut up, mut asked) = (ReachablePeers::new(), Vec::new());
     let mut known = BTreeSet::new();
     for look in 0_u32.. {
         ticks.tick().await;
@@ -42,16 +42,16 @@ pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBu
             leader = now.current_leader;
             metrics.leader_changes.increment();
         }
-        tell_of_leader(&member, &mut led_by);
+        log_leader_change(&member, &mut led_by);
         let members = member.table.members();
         let runs: Vec<_> = members
             .iter()
             .map(|(id, it)| (id, it.run, it.standing))
             .collect();
-        if look.is_multiple_of(PEERS) || runs != asked {
+        if look.is_multiple_of(SAMPLES_PER_PEER_POLL) || runs != asked {
             asked = runs;
             let before = std::mem::replace(&mut up, peers(&member, &metrics).await);
-            tell(&members, &before, &up);
+            log_reachability(&members, &before, &up);
             table(&member, &metrics);
             disk(&directory, &metrics).await;
         }
@@ -65,14 +65,14 @@ pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBu
             .set(i64::from(member.table.members().version()));
         if has_stopped {
             if let Err(why) = now.running_state {
-                tracing::info!(%why, "the log of the cluster has stopped");
+                tracing::info!(%why, "the Raft log has stopped");
             }
             return;
         }
     }
 }
 
-/// How far the log is.
+/// Sets the metrics of the Raft state and log positions.
 fn log(now: &RaftMetrics, has_stopped: bool, metrics: &Metrics) {
     metrics.fatal.set(i64::from(has_stopped));
     metrics.role.set_only(match now.state {
@@ -87,10 +87,10 @@ fn log(now: &RaftMetrics, has_stopped: bool, metrics: &Metrics) {
     set(&metrics.leader, now.current_leader.unwrap_or_default());
     let index = |id: Option<crate::raft::LogId>| id.map_or(0, |id| id.index);
     for (pointer, index) in [
-        (Pointer::Last, now.last_log_index.unwrap_or_default()),
-        (Pointer::Applied, index(now.last_applied)),
-        (Pointer::Snapshot, index(now.snapshot)),
-        (Pointer::Purged, index(now.purged)),
+        (LogPosition::Last, now.last_log_index.unwrap_or_default()),
+        (LogPosition::Applied, index(now.last_applied)),
+        (LogPosition::Snapshot, index(now.snapshot)),
+        (LogPosition::Purged, index(now.purged)),
     ] {
         set(metrics.index.of(pointer), index);
     }
@@ -103,7 +103,7 @@ fn is_ready(status: &StatusResponse) -> bool {
 }
 
 /// The members that serve clients: the table says so, they answer, and they are ready.
-fn serving(member: &Member, others: &Answering) -> Vec<u64> {
+fn serving(member: &Member, others: &ReachablePeers) -> Vec<u64> {
     let serves = |id: &u64| {
         if *id == member.identity.member {
             member.status(0).as_ref().is_some_and(is_ready)
@@ -125,7 +125,7 @@ fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
     let group = now.membership_config.membership();
     let voters: Vec<u64> = group.voter_ids().collect();
     let learners = group.learner_ids().count();
-    for (part, count) in [(Part::Voter, voters.len()), (Part::Learner, learners)] {
+    for (part, count) in [(MemberRole::Voter, voters.len()), (MemberRole::Learner, learners)] {
         set(metrics.members.of(part), count as u64);
     }
     let healthy = voters.iter().filter(|id| serving.contains(id)).count();
@@ -143,8 +143,8 @@ fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
     }
 }
 
-/// How long the others have not answered this node as their leader.
-fn followers(now: &RaftMetrics, unresponsive: &Unresponsive, metrics: &Metrics) {
+/// Sets each follower's heartbeat age.
+fn followers(now: &RaftMetrics, unresponsive: &LastContact, metrics: &Metrics) {
     if now.state != ServerState::Leader {
         unresponsive.nobody_follows();
     }
@@ -154,8 +154,8 @@ fn followers(now: &RaftMetrics, unresponsive: &Unresponsive, metrics: &Metrics) 
     }
 }
 
-/// Asks the others how they are.
-async fn peers(member: &Member, metrics: &Metrics) -> Answering {
+/// Polls the peers' status and sets their metrics.
+async fn peers(member: &Member, metrics: &Metrics) -> ReachablePeers {
     let members = member.table.members();
     let own = MemberId(member.identity.member);
     let others = members.iter().filter(|(id, _)| *id != own);
@@ -165,12 +165,12 @@ async fn peers(member: &Member, metrics: &Metrics) -> Answering {
         let status = member.peers.status(id.0, &other.address).await;
         let is_up = status.as_ref().is_some_and(|status| status.member == id.0);
         let state = match other.standing {
-            _ if !is_up || other.run.is_none() => Peer::Down,
-            Standing::Draining => Peer::Draining,
-            Standing::Joining | Standing::Serving => Peer::Up,
+            _ if !is_up || other.run.is_none() => PeerState::Down,
+            MemberState::Draining => PeerState::Draining,
+            MemberState::Joining | MemberState::Serving => PeerState::Up,
         };
         let states = metrics.peers.states.of(&other.address);
-        for value in Peer::VALUES {
+        for value in PeerState::VALUES {
             states
                 .of(*value)
                 .set(i64::from(value.index() == state.index()));
@@ -179,7 +179,7 @@ async fn peers(member: &Member, metrics: &Metrics) -> Answering {
         let took = begin.elapsed();
         let round_trip = metrics.peers.round_trip.of(&other.address);
         round_trip.get(()).set(took);
-        // It looked at its clock about half way.
+        // Assume that the peer read its clock halfway through the call.
         let then = Duration::from_millis(member.clock.unix_millis()).saturating_sub(took / 2);
         let offset = then.abs_diff(Duration::from_millis(status.unix_millis));
         metrics.peers.clock.of(&other.address).get(()).set(offset);
@@ -188,33 +188,33 @@ async fn peers(member: &Member, metrics: &Metrics) -> Answering {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Says who leads, when that is another one, or nobody.
-fn tell_of_leader(member: &Member, told: &mut Option<u64>) {
+/// Logs a change or loss of the leader.
+fn log_leader_change(member: &Member, told: &mut Option<u64>) {
     let leader = member.leader().filter(|_| member.is_led());
     let id = leader.as_ref().map(|(id, _)| *id);
     if std::mem::replace(told, id) == id {
         return;
     }
     if let Some((id, address)) = leader {
-        tracing::info!(id, address, "a node leads");
+        tracing::info!(id, address, "cluster leader elected");
     } else {
-        tracing::warn!("nobody leads: until somebody does, nobody can log in");
+        tracing::warn!("the cluster has no leader; logins fail until one is elected");
     }
 }
 
-/// Says who does not answer any more, and who does again.
-fn tell(members: &Members, before: &Answering, up: &Answering) {
+/// Logs the peers that became unreachable or reachable.
+fn log_reachability(members: &Members, before: &ReachablePeers, up: &ReachablePeers) {
     for (id, node) in members.iter() {
         let address = &*node.address;
         match (before.contains_key(&id.0), up.contains_key(&id.0)) {
-            (true, false) => tracing::warn!(%id, address, "a node does not answer"),
-            (false, true) => tracing::info!(%id, address, "a node answers"),
+            (true, false) => tracing::warn!(%id, address, "peer is unreachable"),
+            (false, true) => tracing::info!(%id, address, "peer is reachable"),
             _ => {}
         }
     }
 }
 
-/// Nothing is wrong any more with those who were members and are none.
+/// Zeroes the metrics of removed members, so that their alerts clear.
 fn forget(members: &Members, now: &RaftMetrics, known: &mut BTreeSet<String>, metrics: &Metrics) {
     let members = members.iter().map(|(_, it)| it.address.to_string());
     let group = now.membership_config.membership();
@@ -222,7 +222,7 @@ fn forget(members: &Members, now: &RaftMetrics, known: &mut BTreeSet<String>, me
     let now: BTreeSet<String> = members.chain(group).collect();
     for gone in known.difference(&now) {
         let states = metrics.peers.states.of(gone);
-        for value in Peer::VALUES {
+        for value in PeerState::VALUES {
             states.of(*value).set(0);
         }
         metrics.lag.of(gone).get(()).set(0);
@@ -236,19 +236,19 @@ fn forget(members: &Members, now: &RaftMetrics, known: &mut BTreeSet<String>, me
     *known = now;
 }
 
-/// How large the table is.
+/// Sets the size metrics of the routing table.
 fn table(member: &Member, metrics: &Metrics) {
     let table = &member.table;
     for (kind, count) in [
-        (Listed::Account, table.accounts()),
-        (Listed::Node, table.members().len()),
+        (EntryKind::Account, table.accounts()),
+        (EntryKind::Node, table.members().len()),
     ] {
         set(metrics.sizes.entries.of(kind), count as u64);
     }
     set(&metrics.sizes.table, table.session_bytes() as u64);
 }
 
-/// What the log and the newest snapshot take of the disk. What cannot be read now is looked at the next time.
+/// Sets the disk usage of the log and the newest snapshot. Unreadable files are skipped until the next sample.
 async fn disk(directory: &Path, metrics: &Metrics) {
     let (mut log, mut snapshot) = (0, (0, 0));
     let Ok(mut files) = tokio::fs::read_dir(directory).await else {

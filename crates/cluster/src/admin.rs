@@ -1,4 +1,4 @@
-//! What operators see of the nodes, and what they have them do.
+//! Cluster administration: node status and operator commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,26 +10,26 @@ use tonic::Request;
 
 use crate::member::ProposeError;
 use crate::node::Node;
-use crate::succession::SuccessionError;
+use crate::leader_transfer::LeaderTransferError;
 
-/// How long a node may take to say how it is.
-const ANSWER: Duration = Duration::from_secs(1);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a leader may take to hand over.
-const HANDOVER: Duration = Duration::from_secs(6);
+/// Timeout of a leadership transfer.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often a node looks whether the others have given it up, and how many times it has to see that.
-const LOOK: Duration = Duration::from_secs(1);
-const GIVEN_UP: u32 = 3;
+/// How often a node checks whether it was declared dead, and how many consecutive checks must confirm it.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REQUIRED_CONFIRMATIONS: u32 = 3;
 
-/// How far a node is, by its own word.
+/// Replication progress and readiness, as a node reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct NodeProgress {
     /// The last entry of its log.
     pub last: u64,
-    /// The last entry that its table has.
+    /// The last entry that it has applied.
     pub applied: u64,
-    /// How many sessions it is about to give to other nodes, since it has more than they have.
+    /// Sessions that it has yet to move to other nodes for rebalancing.
     pub leaving: u64,
     /// The readiness gates that keep it from serving.
     pub closed_gates: Vec<String>,
@@ -45,22 +45,22 @@ impl Node {
         &self.member.identity.cluster
     }
 
-    /// Whether its log has stopped for good: it agrees on nothing with the others any more, and has to be started again.
+    /// Whether Raft has stopped permanently. The node then needs a restart.
     pub fn has_stopped(&self) -> bool {
         self.member.has_stopped()
     }
 
-    /// Whether somebody leads who has a majority, as far as this node knows.
+    /// Whether there is a leader with a quorum, as far as this node knows.
     pub fn is_led(&self) -> bool {
         self.member.is_led()
     }
 
-    /// Returns when the others have given this run up, and the node still belongs to the cluster: it is to be started again.
+    /// Returns when this run was declared dead while the node is still a member. The node then needs a restart.
     pub async fn given_up(&self) {
-        // A node that is taken out loses its run a moment before it is no member any more.
+        // A node that is being removed loses its run just before its membership.
         let mut looks = 0;
-        while looks < GIVEN_UP {
-            tokio::time::sleep(LOOK).await;
+        while looks < REQUIRED_CONFIRMATIONS {
+            tokio::time::sleep(POLL_INTERVAL).await;
             let is_member = self.table().members().get(self.id()).is_some();
             let is_over = is_member && self.member.is_declared_dead(self.run_id());
             looks = if is_over { looks + 1 } else { 0 };
@@ -77,20 +77,20 @@ impl Node {
         self.member.readiness.lock().is_stopping = true;
     }
 
-    /// The number of the last election that this node knows of.
+    /// The current Raft term.
     pub fn term(&self) -> u64 {
         self.member.raft.metrics().borrow().current_term
     }
 
-    /// Asks all nodes how far they are. Those that do not answer, or answer as somebody else, are missing.
-    pub async fn survey(&self) -> BTreeMap<MemberId, Progress> {
+    /// Asks all nodes for their progress. Omits nodes that do not reply, or reply with another member id.
+    pub async fn survey(&self) -> BTreeMap<MemberId, NodeProgress> {
         let members = self.table().members();
         let asked = members.iter().map(|(id, member)| async move {
             if id == self.id() {
                 return Some((id, self.member.status(0)?));
             }
             let asked = self.member.peers.status(id.0, &member.address);
-            let status = tokio::time::timeout(ANSWER, asked).await.ok()??;
+            let status = tokio::time::timeout(STATUS_TIMEOUT, asked).await.ok()??;
             (status.member == id.0).then_some((id, status))
         });
         let answers = join_all(asked).await.into_iter().flatten();
@@ -104,7 +104,7 @@ impl Node {
                     stopping,
                     ..
                 } = status;
-                let progress = Progress {
+                let progress = NodeProgress {
                     last,
                     applied,
                     leaving,
@@ -116,11 +116,11 @@ impl Node {
             .collect()
     }
 
-    /// Has a voter lead in place of the one that does.
+    /// Transfers leadership to a voter.
     ///
     /// # Errors
-    /// When it does not lead in the end.
-    pub async fn have_lead(&self, successor: MemberId) -> Result<(), SuccessionError> {
+    /// When the voter does not become the leader.
+    pub async fn have_lead(&self, successor: MemberId) -> Result<(), LeaderTransferError> {
         let member = &self.member;
         let (leader, address) = member.leader().ok_or(ProposeError::NoLeader)?;
         if leader == successor.0 {
@@ -132,9 +132,9 @@ impl Node {
         let mut request = Request::new(wire::LeadRequest {
             member: successor.0,
         });
-        request.set_timeout(HANDOVER);
+        request.set_timeout(TRANSFER_TIMEOUT);
         let asked = member.peers.member(leader, &address).lead(request).await;
-        asked.map_err(|status| SuccessionError::Refused(status.message().to_owned()))?;
+        asked.map_err(|status| LeaderTransferError::Refused(status.message().to_owned()))?;
         member.until_it_leads(successor.0).await
     }
 }

@@ -1,4 +1,4 @@
-//! When the leader and its followers last heard each other.
+//! Times of the last contact between the leader and its followers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,30 +6,30 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// What this node hears of them.
+/// Times of the last Raft contact with other nodes.
 #[derive(Debug)]
-pub(crate) struct Unresponsive {
-    /// When those that follow this node have answered it last, while it leads.
+pub(crate) struct LastContact {
+    /// When each follower last replied, while this node is the leader.
     followers: Mutex<BTreeMap<u64, Instant>>,
-    /// When the leader said something last.
+    /// When the last message from the leader arrived.
     leader: Mutex<Instant>,
 }
 
-// === impl Unresponsive ===
+// === impl LastContact ===
 
-impl Unresponsive {
-    /// This node leads, or wants to, and has something to say to a member from now on.
+impl LastContact {
+    /// Starts tracking a member that this node begins to call as leader or candidate.
     pub(crate) fn follower_is_asked(&self, member: u64) {
         let mut followers = self.followers.lock();
         followers.entry(member).or_insert_with(Instant::now);
     }
 
-    /// A member has heard this node as its leader.
+    /// Records a reply from a follower.
     pub(crate) fn follower_answers(&self, member: u64) {
         self.followers.lock().insert(member, Instant::now());
     }
 
-    /// How long a member has not answered this node as its leader.
+    /// Time since a follower's last reply.
     pub(crate) fn of_follower(&self, member: u64) -> Duration {
         let followers = self.followers.lock();
         followers
@@ -37,23 +37,23 @@ impl Unresponsive {
             .map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// This node does not lead.
+    /// Clears the followers, as this node is not the leader.
     pub(crate) fn nobody_follows(&self) {
         self.followers.lock().clear();
     }
 
-    /// The leader says something.
+    /// Records a message from the leader.
     pub(crate) fn leader_speaks(&self) {
         *self.leader.lock() = Instant::now();
     }
 
-    /// How long the leader has said nothing.
+    /// Time since the last message from the leader.
     pub(crate) fn of_leader(&self) -> Duration {
         self.leader.lock().elapsed()
     }
 }
 
-impl Default for Unresponsive {
+impl Default for LastContact {
     fn default() -> Self {
         Self {
             followers: Mutex::default(),
@@ -68,7 +68,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_is_silent_since_it_answered_or_was_asked_first() {
-        let unresponsive = Unresponsive::default();
+        let unresponsive = LastContact::default();
         let minute = Duration::from_secs(60);
         unresponsive.follower_is_asked(2);
         unresponsive.follower_is_asked(3);
