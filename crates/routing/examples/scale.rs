@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rookery_delivery::SessionId;
-use rookery_routing::snapshot::Restoring;
-use rookery_routing::{Answer, Change, Command, Named, OnConflict, RunId, Table, VersionRange};
+use rookery_routing::snapshot::SnapshotDecoder;
+use rookery_routing::{Answer, Change, Command, SessionName, OnConflict, RunId, Table, VersionRange};
 use rookery_stanza::BareJid;
 
 const NODES: u32 = 30;
@@ -114,7 +114,7 @@ fn snapshot(node: &mut Node, sessions: u32) -> Result<(), Box<dyn Error>> {
     println!("written in {:?}: {each} bytes each", began.elapsed());
     drop(snapshot);
     let began = now();
-    let mut restoring = Restoring::new();
+    let mut restoring = SnapshotDecoder::new();
     for frame in &frames {
         restoring.frame(frame)?;
     }
@@ -141,7 +141,7 @@ fn bind(number: u32) -> Change {
     let name = pick(NAMES).unwrap_or_default();
     let account = format!("{name}.{person:x}@example.com");
     Change::Bind(
-        Named {
+        SessionName {
             account: BareJid::from_prepared(&account),
             resource: pick(CLIENTS).unwrap_or_default().into(),
             session: SessionId(number.into()),

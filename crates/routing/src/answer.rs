@@ -1,9 +1,9 @@
-//! Answers as they travel from the leader to the proposer: protobuf.
+//! Protobuf encoding of the leader's answers to proposers.
 
 use prost::{Message, Oneof};
 use rookery_delivery::SessionId;
 
-use crate::command::{Answer, Outcome, Refusal};
+use crate::command::{Answer, Outcome, CommandRefusal};
 use crate::entry::EntryError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
@@ -100,7 +100,7 @@ enum RefusalKind {
 // === impl Answer ===
 
 impl Answer {
-    /// The bytes of an answer.
+    /// Encodes the answer.
     pub fn encode(&self) -> Vec<u8> {
         let kind = match self {
             Self::Admitted(member) => KindMessage::Admitted(member.0),
@@ -119,7 +119,7 @@ impl Answer {
     /// # Errors
     /// When the bytes are no answer that this node knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
-        let unknown = EntryError::Field("no answer that this node knows");
+        let unknown = EntryError::Field("unknown kind of answer");
         Ok(match AnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {
             KindMessage::Admitted(member) => Self::Admitted(MemberId(member)),
             KindMessage::Registered(run) => Self::Registered(RunId(run)),
@@ -163,7 +163,7 @@ impl TryFrom<OutcomeMessage> for Outcome {
             run: RunId(place.run),
             session: SessionId(place.session),
         };
-        let unknown = EntryError::Field("no outcome that this node knows");
+        let unknown = EntryError::Field("unknown kind of outcome");
         Ok(match message.kind.ok_or(unknown)? {
             OutcomeKind::Done(()) => Self::Done,
             OutcomeKind::Pending(owner) => Self::Pending(place(owner)),
@@ -179,14 +179,14 @@ impl TryFrom<OutcomeMessage> for Outcome {
     }
 }
 
-impl From<Refusal> for RefusalMessage {
-    fn from(refusal: Refusal) -> Self {
+impl From<CommandRefusal> for RefusalMessage {
+    fn from(refusal: CommandRefusal) -> Self {
         let (kind, (active, min, max)) = match refusal {
-            Refusal::NoMember => (RefusalKind::NoMember, Default::default()),
-            Refusal::NoRun => (RefusalKind::NoRun, Default::default()),
-            Refusal::Version { active, min, max } => (RefusalKind::Version, (active, min, max)),
-            Refusal::Founded => (RefusalKind::Founded, Default::default()),
-            Refusal::Running => (RefusalKind::Running, Default::default()),
+            CommandRefusal::NoMember => (RefusalKind::NoMember, Default::default()),
+            CommandRefusal::NoRun => (RefusalKind::NoRun, Default::default()),
+            CommandRefusal::Version { active, min, max } => (RefusalKind::Version, (active, min, max)),
+            CommandRefusal::Founded => (RefusalKind::Founded, Default::default()),
+            CommandRefusal::Running => (RefusalKind::Running, Default::default()),
         };
         let kind = kind.into();
         Self {
@@ -198,7 +198,7 @@ impl From<Refusal> for RefusalMessage {
     }
 }
 
-impl TryFrom<RefusalMessage> for Refusal {
+impl TryFrom<RefusalMessage> for CommandRefusal {
     type Error = EntryError;
 
     fn try_from(message: RefusalMessage) -> Result<Self, EntryError> {
@@ -206,7 +206,7 @@ impl TryFrom<RefusalMessage> for Refusal {
             active, min, max, ..
         } = message;
         match message.kind() {
-            RefusalKind::Unspecified => Err(EntryError::Field("no refusal that this node knows")),
+            RefusalKind::Unspecified => Err(EntryError::Field("unknown kind of refusal")),
             RefusalKind::NoMember => Ok(Self::NoMember),
             RefusalKind::NoRun => Ok(Self::NoRun),
             RefusalKind::Version => Ok(Self::Version { active, min, max }),

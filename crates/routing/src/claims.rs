@@ -1,4 +1,4 @@
-//! Who has which room, and where components are connected.
+//! Room ownership, and the nodes that components are connected to.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use rookery_stanza::BareJid;
 use crate::members::{Members, RunId};
 use crate::sessions::SessionRef;
 
-/// Into how many parts the rooms are divided.
+/// Number of partitions of the room table.
 const PARTS: usize = 64;
 
-/// Who has a room.
+/// The ownership record of a room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// The run where it lives.
+    /// The run that hosts it.
     pub owner: RunId,
-    /// Who takes it over should that run end.
+    /// The run that takes over if the owner ends.
     pub standby: Option<RunId>,
-    /// The index of the log entry by which the owner got it: what an earlier owner writes is refused.
+    /// Log index at which the owner got the room. It fences writes of earlier owners.
     pub epoch: u64,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Rooms {
     parts: Box<[RwLock<Arc<Part>>]>,
 }
 
-/// Some of the rooms.
+/// One partition of the rooms.
 pub(crate) type Part = HashMap<Box<str>, Room>;
 
 /// The streams of components by their domains, each in the order in which they connected.
@@ -44,7 +44,7 @@ impl Rooms {
         }
     }
 
-    /// Who has the room, while that run is alive.
+    /// The room's record, if its owner is alive.
     pub(crate) fn get(&self, room: &BareJid, members: &Members) -> Option<Room> {
         let found = self.part(room).read().get(room.as_str()).copied()?;
         members.is_alive(found.owner).then(|| Room {
@@ -63,7 +63,7 @@ impl Rooms {
         Arc::make_mut(&mut part).remove(room.as_str());
     }
 
-    /// Forgets the rooms of runs that are over, and says which these were.
+    /// Removes and returns the rooms of ended runs.
     pub(crate) fn sweep(&self, members: &Members) -> Vec<(BareJid, Room)> {
         let mut swept = Vec::new();
         for part in &self.parts {

@@ -1,4 +1,4 @@
-//! What changes the table, what the proposer is answered, and what others have to know of it.
+//! The commands that change the table, their answers, and the events that they cause.
 
 use std::sync::Arc;
 
@@ -11,85 +11,84 @@ use crate::sessions::SessionRef;
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// The first node of a new cluster: it is member 1. Whoever comes second is refused.
+    /// Founds a cluster, with this node as member 1. A second founder is refused.
     Found {
-        /// A number that the node made up and wrote down.
+        /// A random number that the node has persisted. It makes the command idempotent.
         admission: u64,
-        /// Where the others reach it.
+        /// Its advertised address.
         address: Arc<str>,
-        /// What it speaks.
+        /// The versions that it supports.
         versions: VersionRange,
     },
-    /// A node without identity asks for one. Asked again with the same `admission`, it gets the same.
+    /// Assigns a member id to a new node. A retry with the same `admission` gets the same id.
     Admit {
-        /// A number that the node made up and wrote down.
+        /// A random number that the node has persisted.
         admission: u64,
-        /// Where the others reach it.
+        /// Its advertised address.
         address: Arc<str>,
-        /// What it speaks.
+        /// The versions that it supports.
         versions: VersionRange,
     },
-    /// A process of a node has started: its earlier run is over. Asked again with the same `nonce`, it gets the
-    /// same run.
+    /// Starts a new run of a node, which ends its previous one. A retry with the same `nonce` gets the same run.
     Register {
         /// The node.
         member: MemberId,
-        /// A number that the process made up.
+        /// A random number that the process chose.
         nonce: u64,
-        /// Where the others reach it.
+        /// Its advertised address.
         address: Arc<str>,
-        /// What it speaks.
+        /// The versions that it supports.
         versions: VersionRange,
     },
-    /// The node takes what is new.
+    /// The node starts accepting new sessions and homes.
     Serve(MemberId),
-    /// The node takes nothing new any more.
+    /// The node stops accepting new sessions and homes.
     Drain(MemberId),
-    /// The run is over: all that it had is free.
+    /// The run has ended, which frees its sessions and rooms.
     Down(RunId),
-    /// The node does not belong to the cluster any more.
+    /// Removes the node from the cluster.
     Remove(MemberId),
-    /// Log, wire and snapshots have this version from now on.
+    /// Activates this version of the log, wire and snapshot formats.
     Finalize(u32),
-    /// What a run asks for, in its order.
+    /// A run's changes, applied in order.
     Batch {
         /// The run.
         by: RunId,
-        /// What it asks for.
+        /// The changes.
         changes: Vec<Change>,
     },
 }
 
-/// One thing that a run asks for.
+/// One change that a run proposes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A session wants its resource.
-    Bind(Named, OnConflict),
+    /// Claims a resource for a session.
+    Bind(SessionName, OnConflict),
     /// A session has stopped, or gives up its claim.
-    Unbind(Named),
+    Unbind(SessionName),
     /// A session became available with a priority, or unavailable (RFC 6121 §4).
-    Presence(Named, Option<i8>),
-    /// A session without a connection lives on another run from now on, which acts for it: one whose node does not drain.
-    Entrust(Named, RunId),
-    /// A room wants to live here. Claimed again by the run that has it, it keeps its epoch.
+    Presence(SessionName, Option<i8>),
+    /// Moves a detached session to another run, whose node must not be draining.
+    Entrust(SessionName, RunId),
+    /// Claims a room for this run. If the run already owns it, the epoch is kept.
     ClaimRoom {
         /// The room.
         room: BareJid,
     },
-    /// Another run stands by for a room of this one.
+    /// Sets the standby for a room of this run.
     SetStandby {
         /// The room.
         room: BareJid,
-        /// Who stands by, if anybody.
+        /// The standby run, if any.
         standby: Option<RunId>,
     },
-    /// A room is not needed any more, or goes to another run.
+    /// Releases a room, or transfers it to another run.
     ReleaseRoom {
         /// The room.
         room: BareJid,
         /// The epoch in which this run had it.
         epoch: u64,
-        /// Who has it next, with a new epoch.
+        /// The next owner, if any. It gets a new epoch.
         to: Option<RunId>,
     },
     /// A component has connected here.
@@ -99,7 +98,7 @@ pub enum Change {
         /// Its stream.
         stream: SessionId,
     },
-    /// A component is gone from here.
+    /// A component has disconnected from this run.
     Detach {
         /// Its domain.
         domain: Box<str>,
@@ -108,80 +107,80 @@ pub enum Change {
     },
 }
 
-/// A session of the proposer, or one that is entrusted to it.
+/// Identifies a session that the proposer has bound or now hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Named {
+pub struct SessionName {
     /// Its account.
     pub account: BareJid,
     /// Its resource, prepared.
     pub resource: Box<str>,
-    /// Which of the sessions that may have borne this address.
+    /// Distinguishes successive sessions with the same full JID.
     pub session: SessionId,
 }
 
-/// What a session wants when another has the resource (RFC 6120 §7.7.2.2).
+/// How a bind treats another session that holds the resource (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnConflict {
-    /// The other one ends: the resource is this one's as soon as it has stopped.
+    /// End the other session, and take the resource once it has stopped.
     Displace,
-    /// The other one stays.
+    /// Keep the other session, and fail.
     Yield,
 }
 
-/// What the proposer of a command is answered.
+/// The result of a command, returned to its proposer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// The node is this one.
+    /// The node's member id.
     Admitted(MemberId),
-    /// The run is this one.
+    /// The id of the new run.
     Registered(RunId),
-    /// It is done, or was so before.
+    /// The command was applied, now or earlier.
     Done,
     /// The answers to the changes of a batch, in their order.
     Changed(Vec<Outcome>),
     /// Nothing has changed.
-    Refused(Refusal),
+    Refused(CommandRefusal),
 }
 
 /// Why a command changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
-    /// The node does not belong to the cluster: it never did, or was removed.
+pub enum CommandRefusal {
+    /// The node was never a member, or was removed.
     #[error("the node does not belong to this cluster")]
     NoMember,
-    /// The run is over: another one of the same node has registered, or the others have given it up.
+    /// The run has ended: the node registered a newer one, or it was declared dead.
     #[error("this run of the node was declared down")]
     NoRun,
-    /// The node does not speak what the cluster speaks.
-    #[error("the cluster speaks version {active}, the node {min} to {max}")]
+    /// The node does not support the cluster's version.
+    #[error("the cluster uses version {active}, but the node supports only {min} to {max}")]
     Version {
-        /// What the cluster speaks.
+        /// The cluster's active version.
         active: u32,
-        /// The oldest that the node speaks.
+        /// The oldest version that the node supports.
         min: u32,
-        /// The newest that the node speaks.
+        /// The newest version that the node supports.
         max: u32,
     },
     /// The cluster was founded before.
-    #[error("the cluster was founded before")]
+    #[error("the cluster has already been founded")]
     Founded,
     /// A run of the node is alive: it has to end first.
     #[error("the node is still running")]
     Running,
 }
 
-/// What became of one change.
+/// The result of one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is done, or was so before.
+    /// The change was applied, now or earlier.
     Done,
-    /// The resource is the session's once this one, which has it now, has stopped.
+    /// The session gets the resource once this current holder has stopped.
     Pending(SessionRef),
-    /// This one has it, and keeps it.
+    /// This other session holds the resource and keeps it.
     Conflict(SessionRef),
-    /// The account has as many sessions as one may have.
+    /// The account has the maximum number of sessions.
     Full,
-    /// There is no such session, room or stream of this run: an answer that came too late.
+    /// This run has no such session, room or stream: the change came too late.
     Unknown,
     /// The room is here, in this epoch.
     Claimed {
@@ -190,20 +189,20 @@ pub enum Outcome {
     },
     /// The room is somewhere else.
     Elsewhere {
-        /// Where.
+        /// The owning run.
         owner: RunId,
-        /// Since which entry of the log.
+        /// The owner's epoch.
         epoch: u64,
     },
 }
 
-/// What somebody else than the proposer has to know of.
+/// An effect of a command that nodes other than the proposer must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A session has to stop, and to say so with an `Unbind`: another one wants its resource. The run of that one asks it to, and
-    /// does so again when the session has gone to another run.
+    /// A session must stop and then `Unbind`, because another wants its resource. The waiting session's run asks it
+    /// to, and asks again if it moves to another run.
     Displaced {
-        /// Whose session it is.
+        /// The session's account.
         account: BareJid,
         /// The resource.
         resource: Box<str>,
@@ -214,7 +213,7 @@ pub enum Event {
     },
     /// A session that waited has the resource now.
     Promoted {
-        /// Whose session it is.
+        /// The session's account.
         account: BareJid,
         /// The resource.
         resource: Box<str>,
@@ -223,31 +222,31 @@ pub enum Event {
     },
     /// A session waited for a resource and will not get it: another one asked later.
     Overtaken {
-        /// Whose session it is.
+        /// The session's account.
         account: BareJid,
         /// The resource.
         resource: Box<str>,
         /// The session.
         session: SessionRef,
     },
-    /// The home of this account is on another node now. Said on the node where it was, and where the account has sessions.
+    /// The account's home has moved. Emitted on its old node, and on nodes where the account has sessions.
     HomeMoved(BareJid),
-    /// A session lives on this run now.
+    /// A session has moved to another run.
     Entrusted {
-        /// Whose session it is.
+        /// The session's account.
         account: BareJid,
         /// Its resource.
         resource: Box<str>,
         /// The session.
         session: SessionId,
-        /// The run.
+        /// The run that now hosts it.
         to: RunId,
     },
     /// A run has registered.
     Up(RunId),
-    /// A run is over. Sessions that waited for one of its sessions have what they waited for.
+    /// A run has ended. Binds that waited for its sessions are granted.
     Down(RunId),
-    /// The nodes, or what they take, are not what they were: what has no place may belong elsewhere now.
+    /// The members or their states have changed, so homes placed by hashing may have moved.
     Members,
     /// A component has connected: its other streams end.
     Attached {
@@ -260,9 +259,9 @@ pub enum Event {
     Given {
         /// The room.
         room: BareJid,
-        /// To whom.
+        /// The new owner.
         owner: RunId,
-        /// From which epoch on.
+        /// The new owner's epoch.
         epoch: u64,
     },
 }

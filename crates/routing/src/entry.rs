@@ -1,7 +1,7 @@
-//! Commands as they lie in the log and travel to its leader: protobuf in an enclosing message with a version.
+//! Log entry encoding: a command as protobuf, with a version.
 //!
-//! A version is raised only when an older node must not apply the entry. A node that meets what it does not know
-//! refuses it by name and goes no further: tables that skip an entry are not the same any more.
+//! The version is raised only when an older node must not apply the entry. A node stops with an error at an entry that
+//! it does not understand, because skipping it would make the tables diverge.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use prost::{DecodeError, Message, Oneof};
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::command::{Change, Command, Named, OnConflict};
+use crate::command::{Change, Command, SessionName, OnConflict};
 use crate::members::{MemberId, RunId, VersionRange};
 
 /// The version of entries that this node writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
 
-/// Why bytes are no command.
+/// Why an entry or answer cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
-    /// They are no protobuf message of this kind.
+    /// The bytes are not the expected protobuf message.
     #[error("damaged: {0}")]
     Damaged(#[from] DecodeError),
-    /// What has to be there is not, or makes no sense.
+    /// A required field is missing or invalid.
     #[error("damaged: {0}")]
     Field(&'static str),
-    /// A node wrote it that knows more.
+    /// A newer version wrote it.
     #[error("version {0} is newer than this node, which reads up to {VERSION}")]
     Newer(u32),
 }
@@ -148,7 +148,7 @@ struct StreamMessage {
 // === impl Command ===
 
 impl Command {
-    /// The bytes of an entry.
+    /// Encodes the command as a log entry.
     pub fn encode(&self) -> Vec<u8> {
         let command = Some(self.into());
         let version = VERSION;
@@ -158,14 +158,14 @@ impl Command {
     /// Reads an entry.
     ///
     /// # Errors
-    /// When the bytes are no entry that this node knows whole.
+    /// When the entry is damaged, or has parts that this version does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let EntryMessage { version, command } = EntryMessage::decode(bytes)?;
         if version > VERSION {
             return Err(EntryError::Newer(version));
         }
         command
-            .ok_or(EntryError::Field("no command that this node knows"))?
+            .ok_or(EntryError::Field("unknown kind of command"))?
             .try_into()
     }
 }
@@ -296,7 +296,7 @@ impl TryFrom<ChangeMessage> for Change {
     fn try_from(message: ChangeMessage) -> Result<Self, EntryError> {
         let kind = message
             .kind
-            .ok_or(EntryError::Field("no change that this node knows"))?;
+            .ok_or(EntryError::Field("unknown kind of change"))?;
         Ok(match kind {
             KindMessage::Bind(named) => Self::Bind(named.try_into()?, OnConflict::Displace),
             KindMessage::BindOrYield(named) => Self::Bind(named.try_into()?, OnConflict::Yield),
@@ -334,8 +334,8 @@ impl TryFrom<ChangeMessage> for Change {
     }
 }
 
-impl From<&Named> for SessionMessage {
-    fn from(named: &Named) -> Self {
+impl From<&SessionName> for SessionMessage {
+    fn from(named: &SessionName) -> Self {
         Self {
             account: named.account.as_str().to_owned(),
             resource: named.resource.to_string(),
@@ -346,7 +346,7 @@ impl From<&Named> for SessionMessage {
     }
 }
 
-impl TryFrom<SessionMessage> for Named {
+impl TryFrom<SessionMessage> for SessionName {
     type Error = EntryError;
 
     fn try_from(message: SessionMessage) -> Result<Self, EntryError> {
@@ -377,8 +377,8 @@ impl StreamMessage {
     }
 }
 
-/// Addresses were prepared before they were proposed; every node has to read them alike, also one whose tables of
-/// Unicode are older.
+/// Addresses are normalised before they are proposed and not again here, so nodes with different Unicode tables read
+/// them alike.
 fn address(text: &str) -> Result<BareJid, EntryError> {
     if text.is_empty() || text.len() > 2047 {
         return Err(EntryError::Field("address"));

@@ -1,28 +1,25 @@
-//! The routing table: who is where in a cluster, as a pure state machine.
+//! The routing table: a pure state machine that locates the sessions, rooms and components of a cluster.
 //!
-//! Every node holds the whole table and reads it locally; a replicated log of [`Command`]s changes it, the same
-//! on each of them. It holds what can be built again from the nodes and the store, and nothing else:
+//! Every node holds the whole table and reads it locally. A replicated log of [`Command`]s changes all copies alike.
+//! The table holds only state that can be rebuilt from the nodes and the store:
 //!
-//! * [`members`]: the nodes, which of their runs is alive, what versions they speak, and whether they drain;
-//! * [`sessions`]: full JID → run of a node, session, priority; in one arena for each of many shards, so that a
-//!   session takes less than a hundred bytes, and a snapshot copies nothing but pointers;
-//! * [`claims`]: room → the run that has it, the one that stands by, and the epoch that fences its predecessor;
-//!   and the streams of components;
-//! * [`rendezvous`]: where what has no place yet belongs.
+//! * [`members`]: the nodes, with their live runs, supported versions and states;
+//! * [`sessions`]: full JID → run, session and priority. Each shard is one arena, so a session takes less than a
+//!   hundred bytes and a snapshot copies only pointers;
+//! * [`claims`]: room → owner, standby and fencing epoch; and the streams of components;
+//! * [`rendezvous`]: placement of homes that no session pins to a node.
 //!
-//! [`Table::apply`] is the only way to change it: same commands, same table. What a run of a node has ends with
-//! that run in one step: a route names its run, and a run that is down has none
-//! ([`Table::sweep`] frees the memory later, at a time that no other node has to know). An `Unbind` that comes
-//! late names its session and its run, and finds nothing.
+//! Only [`Table::apply`] changes it, and deterministically. Each route names its run, so ending a run invalidates all
+//! its routes in one step; [`Table::sweep`] frees the memory later, independently on each node. A late `Unbind` names
+//! its session and run, and so matches nothing.
 //!
-//! [`entry`] and [`snapshot`] are the forms in which commands and tables travel and lie on disk: protobuf with a
-//! version, of this crate's own.
+//! [`entry`] and [`snapshot`] define the versioned protobuf formats of commands and tables, on the wire and on disk.
 //!
 //! This crate does not know how the log is replicated, nor what a home or a session does.
 
-mod administration;
+mod membership;
 mod answer;
-mod applying;
+mod batch;
 pub mod claims;
 pub mod command;
 pub mod entry;
@@ -33,9 +30,9 @@ pub mod snapshot;
 mod table;
 
 pub use claims::{Components, Room};
-pub use command::{Answer, Change, Command, Event, Named, OnConflict, Outcome, Refusal};
-pub use members::{Member, MemberId, Members, RunId, Standing, VersionRange};
-pub use sessions::{Route, SessionRef, Swept};
+pub use command::{Answer, Change, Command, Event, SessionName, OnConflict, Outcome, CommandRefusal};
+pub use members::{Member, MemberId, Members, RunId, MemberState, VersionRange};
+pub use sessions::{Route, SessionRef, SweptSession};
 pub use table::Table;
 
 #[cfg(test)]

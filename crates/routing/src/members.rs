@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A node: the index of the log entry that admitted it. Never used again.
+/// A node's id: the index of the log entry that admitted it. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
@@ -13,7 +13,7 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId(pub u32);
 
-/// The versions of wire, log and snapshot that a node speaks.
+/// The wire, log and snapshot versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
     /// The oldest.
@@ -22,28 +22,28 @@ pub struct VersionRange {
     pub max: u32,
 }
 
-/// What a node takes.
+/// A node's lifecycle state, which decides whether it accepts new work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// Nothing yet: its process has just started.
+pub enum MemberState {
+    /// It has just started, and accepts nothing yet.
     Joining,
-    /// Sessions, homes and rooms.
+    /// It accepts sessions, homes and rooms.
     Serving,
-    /// Nothing new: it is about to leave.
+    /// It is about to stop, and accepts nothing new.
     Draining,
 }
 
 /// One node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// What the node called itself when it asked to be admitted; the same question gets the same answer.
+    /// The random number of its admission request, which identifies retries.
     pub admission: u64,
-    /// Where the others reach it: `host:port`.
+    /// Its advertised address, as `host:port`.
     pub address: Arc<str>,
-    /// What it speaks.
+    /// The versions that it supports.
     pub versions: VersionRange,
-    /// What it takes.
-    pub standing: Standing,
+    /// Its lifecycle state.
+    pub standing: MemberState,
     /// Its run, while one is alive.
     pub run: Option<Run>,
 }
@@ -53,7 +53,7 @@ pub struct Member {
 pub struct Run {
     /// Its number.
     pub run_id: RunId,
-    /// What the process called itself when it registered; the same question gets the same answer.
+    /// The random number of its registration, which identifies retries.
     pub nonce: u64,
 }
 
@@ -65,7 +65,7 @@ pub struct Members {
     pub(crate) runs: BTreeMap<RunId, MemberId>,
     /// The newest run.
     pub(crate) last: u32,
-    /// The version that all of them speak; 0 before the first node registered.
+    /// The cluster's active version; 0 before the first node registered.
     pub(crate) version: u32,
 }
 
@@ -92,7 +92,7 @@ impl Members {
         self.all.is_empty()
     }
 
-    /// Whose run it is, while it is alive.
+    /// The member that a live run belongs to.
     pub fn owner(&self, run: RunId) -> Option<MemberId> {
         self.runs.get(&run).copied()
     }
@@ -102,25 +102,25 @@ impl Members {
         self.runs.contains_key(&run)
     }
 
-    /// Whether the run was alive, and is so no more. One that this table has not heard of may be new.
+    /// Whether the run has ended. False for an unknown run, which may be newer than this table.
     pub fn is_over(&self, run: RunId) -> bool {
         run.0 <= self.last && !self.is_alive(run)
     }
 
-    /// Whether the run is alive, and its node is not to give away what it has.
+    /// Whether the run is alive and its node is not draining.
     pub fn takes_sessions(&self, run: RunId) -> bool {
         let member = self.owner(run).and_then(|id| self.get(id));
-        member.is_some_and(|member| member.standing != Standing::Draining)
+        member.is_some_and(|member| member.standing != MemberState::Draining)
     }
 
-    /// The run of a node that is alive.
+    /// The live run of a node.
     pub fn run(&self, id: MemberId) -> Option<RunId> {
         Some(self.all.get(&id)?.run?.run_id)
     }
 
-    /// The nodes that take what is new: alive, and not draining.
+    /// The nodes that are alive and serving.
     pub fn serving(&self) -> impl Iterator<Item = MemberId> {
-        let serves = |member: &Member| member.run.is_some() && member.standing == Standing::Serving;
+        let serves = |member: &Member| member.run.is_some() && member.standing == MemberState::Serving;
         self.iter()
             .filter(move |(_, member)| serves(member))
             .map(|(id, _)| id)
@@ -141,7 +141,7 @@ impl Members {
         self.version
     }
 
-    /// Ends a run; whether it was alive.
+    /// Ends a run, and returns whether it was alive.
     pub(crate) fn end(&mut self, run: RunId) -> bool {
         let Some(id) = self.runs.remove(&run) else {
             return false;

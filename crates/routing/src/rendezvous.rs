@@ -1,18 +1,18 @@
-//! Where what has no place yet belongs: weighted by nothing, the same on every node and for ever.
+//! Unweighted rendezvous hashing, which must give the same result on every node and in every version.
 //!
-//! Rendezvous hashing: each node has a score for a name, the highest one has it. When a node joins or leaves,
-//! only what it has, or had, belongs elsewhere.
+//! Each node has a score for a name, and the highest score wins. When a node joins or leaves, only the names that it
+//! gains or loses move.
 
 use crate::members::MemberId;
 
-/// The node, of these, that the name belongs to.
+/// Picks the node that owns `name`.
 pub fn place(name: &str, nodes: impl Iterator<Item = MemberId>) -> Option<MemberId> {
     let name = digest(name.as_bytes());
     nodes.max_by_key(|node| (mix(name ^ mix(node.0)), node.0))
 }
 
-/// 64-bit FNV-1a: short, and the same wherever it is computed. That somebody can make names that belong
-/// to one node is no worse than that somebody can pick the node to connect to.
+/// 64-bit FNV-1a, which is simple and portable. An attacker can craft names that land on one node, but could just as
+/// well choose which node to connect to.
 fn digest(bytes: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;

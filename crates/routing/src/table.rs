@@ -7,15 +7,15 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use rookery_stanza::BareJid;
 
-use crate::administration;
-use crate::applying::Applying;
+use crate::membership;
+use crate::batch::BatchApplier;
 use crate::claims::{Components, Room, Rooms};
-use crate::command::{Answer, Change, Command, Event, Refusal};
+use crate::command::{Answer, Change, Command, Event, CommandRefusal};
 use crate::members::{MemberId, Members, RunId};
 use crate::rendezvous;
-use crate::sessions::{Route, SHARDS, SessionRef, SessionTable, Swept};
+use crate::sessions::{Route, SHARDS, SessionRef, SessionTable, SweptSession};
 
-/// The whole table. One thread changes it; any may read it meanwhile, and sees each change whole.
+/// The routing table. One thread changes it; any thread may read it concurrently, and sees each change atomically.
 #[derive(Debug)]
 pub struct Table {
     pub(crate) sessions: RwLock<Arc<SessionTable>>,
@@ -24,9 +24,9 @@ pub struct Table {
     pub(crate) components: RwLock<Arc<Components>>,
     /// The index of the entry that was applied last.
     pub(crate) applied: AtomicU64,
-    /// Held by whoever changes the table.
+    /// Held while the table is changed.
     pub(crate) writing: Mutex<()>,
-    /// The node whose table it is.
+    /// The node that holds this copy.
     own: OnceLock<MemberId>,
 }
 
@@ -52,8 +52,7 @@ impl Table {
         }
     }
 
-    /// The index of the entry that was applied last. What was decided after reading it was decided on a table at
-    /// least as new.
+    /// The index of the last applied entry. Later reads see a table that is at least this new.
     pub fn applied(&self) -> u64 {
         self.applied.load(Ordering::Acquire)
     }
@@ -63,8 +62,7 @@ impl Table {
         Arc::clone(&self.members.read())
     }
 
-    /// The sessions of an account, in the order in which they were bound: the ones that have their resources, and
-    /// the ones that wait for them, which come later.
+    /// An account's sessions in bind order. A session that waits for a resource comes after the one that holds it.
     pub fn routes(&self, account: &BareJid) -> Vec<Route> {
         let members = self.members();
         let is_alive = |route: &Route| members.is_alive(route.acting());
@@ -73,13 +71,13 @@ impl Table {
             .unwrap_or_default()
     }
 
-    /// The session that has a resource, and the run that acts for it.
+    /// The session that holds a resource, and the run that hosts it.
     pub fn session(&self, account: &BareJid, resource: &str) -> Option<(SessionRef, RunId)> {
         self.first(account, |found| found == resource)
     }
 
-    /// The home of an account: the node of its oldest session that has its resource, else the serving node that
-    /// its address belongs to. `None` when no node is alive.
+    /// An account's home: the node of its oldest bound session, or else the serving node that its JID hashes to.
+    /// `None` when no node is alive.
     pub fn home(&self, account: &BareJid) -> Option<MemberId> {
         match self.first(account, |_| true) {
             Some((_, acting)) => self.members.read().owner(acting),
@@ -87,25 +85,25 @@ impl Table {
         }
     }
 
-    /// The serving node that the address of an account belongs to: its home as long as it has no session.
+    /// The serving node that an account's JID hashes to. This is its home while it has no session.
     pub fn seat(&self, account: &BareJid) -> Option<MemberId> {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
-    /// Whether the home of an account is this member, and since when at the latest: an index of the log at which it was.
-    /// No two members get the same index for an account, and a later home gets a greater one.
+    /// If `member` is the account's home, returns a log index at which that held. No two members get the same index
+    /// for an account, and a later home gets a greater one.
     pub fn is_home(&self, account: &BareJid, member: MemberId) -> Option<u64> {
         let _unchanged = self.writing.lock();
         (self.home(account) == Some(member)).then(|| self.applied())
     }
 
-    /// This table is that of this member: its events say what concerns it.
+    /// Sets the member that holds this copy, so that events are filtered for it.
     pub fn belong_to(&self, member: MemberId) {
-        // A node keeps its id for life, so that whoever comes second says the same.
+        // A node never changes its id, so a second call passes the same one.
         self.own.get_or_init(|| member);
     }
 
-    /// Who has a room.
+    /// The ownership record of a room.
     pub fn room(&self, room: &BareJid) -> Option<Room> {
         let members = self.members();
         self.rooms.read().get(room, &members)
@@ -122,7 +120,7 @@ impl Table {
             .unwrap_or_default()
     }
 
-    /// How many sessions each run has, also one that is over. This looks at every session.
+    /// The number of sessions of each run, including ended runs. This scans every session.
     pub fn session_counts(&self) -> BTreeMap<RunId, u64> {
         let sessions = Arc::clone(&self.sessions.read());
         sessions.count()
@@ -160,7 +158,7 @@ impl Table {
 // === impl Table: changing ===
 
 impl Table {
-    /// Whether the home of an account has moved, and this node has to do with it. `before` acted for the oldest session.
+    /// Whether an account's home has moved in a way that affects this node. `before` hosted the oldest session.
     pub(crate) fn is_concerned(
         &self,
         account: &BareJid,
@@ -178,12 +176,12 @@ impl Table {
         };
         let (from, to) = (home(before), home(after));
         let is_here = |route: &Route| members.owner(route.acting()) == Some(*own);
-        // Who had no sessions has nobody to be told.
+        // An account that had no sessions has none to notify.
         let has_sessions = || before.is_some() && routes.iter().any(is_here);
         from != to && (from == Some(*own) || has_sessions())
     }
 
-    /// Applies the entry at `index` of the log. What others than the proposer have to know is added to `events`.
+    /// Applies the log entry at `index`, and appends the resulting events to `events`.
     pub fn apply(&self, index: u64, command: Command, events: &mut Vec<Event>) -> Answer {
         let _writing = self.writing.lock();
         let mut members = self.members();
@@ -191,7 +189,7 @@ impl Table {
             Command::Batch { by, changes } => self.batch(index, by, changes, events),
             other => {
                 let known = Arc::make_mut(&mut members);
-                let answer = administration::carry_out(known, index, other, events);
+                let answer = membership::carry_out(known, index, other, events);
                 *self.members.write() = members;
                 answer
             }
@@ -200,15 +198,15 @@ impl Table {
         answer
     }
 
-    /// Frees what runs that are over had in one part of the table, below [`PARTS`](Self::PARTS), and says what
-    /// that was. Nobody can see that it is gone: it was not there for any reader before.
-    pub fn sweep(&self, part: usize) -> Vec<Swept> {
+    /// Removes and returns the routes of ended runs in one part of the table, below [`PARTS`](Self::PARTS). Readers
+    /// already ignored them.
+    pub fn sweep(&self, part: usize) -> Vec<SweptSession> {
         let _writing = self.writing.lock();
         let members = self.members();
         self.sessions.read().sweep(part, &members)
     }
 
-    /// Frees the rooms of runs that are over, and says which these were.
+    /// Removes and returns the rooms of ended runs.
     pub fn sweep_rooms(&self) -> Vec<(BareJid, Room)> {
         let _writing = self.writing.lock();
         let members = self.members();
@@ -224,9 +222,9 @@ impl Table {
     ) -> Answer {
         let members = self.members();
         if !members.is_alive(by) {
-            return Answer::Refused(Refusal::NoRun);
+            return Answer::Refused(CommandRefusal::NoRun);
         }
-        let mut applying = Applying::new(self, &members, (index, by), events);
+        let mut applying = BatchApplier::new(self, &members, (index, by), events);
         let changed = changes.into_iter().map(|change| applying.change(change));
         Answer::Changed(changed.collect())
     }

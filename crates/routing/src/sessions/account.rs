@@ -1,8 +1,8 @@
-//! An account's routes as bytes: what lies in an arena.
+//! Arena encoding of an account's routes.
 //!
-//! A record is the account's host (a number), its localpart, how many routes there are, and each of them: the
-//! resource, the run, the session, the priority, and the custodian if there is one. Numbers are varints, texts
-//! have their length before them. It is no part of any format: it never leaves the process.
+//! A record holds the host number, the localpart, the number of routes, and for each route the resource, run, session,
+//! priority and optional custodian. Numbers are varints, and strings are length-prefixed. The encoding never leaves
+//! the process, so it may change freely.
 
 use std::hash::Hash;
 
@@ -12,11 +12,11 @@ use rookery_stanza::BareJid;
 use super::{Route, SessionRef};
 use crate::members::RunId;
 
-/// An account by the number of its host.
+/// An account as host number and localpart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Key<'a> {
     domain: u32,
-    /// Empty for an account that is a host: no localpart is.
+    /// Empty for a bare domain. A real localpart is never empty.
     local: &'a str,
 }
 
@@ -27,11 +27,11 @@ pub(crate) struct Routes<'a> {
     reader: Reader<'a>,
 }
 
-/// Reads a record from its front. At its end there are zeros and empty texts; the records are this module's own.
+/// Cursor over a record. Past the end it yields zeros and empty strings, as only this module writes records.
 #[derive(Clone, Copy, Debug)]
 struct Reader<'a>(&'a [u8]);
 
-/// What the byte before the priority says.
+/// Flags in the byte before the priority.
 const AVAILABLE: u8 = 1;
 const ENTRUSTED: u8 = 2;
 
@@ -48,7 +48,7 @@ impl<'a> Key<'a> {
         (self.domain, self.local)
     }
 
-    /// The account, when these are the names of the hosts.
+    /// The account's JID, given the host names.
     pub(crate) fn account(self, domains: &[Box<str>]) -> Option<BareJid> {
         let domain = domains.get(usize::try_from(self.domain).ok()?)?;
         let text = match self.local {
@@ -78,7 +78,7 @@ pub(crate) fn write(arena: &mut Vec<u8>, key: Key<'_>, routes: &[Route]) {
     }
 }
 
-/// Reads the record at the front of `bytes`: whose it is, and its routes.
+/// Decodes the account and routes of the first record in `bytes`.
 pub(crate) fn read(bytes: &[u8]) -> (Key<'_>, Routes<'_>) {
     let mut reader = Reader(bytes);
     let key = reader.key();
@@ -123,7 +123,7 @@ impl Iterator for Routes<'_> {
 }
 
 impl<'a> Routes<'a> {
-    /// The next route without its resource, and the resource: nothing is allocated.
+    /// Returns the next route with its resource as a separate borrowed string, without allocating.
     pub(crate) fn next_route(&mut self) -> Option<(&'a str, Route)> {
         self.left = self.left.checked_sub(1)?;
         let reader = &mut self.reader;

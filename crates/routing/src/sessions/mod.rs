@@ -1,8 +1,7 @@
-//! Who has which resource, and where.
+//! The session table: which session holds each resource, and on which node.
 //!
-//! Accounts are spread over many shards, each behind a lock of its own and behind an `Arc`: a snapshot
-//! takes the `Arc`s, and a writer copies a shard only when it changes one that a snapshot still has. A copy is
-//! two blocks of memory, whatever lies in them.
+//! Accounts are spread over many shards, each with its own lock and `Arc`. A snapshot clones the `Arc`s, and a writer
+//! copies a shard only if a snapshot still holds it. A copy is always two allocations.
 
 mod account;
 mod shard;
@@ -22,14 +21,13 @@ pub(crate) use shard::Shard;
 
 use crate::members::{Members, RunId};
 
-/// Into how many parts the sessions are divided. It is no part of any format.
+/// Number of shards. No stored or wire format depends on it.
 pub(crate) const SHARDS: usize = 1024;
 
-/// As many sessions an account may have in the table, over all nodes. Homes have a bound of their own, which is
-/// lower.
+/// Maximum number of sessions of one account across all nodes. Homes enforce a lower limit of their own.
 pub const MAX_SESSIONS_OF_ACCOUNT: usize = 1000;
 
-/// A session, and whose it is.
+/// A cluster-wide reference to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionRef {
     /// The run where the session was bound.
@@ -47,18 +45,18 @@ pub struct Route {
     pub place: SessionRef,
     /// Its priority, if it is available.
     pub priority: Option<i8>,
-    /// Where it lives now, if it has moved.
+    /// The run that now hosts it, if it has moved.
     pub custodian: Option<RunId>,
 }
 
-/// A session whose run is over.
+/// A session that was removed because its run has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Swept {
-    /// Whose it was.
+pub struct SweptSession {
+    /// Its account.
     pub account: BareJid,
-    /// Where it was.
+    /// Its route.
     pub route: Route,
-    /// Whether the home of the account fell as well, so that nobody knew the session any more.
+    /// Whether the account's home was on an ended run too, so that no home knows the session.
     pub with_home: bool,
 }
 
@@ -70,16 +68,16 @@ pub(crate) struct SessionTable {
     hasher: RandomState,
 }
 
-/// The hosts that have accounts, by their numbers in the records. They are few, and never forgotten.
+/// Host names, indexed by the numbers in the records. There are few, and none is ever removed.
 pub(crate) type Domains = Arc<[Box<str>]>;
 
-/// The routes of one account, when they are read to be changed.
+/// The decoded routes of one account.
 pub(crate) type RouteList = SmallVec<[Route; 4]>;
 
 // === impl Route ===
 
 impl Route {
-    /// The run that acts for the session.
+    /// The run that hosts the session now.
     pub fn acting(&self) -> RunId {
         self.custodian.unwrap_or(self.place.run)
     }
@@ -109,7 +107,7 @@ impl SessionTable {
         Some(read(shard.get(hash, key)?))
     }
 
-    /// Changes the routes of an account of runs that are alive, which stay in the order in which they were bound.
+    /// Changes an account's live routes, which stay in bind order.
     pub(crate) fn change<T>(
         &self,
         account: &BareJid,
@@ -124,7 +122,7 @@ impl SessionTable {
         let (mut live, mut dead): (RouteList, RouteList) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // The first one says where the home is or was.
+        // The first route determines where the home is or was.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live
@@ -138,8 +136,8 @@ impl SessionTable {
         answer
     }
 
-    /// Removes the routes of runs that are over from one part of the table, and says whose they were.
-    pub(crate) fn sweep(&self, part: usize, members: &Members) -> Vec<Swept> {
+    /// Removes and returns the routes of ended runs in one shard.
+    pub(crate) fn sweep(&self, part: usize, members: &Members) -> Vec<SweptSession> {
         let Some(shard) = self.shards.get(part) else {
             return Vec::new();
         };
@@ -156,7 +154,7 @@ impl SessionTable {
             if !dead.is_empty() {
                 let hash = self.hasher.hash_one(key);
                 Arc::make_mut(&mut shard.write()).put(hash, key, &live, &self.hasher);
-                swept.extend(dead.into_iter().map(|route| Swept {
+                swept.extend(dead.into_iter().map(|route| SweptSession {
                     account: account.clone(),
                     route,
                     with_home,
@@ -181,7 +179,7 @@ impl SessionTable {
         (shards, Arc::clone(&self.domains.read()))
     }
 
-    /// How many sessions each run has, or looks after.
+    /// The number of sessions that each run hosts.
     pub(crate) fn count(&self) -> BTreeMap<RunId, u64> {
         let mut counts = BTreeMap::new();
         for shard in self.freeze().0 {
@@ -199,7 +197,7 @@ impl SessionTable {
         self.shards.iter().map(|shard| shard.read().len()).sum()
     }
 
-    /// Bytes that the table has asked the allocator for.
+    /// Allocated bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.read().bytes()).sum()
     }
@@ -216,7 +214,7 @@ impl SessionTable {
         &self.shards[(hash ^ hash >> 16) as usize % SHARDS]
     }
 
-    /// The number of a host, which gets one if it has none.
+    /// The number of a host, assigned on first use.
     fn number(&self, domain: &str) -> u32 {
         if let Some(number) = number(&self.domains.read(), domain) {
             return number;

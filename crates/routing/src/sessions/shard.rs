@@ -1,7 +1,7 @@
-//! One part of the sessions: records one after the other in one block of memory, and an index of where they begin.
+//! One shard of the session table: an arena of records, and an index of their offsets.
 //!
-//! A record that changes is written again at the end, and its old place is garbage; when an eighth of the block
-//! is, what is not is copied into a new one.
+//! A changed record is appended, and its old copy becomes garbage. The arena is compacted when an eighth of it is
+//! garbage.
 
 use std::hash::BuildHasher;
 
@@ -20,7 +20,7 @@ pub(crate) struct Shard {
 }
 
 /// Less garbage than this is not worth the copy.
-const WORTH_COPYING: usize = 4096;
+const MIN_GARBAGE_BYTES: usize = 4096;
 
 // === impl Shard ===
 
@@ -31,7 +31,7 @@ impl Shard {
         Some(self.record(*at).1)
     }
 
-    /// Puts these routes in the place of those that the account has, if it has any.
+    /// Replaces an account's routes.
     pub(crate) fn put(
         &mut self,
         hash: u64,
@@ -63,7 +63,7 @@ impl Shard {
         self.index.len()
     }
 
-    /// Bytes that it has asked the allocator for.
+    /// Allocated bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.arena.capacity() + self.index.allocation_size()
     }
@@ -82,7 +82,7 @@ impl Shard {
     }
 
     fn compact(&mut self) {
-        if self.garbage < WORTH_COPYING.max(self.arena.len() / 8) {
+        if self.garbage < MIN_GARBAGE_BYTES.max(self.arena.len() / 8) {
             return;
         }
         let mut arena = Vec::with_capacity(self.arena.len() - self.garbage);
@@ -96,7 +96,7 @@ impl Shard {
         self.garbage = 0;
     }
 
-    /// Makes room by an eighth in place of doubling: memory is what a session costs here.
+    /// Grows by an eighth instead of doubling, to keep the memory per session low.
     fn append(&mut self, record: &[u8]) {
         if self.arena.capacity() - self.arena.len() < record.len() {
             let more = self.arena.len() / 8;

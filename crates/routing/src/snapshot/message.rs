@@ -1,14 +1,14 @@
-//! The messages of frames, and what they stand for.
+//! The protobuf messages of snapshot frames, and their conversions.
 
 use prost::Message;
 use rookery_delivery::SessionId;
 
 use super::{SnapshotError, VERSION};
 use crate::claims::{Components, Room};
-use crate::members::{Member, MemberId, Members, Run, RunId, Standing, VersionRange};
+use crate::members::{Member, MemberId, Members, Run, RunId, MemberState, VersionRange};
 use crate::sessions::{Route, SessionRef};
 
-/// What the first frame says.
+/// The content of the first frame.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) applied: u64,
@@ -58,7 +58,7 @@ pub(super) struct MemberMessage {
     pub(super) max: u32,
     #[prost(enumeration = "StandingMessage", tag = "6")]
     pub(super) standing: i32,
-    /// 0 when none is alive.
+    /// 0 if the member has no live run.
     #[prost(uint32, tag = "7")]
     pub(super) run: u32,
     #[prost(fixed64, tag = "8")]
@@ -67,7 +67,7 @@ pub(super) struct MemberMessage {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
-pub(super) enum StandingMessage {
+pub(super) enum MemberStateMessage {
     Joining = 0,
     Serving = 1,
     Draining = 2,
@@ -85,7 +85,7 @@ pub(super) struct ComponentMessage {
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AccountMessage {
-    /// Which of the frame's domains.
+    /// Index into the frame's domains.
     #[prost(uint32, tag = "1")]
     pub(super) domain: u32,
     /// Empty when the account is the domain.
@@ -152,9 +152,9 @@ impl RoomMessage {
 impl MemberMessage {
     pub(super) fn of(id: MemberId, member: &Member) -> Self {
         let standing = match member.standing {
-            Standing::Joining => StandingMessage::Joining,
-            Standing::Serving => StandingMessage::Serving,
-            Standing::Draining => StandingMessage::Draining,
+            MemberState::Joining => MemberStateMessage::Joining,
+            MemberState::Serving => MemberStateMessage::Serving,
+            MemberState::Draining => MemberStateMessage::Draining,
         };
         Self {
             id: id.0,
@@ -183,7 +183,7 @@ impl TryFrom<HeaderMessage> for Header {
         };
         for member in message.members {
             let id = MemberId(member.id);
-            let standing = StandingMessage::try_from(member.standing)
+            let standing = MemberStateMessage::try_from(member.standing)
                 .map_err(|_| SnapshotError::Field("standing"))?;
             let run = (member.run != 0).then_some(Run {
                 run_id: RunId(member.run),
@@ -224,12 +224,12 @@ impl TryFrom<HeaderMessage> for Header {
     }
 }
 
-impl From<StandingMessage> for Standing {
-    fn from(message: StandingMessage) -> Self {
+impl From<MemberStateMessage> for MemberState {
+    fn from(message: MemberStateMessage) -> Self {
         match message {
-            StandingMessage::Joining => Self::Joining,
-            StandingMessage::Serving => Self::Serving,
-            StandingMessage::Draining => Self::Draining,
+            MemberStateMessage::Joining => Self::Joining,
+            MemberStateMessage::Serving => Self::Serving,
+            MemberStateMessage::Draining => Self::Draining,
         }
     }
 }

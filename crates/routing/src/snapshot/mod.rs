@@ -1,8 +1,7 @@
-//! A table as it travels to a node that has none, and lies on its disk: frames of protobuf, the first with a
-//! version.
+//! Snapshots of the table, on the wire and on disk: protobuf frames, of which the first has a version.
 //!
-//! Taking one copies pointers; the frames are made from them one after the other, while the table goes on
-//! changing. What runs that are over had is left out.
+//! Taking a snapshot copies only pointers. Frames are encoded one by one while the table keeps changing. Entries of
+//! ended runs are omitted.
 
 mod message;
 
@@ -37,22 +36,22 @@ pub struct Snapshot {
 
 /// A table that is being read from frames.
 #[derive(Debug)]
-pub struct Restoring {
+pub struct SnapshotDecoder {
     header: Option<Header>,
     sessions: SessionTable,
     rooms: Rooms,
 }
 
-/// Why frames are no table.
+/// Why a snapshot cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// A frame is no protobuf message of this kind.
+    /// A frame is not the expected protobuf message.
     #[error("damaged: {0}")]
     Damaged(#[from] DecodeError),
-    /// What has to be there is not, or makes no sense.
+    /// A required field is missing or invalid.
     #[error("damaged: {0}")]
     Field(&'static str),
-    /// A node wrote it that knows more.
+    /// A newer version wrote it.
     #[error("version {0} is newer than this node, which reads up to {VERSION}")]
     Newer(u32),
 }
@@ -74,16 +73,17 @@ impl Table {
         }
     }
 
-    /// Becomes the table that was read.
+    /// Replaces the table's content with a decoded snapshot.
     ///
     /// # Errors
-    /// When frames were missing; the table is what it was then.
-    pub fn install(&self, restoring: Restoring) -> Result<(), SnapshotError> {
+    /// When the header frame is missing. The table is then unchanged.
+    pub fn install(&self, restoring: SnapshotDecoder) -> Result<(), SnapshotError> {
         let header = restoring
             .header
             .ok_or(SnapshotError::Field("the first frame is missing"))?;
         let _writing = self.writing.lock();
-        // A run that nobody knows yet has no routes, so readers in between see less, and nothing that is wrong.
+        // Routes of runs that are not yet members are ignored, so concurrent readers may see fewer routes but no
+        // wrong ones.
         *self.sessions.write() = Arc::new(restoring.sessions);
         *self.rooms.write() = Arc::new(restoring.rooms);
         *self.components.write() = Arc::new(header.components);
@@ -182,16 +182,16 @@ impl Snapshot {
     }
 }
 
-// === impl Restoring ===
+// === impl SnapshotDecoder ===
 
-impl Default for Restoring {
+impl Default for SnapshotDecoder {
     fn default() -> Self {
         Self::new()
     }
 }
 
-impl Restoring {
-    /// Nothing was read yet.
+impl SnapshotDecoder {
+    /// Creates a decoder that has read no frame yet.
     pub fn new() -> Self {
         Self {
             header: None,
@@ -203,14 +203,14 @@ impl Restoring {
     /// Reads the next frame.
     ///
     /// # Errors
-    /// When it is none, or of a newer version, or the first one was not the first.
+    /// When the frame is invalid, of a newer version, or out of order.
     pub fn frame(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         let frame = FrameMessage::decode(bytes)?;
         match (&self.header, frame.header) {
             (None, Some(header)) => self.header = Some(header.try_into()?),
             (Some(_), None) => {}
             (None, None) => return Err(SnapshotError::Field("the first frame is missing")),
-            (Some(_), Some(_)) => return Err(SnapshotError::Field("a second first frame")),
+            (Some(_), Some(_)) => return Err(SnapshotError::Field("duplicate header frame")),
         }
         for account in frame.accounts {
             let domain = usize::try_from(account.domain).ok();

@@ -7,11 +7,11 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::{Cluster, VERSIONS, named, parts};
-use crate::command::{Answer, Change, Command, OnConflict, Outcome, Refusal};
+use crate::command::{Answer, Change, Command, OnConflict, Outcome, CommandRefusal};
 use crate::entry::EntryError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
-use crate::snapshot::{Restoring, SnapshotError};
+use crate::snapshot::{SnapshotDecoder, SnapshotError};
 
 /// One of each change.
 fn changes() -> Vec<Change> {
@@ -120,7 +120,7 @@ fn snapshots_of_version_1_are_what_they_were_and_are_read() {
         .map(|frame| hex(&frame) + "\n")
         .collect();
     assert_eq!(written, include_str!("snapshot-1.hex"));
-    let mut restoring = Restoring::new();
+    let mut restoring = SnapshotDecoder::new();
     for line in written.lines() {
         restoring.frame(&bytes(line)).unwrap();
     }
@@ -153,15 +153,15 @@ fn an_answer_is_read_as_it_was_written() {
             Outcome::Claimed { epoch },
             Outcome::Elsewhere { owner, epoch },
         ]),
-        Answer::Refused(Refusal::NoMember),
-        Answer::Refused(Refusal::NoRun),
-        Answer::Refused(Refusal::Version {
+        Answer::Refused(CommandRefusal::NoMember),
+        Answer::Refused(CommandRefusal::NoRun),
+        Answer::Refused(CommandRefusal::Version {
             active: 3,
             min: 1,
             max: 2,
         }),
-        Answer::Refused(Refusal::Founded),
-        Answer::Refused(Refusal::Running),
+        Answer::Refused(CommandRefusal::Founded),
+        Answer::Refused(CommandRefusal::Running),
     ];
     for answer in answers {
         assert_eq!(Answer::decode(&answer.encode()), Ok(answer));
@@ -172,12 +172,12 @@ fn an_answer_is_read_as_it_was_written() {
 #[test]
 fn an_entry_that_is_newer_or_unknown_is_refused_and_never_skipped() {
     assert_eq!(Command::decode(&[0x08, 0x02]), Err(EntryError::Newer(2)));
-    let unknown = EntryError::Field("no command that this node knows");
+    let unknown = EntryError::Field("unknown kind of command");
     assert_eq!(
         Command::decode(&[0x08, 0x01, 0xfa, 0x01, 0x00]),
         Err(unknown)
     );
-    let unknown = EntryError::Field("no change that this node knows");
+    let unknown = EntryError::Field("unknown kind of change");
     let change = [
         0x08, 0x01, 0x4a, 0x07, 0x08, 0x03, 0x12, 0x03, 0xfa, 0x01, 0x00,
     ];
@@ -187,13 +187,13 @@ fn an_entry_that_is_newer_or_unknown_is_refused_and_never_skipped() {
 #[test]
 fn frames_without_a_first_one_or_of_a_newer_version_are_refused() {
     let missing = SnapshotError::Field("the first frame is missing");
-    assert_eq!(Restoring::new().frame(&[]), Err(missing.clone()));
+    assert_eq!(SnapshotDecoder::new().frame(&[]), Err(missing.clone()));
     assert_eq!(
-        Cluster::default().table.install(Restoring::new()),
+        Cluster::default().table.install(SnapshotDecoder::new()),
         Err(missing)
     );
     let newer = [0x0a, 0x02, 0x08, 0x02];
-    assert_eq!(Restoring::new().frame(&newer), Err(SnapshotError::Newer(2)));
+    assert_eq!(SnapshotDecoder::new().frame(&newer), Err(SnapshotError::Newer(2)));
 }
 
 fn bytes(hex: &str) -> Vec<u8> {
@@ -206,7 +206,7 @@ proptest! {
     #[test]
     fn bytes_of_a_stranger_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _read = Command::decode(&bytes);
-        let mut restoring = Restoring::new();
+        let mut restoring = SnapshotDecoder::new();
         let _read = restoring.frame(&bytes);
     }
 }

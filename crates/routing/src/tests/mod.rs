@@ -10,7 +10,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::{
-    Answer, Change, Command, Event, MemberId, Named, OnConflict, Outcome, RunId, Table,
+    Answer, Change, Command, Event, MemberId, SessionName, OnConflict, Outcome, RunId, Table,
     VersionRange,
 };
 
@@ -102,9 +102,9 @@ fn bind(jid: &str, session: u64, conflict: OnConflict) -> Change {
     Change::Bind(named(jid, session), conflict)
 }
 
-fn named(jid: &str, session: u64) -> Named {
+fn named(jid: &str, session: u64) -> SessionName {
     let (account, resource) = parts(jid);
-    Named {
+    SessionName {
         account,
         resource,
         session: SessionId(session),

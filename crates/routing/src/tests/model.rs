@@ -5,9 +5,9 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::Cluster;
-use crate::snapshot::{Restoring, Snapshot};
+use crate::snapshot::{SnapshotDecoder, Snapshot};
 use crate::{
-    Answer, Change, Command, MemberId, Named, OnConflict, Outcome, Refusal, Route, RunId,
+    Answer, Change, Command, MemberId, SessionName, OnConflict, Outcome, CommandRefusal, Route, RunId,
     SessionRef, Table,
 };
 
@@ -47,14 +47,14 @@ enum Step {
 }
 
 impl Whom {
-    fn named(self) -> Named {
+    fn named(self) -> SessionName {
         let Self {
             account,
             resource,
             session,
             ..
         } = self;
-        Named {
+        SessionName {
             account: ACCOUNTS[account].parse().unwrap(),
             resource: RESOURCES[resource].into(),
             session: SessionId(session),
@@ -229,7 +229,7 @@ fn take(cluster: &mut Cluster, model: &mut Model, step: &Step) {
             let by = RunId(whom.by);
             let changes = Vec::new();
             let answer = cluster.apply(Command::Batch { by, changes });
-            assert_eq!(answer, Answer::Refused(Refusal::NoRun));
+            assert_eq!(answer, Answer::Refused(CommandRefusal::NoRun));
         }
         _ => {
             let (whom, change, outcome) = model.change(step).unwrap();
@@ -238,8 +238,8 @@ fn take(cluster: &mut Cluster, model: &mut Model, step: &Step) {
     }
 }
 
-fn frames(snapshot: &Snapshot) -> Restoring {
-    let mut restoring = Restoring::new();
+fn frames(snapshot: &Snapshot) -> SnapshotDecoder {
+    let mut restoring = SnapshotDecoder::new();
     for frame in snapshot.frames() {
         restoring.frame(&frame).unwrap();
     }

@@ -7,8 +7,8 @@ use rookery_stanza::BareJid;
 
 use super::{Cluster, VERSIONS, bind, named, parts};
 use crate::{
-    Answer, Change, Command, Event, MemberId, OnConflict, Outcome, Refusal, Room, RunId,
-    SessionRef, Standing, VersionRange,
+    Answer, Change, Command, Event, MemberId, OnConflict, Outcome, CommandRefusal, Room, RunId,
+    SessionRef, MemberState, VersionRange,
 };
 
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -129,7 +129,7 @@ fn a_run_that_is_over_has_nothing_and_changes_nothing() {
         by: RunId(1),
         changes: vec![],
     };
-    assert_eq!(cluster.apply(late), Answer::Refused(Refusal::NoRun));
+    assert_eq!(cluster.apply(late), Answer::Refused(CommandRefusal::NoRun));
     let swept: Vec<_> = (0..crate::Table::PARTS)
         .flat_map(|part| cluster.table.sweep(part))
         .map(|it| (it.account.to_string(), it.route.place, it.with_home))
@@ -175,7 +175,7 @@ fn a_process_that_starts_again_ends_its_earlier_run() {
     let member = members.get(MemberId(1)).unwrap();
     assert_eq!(
         (&*member.address, member.standing),
-        ("node-0:7001", Standing::Joining)
+        ("node-0:7001", MemberState::Joining)
     );
 }
 
@@ -342,7 +342,7 @@ fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
         versions,
     };
     let old = VersionRange { min: 1, max: 1 };
-    let refused = Refusal::Version {
+    let refused = CommandRefusal::Version {
         active: 2,
         min: 1,
         max: 1,
@@ -353,7 +353,7 @@ fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
         cluster.apply(admit(new)),
         Answer::Admitted(MemberId(cluster.log.len() as u64))
     );
-    let refused = Refusal::Version {
+    let refused = CommandRefusal::Version {
         active: 2,
         min: 1,
         max: 2,
@@ -371,7 +371,7 @@ fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
     let first = MemberId(1);
     assert_eq!(
         cluster.apply(Command::Remove(first)),
-        Answer::Refused(Refusal::Running)
+        Answer::Refused(CommandRefusal::Running)
     );
     cluster.apply(Command::Down(RunId(1)));
     assert_eq!(cluster.apply(Command::Remove(first)), Answer::Done);
@@ -382,7 +382,7 @@ fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
         address,
         versions: VERSIONS,
     };
-    assert_eq!(cluster.apply(register), Answer::Refused(Refusal::NoMember));
+    assert_eq!(cluster.apply(register), Answer::Refused(CommandRefusal::NoMember));
 }
 
 #[test]
@@ -399,7 +399,7 @@ fn a_cluster_is_founded_once() {
         Answer::Admitted(MemberId(1)),
         "asked again"
     );
-    assert_eq!(cluster.apply(found(6)), Answer::Refused(Refusal::Founded));
+    assert_eq!(cluster.apply(found(6)), Answer::Refused(CommandRefusal::Founded));
 }
 
 #[test]

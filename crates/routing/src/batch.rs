@@ -1,4 +1,4 @@
-//! Changes of a batch: what runs ask for.
+//! Applies the changes of a batch.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::claims::Room;
-use crate::command::{Change, Event, Named, OnConflict, Outcome};
+use crate::command::{Change, Event, SessionName, OnConflict, Outcome};
 use crate::members::{Members, RunId};
 use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, Route, RouteList, SessionRef};
 use crate::table::Table;
 
-/// A change that is being carried out.
-pub(crate) struct Applying<'a> {
+/// Applies one run's changes to the table.
+pub(crate) struct BatchApplier<'a> {
     table: &'a Table,
     members: &'a Members,
     index: u64,
@@ -20,10 +20,10 @@ pub(crate) struct Applying<'a> {
     events: &'a mut Vec<Event>,
 }
 
-// === impl Applying ===
+// === impl BatchApplier ===
 
-impl<'a> Applying<'a> {
-    /// Changes that a run asks for in the entry at this index.
+impl<'a> BatchApplier<'a> {
+    /// Starts the batch of the run `by` in the log entry at `index`.
     pub(crate) fn new(
         table: &'a Table,
         members: &'a Members,
@@ -39,7 +39,7 @@ impl<'a> Applying<'a> {
         }
     }
 
-    /// Carries out the next of them.
+    /// Applies the next change.
     pub(crate) fn change(&mut self, change: Change) -> Outcome {
         match change {
             Change::Bind(named, conflict) => self.bind(&named, conflict),
@@ -59,7 +59,7 @@ impl<'a> Applying<'a> {
         }
     }
 
-    fn bind(&mut self, named: &Named, conflict: OnConflict) -> Outcome {
+    fn bind(&mut self, named: &SessionName, conflict: OnConflict) -> Outcome {
         let place = self.place(named.session);
         let (outcome, events) = self.routes(&named.account, |routes| {
             bind(routes, named, place, conflict)
@@ -68,8 +68,8 @@ impl<'a> Applying<'a> {
         outcome
     }
 
-    /// A session that stops makes room for the one that waits.
-    fn unbind(&mut self, named: Named) -> Outcome {
+    /// Removes a session, and promotes the one that waits for its resource.
+    fn unbind(&mut self, named: SessionName) -> Outcome {
         let found = self.found(&named);
         let promoted = self.routes(&named.account, |routes| {
             let at = routes.iter().position(found)?;
@@ -94,19 +94,19 @@ impl<'a> Applying<'a> {
         Outcome::Done
     }
 
-    fn entrust(&mut self, named: Named, custodian: RunId) -> Outcome {
+    fn entrust(&mut self, named: SessionName, custodian: RunId) -> Outcome {
         let (by, mut is_new) = (self.by, false);
         let outcome = self.alter(&named, |route| {
             is_new = route.acting() == by && route.custodian.replace(custodian) != Some(custodian);
         });
         if !is_new {
-            // Proposed twice, since the first answer was lost: it has gone there already, and perhaps further.
+            // A duplicate proposal after a lost answer: the session has already moved, perhaps more than once.
             return outcome;
         }
         let routes = self.table.routes(&named.account);
         let mut same = routes.iter().filter(|it| it.resource == named.resource);
         let (owner, waiting) = (same.next(), same.next());
-        let Named {
+        let SessionName {
             account,
             resource,
             session,
@@ -117,7 +117,7 @@ impl<'a> Applying<'a> {
             session,
             to: custodian,
         });
-        // The run where it was may not have asked it to stop.
+        // Repeat the event: the session may have moved before it was asked to stop.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(Event::Displaced {
                 account,
@@ -129,7 +129,7 @@ impl<'a> Applying<'a> {
         outcome
     }
 
-    fn alter(&mut self, named: &Named, alter: impl FnOnce(&mut Route)) -> Outcome {
+    fn alter(&mut self, named: &SessionName, alter: impl FnOnce(&mut Route)) -> Outcome {
         let found = self.found(named);
         self.routes(&named.account, |routes| {
             let found = routes.iter_mut().find(|route| found(route));
@@ -140,7 +140,7 @@ impl<'a> Applying<'a> {
         })
     }
 
-    /// Changes the sessions of an account; its home is where the oldest of them is.
+    /// Changes an account's routes, and emits an event if its home, the node of the oldest session, moves.
     fn routes<T>(&mut self, account: &BareJid, change: impl FnOnce(&mut RouteList) -> T) -> T {
         let (table, members) = (self.table, self.members);
         let mut concerned = false;
@@ -250,8 +250,8 @@ impl<'a> Applying<'a> {
         SessionRef { run, session }
     }
 
-    /// Whether a route is the session that the proposer names: its own, or one that is entrusted to it.
-    fn found(&self, named: &Named) -> impl Fn(&Route) -> bool + use<> {
+    /// Matches the route of the named session, which the proposer has bound or now hosts.
+    fn found(&self, named: &SessionName) -> impl Fn(&Route) -> bool + use<> {
         let (by, session, resource) = (self.by, named.session, named.resource.clone());
         move |route| {
             route.place.session == session
@@ -261,10 +261,10 @@ impl<'a> Applying<'a> {
     }
 }
 
-/// A session wants a resource: the routes of its account afterwards, its answer, and what another has to know.
+/// Applies a bind to an account's routes, and returns its outcome and the events for other sessions.
 fn bind(
     routes: &mut RouteList,
-    named: &Named,
+    named: &SessionName,
     place: SessionRef,
     conflict: OnConflict,
 ) -> (Outcome, Vec<Event>) {
@@ -283,7 +283,7 @@ fn bind(
         Some(owner) if waiting == Some(place) => (Outcome::Pending(owner), Vec::new()),
         Some(owner) if conflict == OnConflict::Yield => (Outcome::Conflict(owner), Vec::new()),
         Some(owner) => {
-            // At most one waits: the one that asked last.
+            // Only the latest request waits.
             routes.retain(|route| Some(route.place) != waiting || route.resource != resource);
             routes.push(route);
             let overtaken = waiting.map(|session| Event::Overtaken {

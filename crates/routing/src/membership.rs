@@ -1,14 +1,14 @@
-//! Commands about nodes: who belongs to the cluster, whose process runs, and what is spoken.
+//! Applies membership commands: admission, runs, node states and the protocol version.
 
 use std::sync::Arc;
 
-use crate::command::{Answer, Command, Event, Refusal};
-use crate::members::{Member, MemberId, Members, Run, RunId, Standing, VersionRange};
+use crate::command::{Answer, Command, Event, CommandRefusal};
+use crate::members::{Member, MemberId, Members, Run, RunId, MemberState, VersionRange};
 
-/// The first node: the log has no entries of commands at such low indices, so no other node gets this id.
+/// Member id of the founder. No command has such a low log index, so no other node gets this id.
 const FOUNDER: MemberId = MemberId(1);
 
-/// Carries out a command that is about nodes.
+/// Applies a membership command.
 pub(crate) fn carry_out(
     members: &mut Members,
     index: u64,
@@ -21,8 +21,8 @@ pub(crate) fn carry_out(
             address,
             versions,
         } => match members.get(FOUNDER).map(|founder| founder.admission) {
-            Some(known) if known != admission => Answer::Refused(Refusal::Founded),
-            None if !members.is_empty() => Answer::Refused(Refusal::Founded),
+            Some(known) if known != admission => Answer::Refused(CommandRefusal::Founded),
+            None if !members.is_empty() => Answer::Refused(CommandRefusal::Founded),
             _ => admit(members, FOUNDER.0, admission, address, versions),
         },
         Command::Admit {
@@ -36,8 +36,8 @@ pub(crate) fn carry_out(
             address,
             versions,
         } => register(members, member, nonce, (address, versions), events),
-        Command::Serve(member) => stand(members, member, Standing::Serving, events),
-        Command::Drain(member) => stand(members, member, Standing::Draining, events),
+        Command::Serve(member) => stand(members, member, MemberState::Serving, events),
+        Command::Drain(member) => stand(members, member, MemberState::Draining, events),
         Command::Down(run) => {
             if members.end(run) {
                 events.extend([Event::Down(run), Event::Members]);
@@ -46,7 +46,7 @@ pub(crate) fn carry_out(
         }
         Command::Remove(member) => remove(members, member, events),
         Command::Finalize(version) => finalize(members, version),
-        Command::Batch { .. } => Answer::Refused(Refusal::NoRun),
+        Command::Batch { .. } => Answer::Refused(CommandRefusal::NoRun),
     }
 }
 
@@ -63,14 +63,14 @@ fn admit(
     if let Some((id, _)) = asked {
         return Answer::Admitted(id);
     }
-    if let Some(refusal) = unspoken(members, versions) {
+    if let Some(refusal) = check_version(members, versions) {
         return Answer::Refused(refusal);
     }
     let member = Member {
         admission,
         address,
         versions,
-        standing: Standing::Joining,
+        standing: MemberState::Joining,
         run: None,
     };
     members.all.insert(MemberId(index), member);
@@ -85,12 +85,12 @@ fn register(
     events: &mut Vec<Event>,
 ) -> Answer {
     let Some(before) = members.get(id).map(|member| member.run) else {
-        return Answer::Refused(Refusal::NoMember);
+        return Answer::Refused(CommandRefusal::NoMember);
     };
     if let Some(run) = before.filter(|run| run.nonce == nonce) {
         return Answer::Registered(run.run_id);
     }
-    if let Some(refusal) = unspoken(members, versions) {
+    if let Some(refusal) = check_version(members, versions) {
         return Answer::Refused(refusal);
     }
     if let Some(run) = before {
@@ -106,27 +106,27 @@ fn register(
     if let Some(member) = members.all.get_mut(&id) {
         member.address = address;
         member.versions = versions;
-        member.standing = Standing::Joining;
+        member.standing = MemberState::Joining;
         member.run = Some(Run { run_id, nonce });
     }
     events.extend([Event::Up(run_id), Event::Members]);
     Answer::Registered(run_id)
 }
 
-fn unspoken(members: &Members, VersionRange { min, max }: VersionRange) -> Option<Refusal> {
+fn check_version(members: &Members, VersionRange { min, max }: VersionRange) -> Option<CommandRefusal> {
     let active = members.version;
     let speaks = active == 0 || VersionRange { min, max }.contains(active);
-    (!speaks).then_some(Refusal::Version { active, min, max })
+    (!speaks).then_some(CommandRefusal::Version { active, min, max })
 }
 
 fn stand(
     members: &mut Members,
     id: MemberId,
-    standing: Standing,
+    standing: MemberState,
     events: &mut Vec<Event>,
 ) -> Answer {
     let Some(member) = members.all.get_mut(&id) else {
-        return Answer::Refused(Refusal::NoMember);
+        return Answer::Refused(CommandRefusal::NoMember);
     };
     if std::mem::replace(&mut member.standing, standing) != standing {
         events.push(Event::Members);
@@ -136,7 +136,7 @@ fn stand(
 
 fn remove(members: &mut Members, id: MemberId, events: &mut Vec<Event>) -> Answer {
     if members.run(id).is_some() {
-        return Answer::Refused(Refusal::Running);
+        return Answer::Refused(CommandRefusal::Running);
     }
     if members.all.remove(&id).is_some() {
         events.push(Event::Members);
@@ -144,7 +144,7 @@ fn remove(members: &mut Members, id: MemberId, events: &mut Vec<Event>) -> Answe
     Answer::Done
 }
 
-/// A version that one of the nodes does not speak is refused: that node could not read the next entry.
+/// Refuses a version that any node does not support, as that node could not read the next entry.
 fn finalize(members: &mut Members, version: u32) -> Answer {
     let unable = members
         .iter()
@@ -152,7 +152,7 @@ fn finalize(members: &mut Members, version: u32) -> Answer {
         .find(|range| !range.contains(version));
     if let Some(VersionRange { min, max }) = unable {
         let active = members.version;
-        return Answer::Refused(Refusal::Version { active, min, max });
+        return Answer::Refused(CommandRefusal::Version { active, min, max });
     }
     members.version = members.version.max(version);
     Answer::Done
