@@ -1,46 +1,46 @@
-//! Who calls: metadata of every call, and the check of it. A call that belongs to a trace says so, too.
+//! The metadata that identifies the caller of every RPC, and its validation. Traced calls also carry their trace
+//! context.
 
 use rookery_telemetry::span;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-/// The version of the protocol between nodes that this one speaks.
+/// This node's version of the protocol between nodes.
 pub const VERSION: u32 = 2;
 
 const CLUSTER: &str = "rookery-cluster";
 const MEMBER: &str = "rookery-member";
 const RUN: &str = "rookery-incarnation";
 const ADDRESS: &str = "rookery-address";
-const SPOKEN: &str = "rookery-version";
-const MEANT: &str = "rookery-for";
+const VERSION_KEY: &str = "rookery-version";
+const TARGET_KEY: &str = "rookery-for";
 
-/// Who calls. Put on a client, it says so in every call.
+/// The calling node. As a client interceptor, it adds itself to every call's metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// The cluster that the caller belongs to.
     pub cluster: String,
-    /// Which member it is; 0 while it has not been admitted.
+    /// Its member id; 0 until it is admitted.
     pub member: u64,
-    /// Which run of it: a later one has a greater number; 0 while it has not been registered.
+    /// Its run id, which rises with each run; 0 until it is registered.
     pub run_id: u32,
-    /// Where it is reached now, which the others may not know yet.
+    /// Its current address, which other nodes may not know yet.
     pub address: String,
 }
 
-/// Who calls, and whom. Another member that has that one's address now must not answer for it.
+/// Client interceptor that also names the target member, so that another member at the same address rejects the call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Calling {
-    /// Who calls.
+pub struct TargetedCaller {
+    /// The calling node.
     pub caller: Caller,
-    /// The member that is meant; 0 for whoever is there.
+    /// The target member id; 0 for any node.
     pub member: u64,
 }
 
-/// Refuses calls of strangers. Put before a service, it lets through calls of this cluster and of this version, and
-/// of nobody else.
+/// Server interceptor that accepts only calls from this cluster and this protocol version.
 #[derive(Clone, Debug)]
-pub struct Checking {
+pub struct ClusterCheck {
     /// The cluster.
     pub cluster: String,
 }
@@ -48,26 +48,26 @@ pub struct Checking {
 /// Why a call is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallerError {
-    /// It does not say who calls.
-    #[error("the call does not say {0}")]
+    /// A metadata field is missing or invalid.
+    #[error("the call's metadata has no valid {0}")]
     Missing(&'static str),
-    /// It is of another cluster.
+    /// The caller belongs to another cluster.
     #[error("this is cluster {ours}, the caller belongs to {theirs}")]
     Cluster {
-        /// This one.
+        /// This node's cluster id.
         ours: String,
-        /// The caller's.
+        /// The caller's cluster id.
         theirs: String,
     },
     /// It is meant for another member.
     #[error("this is member {member}, the call is for {meant}")]
     Member {
-        /// This one.
+        /// This node's member id.
         member: u64,
-        /// The one that is meant.
+        /// The member id that the call names.
         meant: u64,
     },
-    /// It is of a version that this node does not speak.
+    /// The caller uses another protocol version.
     #[error("this node speaks version {VERSION}, the caller {0}")]
     Version(u32),
 }
@@ -75,20 +75,20 @@ pub enum CallerError {
 // === impl Caller ===
 
 impl Caller {
-    /// Who sent a call that was let through.
+    /// Reads the caller from a call's metadata.
     ///
     /// # Errors
-    /// When it does not say.
+    /// When a field is missing or invalid, or the protocol version differs.
     pub fn of(metadata: &MetadataMap) -> Result<Self, CallerError> {
         let text = |name| {
             let value = metadata.get(name).and_then(|value| value.to_str().ok());
             value.ok_or(CallerError::Missing(name))
         };
-        let version = text(SPOKEN)?.parse();
+        let version = text(VERSION_KEY)?.parse();
         match version {
             Ok(VERSION) => {}
             Ok(other) => return Err(CallerError::Version(other)),
-            Err(_) => return Err(CallerError::Missing(SPOKEN)),
+            Err(_) => return Err(CallerError::Missing(VERSION_KEY)),
         }
         let member = text(MEMBER)?.parse();
         let run_id = text(RUN)?.parse();
@@ -111,7 +111,7 @@ impl Interceptor for Caller {
         }
         metadata.insert(MEMBER, self.member.into());
         metadata.insert(RUN, self.run_id.into());
-        metadata.insert(SPOKEN, VERSION.into());
+        metadata.insert(VERSION_KEY, VERSION.into());
         if let Some(span) = span::current()
             && let Ok(traceparent) = AsciiMetadataValue::try_from(span.traceparent())
         {
@@ -121,7 +121,7 @@ impl Interceptor for Caller {
     }
 }
 
-/// The span that a call belongs to, as its caller says it; empty if there is none.
+/// The `traceparent` of a call; empty if it has none.
 pub fn traceparent(metadata: &MetadataMap) -> &str {
     let value = metadata.get(span::TRACEPARENT);
     value
@@ -129,15 +129,15 @@ pub fn traceparent(metadata: &MetadataMap) -> &str {
         .unwrap_or_default()
 }
 
-// === impl Calling ===
+// === impl TargetedCaller ===
 
-impl Calling {
+impl TargetedCaller {
     /// Whether a call is meant for this member.
     ///
     /// # Errors
     /// When it is meant for another one.
     pub fn is_for(member: u64, metadata: &MetadataMap) -> Result<(), CallerError> {
-        let meant = metadata.get(MEANT).and_then(|value| value.to_str().ok());
+        let meant = metadata.get(TARGET_KEY).and_then(|value| value.to_str().ok());
         match meant.and_then(|value| value.parse().ok()) {
             None | Some(0) => Ok(()),
             Some(meant) if meant == member => Ok(()),
@@ -146,17 +146,17 @@ impl Calling {
     }
 }
 
-impl Interceptor for Calling {
+impl Interceptor for TargetedCaller {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let mut request = self.caller.call(request)?;
-        request.metadata_mut().insert(MEANT, self.member.into());
+        request.metadata_mut().insert(TARGET_KEY, self.member.into());
         Ok(request)
     }
 }
 
-// === impl Checking ===
+// === impl ClusterCheck ===
 
-impl Interceptor for Checking {
+impl Interceptor for ClusterCheck {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         let caller = Caller::of(request.metadata())?;
         if caller.cluster != self.cluster {
@@ -197,7 +197,7 @@ mod tests {
 
     fn check(request: Request<()>) -> Result<Request<()>, Code> {
         let cluster = "verona".to_owned();
-        let checked = Checking { cluster }.call(request);
+        let checked = ClusterCheck { cluster }.call(request);
         checked.map_err(|status| status.code())
     }
 
@@ -213,11 +213,11 @@ mod tests {
         let caller = caller("verona");
         let call = |member| {
             let caller = caller.clone();
-            Calling { caller, member }.call(Request::new(())).unwrap()
+            TargetedCaller { caller, member }.call(Request::new(())).unwrap()
         };
-        assert_eq!(Calling::is_for(9, call(9).metadata()), Ok(()));
-        assert_eq!(Calling::is_for(9, call(0).metadata()), Ok(()));
-        let refused = Calling::is_for(12, call(9).metadata()).unwrap_err();
+        assert_eq!(TargetedCaller::is_for(9, call(9).metadata()), Ok(()));
+        assert_eq!(TargetedCaller::is_for(9, call(0).metadata()), Ok(()));
+        let refused = TargetedCaller::is_for(12, call(9).metadata()).unwrap_err();
         assert_eq!(refused.to_string(), "this is member 12, the call is for 9");
     }
 
@@ -227,7 +227,7 @@ mod tests {
         assert_eq!(check(foreign).unwrap_err(), Code::PermissionDenied);
         assert_eq!(check(Request::new(())).unwrap_err(), Code::Unauthenticated);
         let mut newer = caller("verona").call(Request::new(())).unwrap();
-        newer.metadata_mut().insert(SPOKEN, (VERSION + 1).into());
+        newer.metadata_mut().insert(VERSION_KEY, (VERSION + 1).into());
         assert_eq!(check(newer).unwrap_err(), Code::FailedPrecondition);
     }
 }

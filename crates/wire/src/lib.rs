@@ -1,18 +1,18 @@
-//! What the nodes of a cluster say to each other.
+//! The gRPC protocol between the nodes of a cluster.
 //!
-//! The definitions are in `proto/`; [`raft`], which is also [`forwarding`] and [`sessions`], has what is made of them. [`caller`]
-//! is what every call carries beside its message: who calls, of which cluster, in which version.
+//! The definitions are in `proto/`. [`raft`] holds the generated code, and [`forwarding`] and [`sessions`] are aliases
+//! of it. [`caller`] is the metadata of every call: the calling node, its cluster and its version.
 //!
-//! This crate does not know what is done with it.
+//! This crate contains no cluster logic.
 
 pub mod caller;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{Caller, CallerError, Calling, Checking, VERSION};
+pub use caller::{Caller, CallerError, TargetedCaller, ClusterCheck, VERSION};
 
-/// All that is made of `proto/rookery/cluster/v1`: the replicated log in `raft.proto`, peer messages in `forwarding.proto`,
-/// sessions that go from node to node in `sessions.proto`, which nodes may act in `leases.proto`.
+/// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer
+/// messages), `sessions.proto` (session transfer) and `leases.proto`.
 pub mod raft {
     #![expect(
         clippy::allow_attributes,
@@ -30,8 +30,8 @@ pub mod raft {
 /// Peer messages between the homes of two nodes.
 pub use raft as forwarding;
 
-/// Sessions that go to the node where their clients are.
+/// Session transfer between nodes.
 pub use raft as sessions;
 
-/// Which nodes may act, and which are gone.
+/// Leases and failure detection.
 pub use raft as leases;
