@@ -1,4 +1,4 @@
-//! The shell around a session: an actor on the arbiter of its connection and of its account's home.
+//! The session actor, which runs on the same arbiter as its connection and its account's home.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,27 +18,27 @@ use crate::client_state::Gate;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::link::{
-    Aside, Bound, ConnectionClosed, FromClient, Link, Said, ToConnection, Wanted, Written,
+    PositionedInput, Bound, ConnectionClosed, FromClient, ConnectionId, ClientInput, ToConnection, BindParameters, RowsWritten,
 };
 use crate::managed::Managed;
 use crate::metrics::Limiter;
 use crate::port::Port;
-use crate::positions::Positions;
-use crate::repeats::Repeats;
-use crate::requests::Requests;
+use crate::positions::LogPositions;
+use crate::room_duplicates::RecentRoomMessages;
+use crate::requests::RecentRequests;
 use crate::state::Session;
 use crate::stream_management::DetachedEnd;
 
-/// How many messages may wait in a session's mailbox.
-pub(crate) const MAILBOX: usize = 4096;
-/// How long a session waits before it asks a busy home again.
-pub(crate) const RETRY: Duration = Duration::from_millis(20);
+/// Capacity of a session's mailbox.
+pub(crate) const MAILBOX_CAPACITY: usize = 4096;
+/// Pause before retrying a call to a busy home.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A session as an actor.
+/// The actor that runs a session.
 ///
-/// It asks the home for its resource itself, so that it learns of it and gives it back even when its
-/// connection ends in the meantime. It ends by itself when nobody can reach it any more: its connection is gone
-/// and the home has let go of its port. What the home delivered in between goes back to the home.
+/// It requests its resource from the home itself, so it can release the resource even if the connection closes in the
+/// meantime. It stops once it is unreachable: its connection is closed and the home has dropped its port. Deliveries
+/// that arrive in between are returned to the home.
 ///
 /// With stream management (`managed.rs`) it keeps what the client has not acknowledged, and can outlive its
 /// connection (`detached.rs`).
@@ -46,51 +46,51 @@ pub struct SessionActor {
     pub(crate) session: Session,
     pub(crate) shared: Arc<SessionContext>,
     pub(crate) budget: Arc<Budget>,
-    /// Which of its connections it has, or had last.
-    pub(crate) link: Link,
+    /// Id of the current or last connection.
+    pub(crate) link: ConnectionId,
     pub(crate) attachment: Attachment,
-    /// Whether that connection has said that it is over.
-    pub(crate) has_parted: bool,
+    /// Whether that connection has reported its close.
+    pub(crate) is_connection_closed: bool,
     /// Stream management, once the client has enabled it.
     pub(crate) managed: Option<Box<Managed>>,
-    /// What waits while nobody looks at the client.
+    /// Stanzas held back while the client is inactive (XEP-0352).
     pub(crate) gate: Gate,
-    /// Deliveries that came after the end.
+    /// Deliveries that arrived after the connection or session ended.
     pub(crate) late: Vec<Delivery>,
-    /// How many confirmations wait for room at the home.
+    /// Number of confirmations that wait for a retry because the home was busy.
     pub(crate) retried_confirmations: u32,
-    pub(crate) positions: Positions,
-    pub(crate) requests: Requests,
-    /// What came of rooms, once anything did.
-    pub(crate) repeats: Option<Box<Repeats>>,
+    pub(crate) positions: LogPositions,
+    pub(crate) requests: RecentRequests,
+    /// Duplicate filter for room messages, created on first use.
+    pub(crate) repeats: Option<Box<RecentRoomMessages>>,
 }
 
-/// What a session has of a connection.
+/// The state of a session's connection.
 #[derive(Debug)]
 pub(crate) enum Attachment {
-    /// There is one.
+    /// The client is connected.
     Connected(Recipient<ToConnection>),
-    /// It was lost, and the client may come back.
+    /// The connection was lost, and the client may resume.
     Detached,
-    /// It was told how its stream shall end. When that is done, the session is over.
+    /// The connection is closing its stream, after which the session ends.
     Ending,
-    /// The session is over.
+    /// The session has ended.
     Over,
-    /// The session lives on another node.
+    /// The session has moved to another node.
     Gone,
 }
 
-/// From the home, through the port.
+/// Stanzas from the home, sent by the port.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Deliver(pub(crate) Vec<Delivery>);
 
-/// From the home, through the port.
+/// The home's request to close the session, sent by the port.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct End(pub(crate) Close);
 
-/// From the port: the home has let go of it, so that no more deliveries follow.
+/// The home has dropped the port, so no more deliveries follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Released;
@@ -101,26 +101,26 @@ impl SessionActor {
     /// Starts a session on this arbiter, which asks for its resource at once. Its connection is the first link.
     pub fn launch(
         session: SessionId,
-        wanted: Wanted,
+        wanted: BindParameters,
         connection: Recipient<ToConnection>,
         budget: Arc<Budget>,
         shared: Arc<SessionContext>,
     ) -> Addr<Self> {
         Self::create(|ctx| {
-            ctx.set_mailbox_capacity(MAILBOX);
+            ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
             let mut actor = Self {
                 session: Session::new(session),
                 shared,
                 budget,
-                link: Link::default(),
+                link: ConnectionId::default(),
                 attachment: Attachment::Connected(connection),
-                has_parted: false,
+                is_connection_closed: false,
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
                 retried_confirmations: 0,
-                positions: Positions::default(),
-                requests: Requests::default(),
+                positions: LogPositions::default(),
+                requests: RecentRequests::default(),
                 repeats: None,
             };
             actor.bind(wanted, ctx);
@@ -128,16 +128,16 @@ impl SessionActor {
         })
     }
 
-    /// Asks the home for the resource. Where stream management is enabled along with it, whatever the home
-    /// delivers counts.
-    fn bind(&mut self, wanted: Wanted, ctx: &mut Context<Self>) {
-        let Wanted {
+    /// Requests the resource from the home. Stream management that is enabled inline counts every delivery from the
+    /// start.
+    fn bind(&mut self, wanted: BindParameters, ctx: &mut Context<Self>) {
+        let BindParameters {
             account,
             resource,
             enable,
             terms,
         } = wanted;
-        let enabled = enable.map(|enable| self.enable_along(&enable, &account, ctx));
+        let enabled = enable.map(|enable| self.enable_inline(&enable, &account, ctx));
         let (budget, metrics) = (Arc::clone(&self.budget), Arc::clone(&self.shared.metrics));
         let request = BindRequest {
             account,
@@ -177,10 +177,10 @@ impl SessionActor {
         }
     }
 
-    /// Passes something to the connection, if there is one.
+    /// Sends a message to the connection, if there is one.
     ///
-    /// Its mailbox is never too full: what waits there is bounded by the budget of the session, and by what is
-    /// read from a client that leaves its answers unread.
+    /// The connection's mailbox cannot grow without bound: the session's budget limits it, and so does the pause in
+    /// reading from a client that leaves its replies unread.
     pub(crate) fn tell(&mut self, message: ToConnection) {
         let Attachment::Connected(connection) = &self.attachment else {
             return;
@@ -198,7 +198,7 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // It has ended, and says so in a moment.
+        // The connection has stopped, and its `ConnectionClosed` follows.
         if let ToConnection::Deliver(batch) = refused {
             self.late.extend(batch);
         }
@@ -233,8 +233,8 @@ impl SessionActor {
         self.offer(stamped, permit, ctx);
     }
 
-    /// Hands stanzas to the home. What it refuses is answered here; an answer is offered again, since its request
-    /// gets no other (RFC 6120 §8.2.3).
+    /// Submits stanzas to the home. If it is busy, they are bounced here, except IQ responses: those are retried,
+    /// because their requests get no other (RFC 6120 §8.2.3).
     fn offer(&mut self, stanzas: Vec<Stanza>, permit: Permit, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
@@ -248,7 +248,7 @@ impl SessionActor {
         limited.add(refused.0.len() as u64);
         let (answers, refused): (Vec<_>, Vec<_>) = refused.0.into_iter().partition(is_answer);
         if let (Some(permit), false) = (spare, answers.is_empty()) {
-            ctx.run_later(RETRY, move |act, ctx| act.offer(answers, permit, ctx));
+            ctx.run_later(RETRY_INTERVAL, move |act, ctx| act.offer(answers, permit, ctx));
         }
         let busy = StanzaError::new(Condition::ResourceConstraint);
         let answered = |stanza: &Stanza| {
@@ -260,7 +260,7 @@ impl SessionActor {
         self.answer(replies, ctx);
     }
 
-    /// Sends answers of the session's own, within the budget.
+    /// Sends replies that the session generated itself, within the budget.
     fn answer(&mut self, replies: Vec<Delivery>, ctx: &mut Context<Self>) {
         if self.budget.take(sizes(&replies)) {
             self.deliver(replies, ctx);
@@ -271,23 +271,23 @@ impl SessionActor {
         }
     }
 
-    /// Something between the stanzas of the client.
-    fn said(&mut self, what: Said, ctx: &mut Context<Self>) {
+    /// Handles a nonza or a rejected stanza.
+    fn handle_input(&mut self, what: ClientInput, ctx: &mut Context<Self>) {
         match what {
-            Said::Nonza(element) => match ClientState::parse(&element) {
+            ClientInput::Nonza(element) => match ClientState::parse(&element) {
                 Some(state) => {
-                    // That a client is active is a sign of somebody, also when it was before.
+                    // A repeated `<active/>` still shows that the user is present.
                     let is_news = state != self.gate.state() || state == ClientState::Active;
                     let waited = self.gate.indicate(state);
-                    self.set_patience(ctx);
+                    self.update_ack_timeout(ctx);
                     self.send(waited, ctx);
                     if is_news {
-                        self.tell_of_client(ctx);
+                        self.report_client_state(ctx);
                     }
                 }
                 None => self.nonza(&element, ctx),
             },
-            Said::Fault(reply) => {
+            ClientInput::Fault(reply) => {
                 self.count_fault();
                 if let Some(reply) = reply {
                     self.answer(vec![Delivery::from(*reply)], ctx);
@@ -296,10 +296,10 @@ impl SessionActor {
         }
     }
 
-    /// Takes what the home delivers. For a client that is away it waits, if there is a place for it.
+    /// Accepts deliveries from the home. For a detached session they are queued if the limits allow.
     fn take_in(&mut self, mut batch: Vec<Delivery>, ctx: &mut Context<Self>) {
-        self.leave_out_repeats(&mut batch);
-        if self.is_on_its_way() {
+        self.drop_duplicates(&mut batch);
+        if self.is_in_transit() {
             return self.late.extend(batch);
         }
         if self.has_place(&batch) {
@@ -310,7 +310,7 @@ impl SessionActor {
         }
     }
 
-    /// Sends what the client needs now, and has the rest wait (XEP-0352).
+    /// Sends what the client needs now, and holds back the rest (XEP-0352).
     fn deliver(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
         if self.gate.is_open() {
             return self.send(batch, ctx);
@@ -319,14 +319,14 @@ impl SessionActor {
         let passed = self.gate.deliver(batch, &shared.config.get().client_state);
         shared.client_state.passed(&passed);
         self.budget.give_back(passed.replaced_bytes);
-        self.give_place_back(passed.replaced_bytes);
+        self.release_detached_bytes(passed.replaced_bytes);
         self.send(passed.send, ctx);
     }
 
-    /// What waited is sent, since a client is active on each connection (XEP-0352 §5.2).
+    /// Sends the held stanzas, since a client starts each connection as active (XEP-0352 §5.2).
     pub(crate) fn open_gate(&mut self, ctx: &mut Context<Self>) {
         let waited = self.gate.open();
-        self.set_patience(ctx);
+        self.update_ack_timeout(ctx);
         self.send(waited, ctx);
     }
 
@@ -341,7 +341,7 @@ impl SessionActor {
                 tracing::error!(
                     session,
                     count = batch.len(),
-                    "lost what came after its session had left"
+                    "dropped stanzas that arrived after the session moved to another node"
                 );
             }
             (_, Some(_)) => self.keep(batch, ctx),
@@ -349,7 +349,7 @@ impl SessionActor {
         }
     }
 
-    /// The client has these rows; a home that is busy is told again.
+    /// Confirms delivered rows to the home, and retries if it is busy.
     pub(crate) fn confirm(&mut self, rows: Vec<RowId>, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
@@ -358,7 +358,7 @@ impl SessionActor {
             let limited = self.shared.metrics.limited.of(Limiter::HomeQueue);
             limited.increment();
             self.retried_confirmations += 1;
-            ctx.run_later(RETRY, move |act, ctx| {
+            ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
                 act.retried_confirmations -= 1;
                 act.confirm(busy.0, ctx);
             });
@@ -371,7 +371,7 @@ pub(crate) fn sizes(batch: &[Delivery]) -> usize {
     batch.iter().map(|delivery| delivery.stanza.size()).sum()
 }
 
-/// Whether it answers a request.
+/// Whether the stanza is an IQ response.
 fn is_answer(stanza: &Stanza) -> bool {
     matches!(stanza.kind, Kind::Iq(kind) if !kind.is_request())
 }
@@ -390,8 +390,8 @@ impl Handler<FromClient> for SessionActor {
             _ => false,
         };
         if batch.link != self.link || is_over {
-            // What a client sent on a connection that was lost or replaced, or after it was told how much has arrived, it sends
-            // again (XEP-0198 §4, §5).
+            // The client resends stanzas from a lost or replaced connection, and those after the final `<a/>`
+            // (XEP-0198 §4, §5).
             return;
         }
         self.shared.metrics.received(&batch.stanzas);
@@ -405,13 +405,13 @@ impl Handler<FromClient> for SessionActor {
             return self.submit(stanzas, permit, ctx);
         }
         let (mut rest, mut taken) = (stanzas.into_iter(), 0);
-        for Aside { behind, what } in asides {
+        for PositionedInput { behind, what } in asides {
             let piece: Vec<_> = rest.by_ref().take(behind - taken).collect();
             taken = behind;
             if !piece.is_empty() {
                 self.submit(piece, permit.clone(), ctx);
             }
-            self.said(what, ctx);
+            self.handle_input(what, ctx);
         }
         if rest.len() > 0 {
             self.submit(rest.collect(), permit, ctx);
@@ -419,10 +419,10 @@ impl Handler<FromClient> for SessionActor {
     }
 }
 
-impl Handler<Written> for SessionActor {
+impl Handler<RowsWritten> for SessionActor {
     type Result = ();
 
-    fn handle(&mut self, Written(rows): Written, ctx: &mut Self::Context) {
+    fn handle(&mut self, RowsWritten(rows): RowsWritten, ctx: &mut Self::Context) {
         self.confirm(rows, ctx);
     }
 }
@@ -432,12 +432,12 @@ impl Handler<ConnectionClosed> for SessionActor {
 
     fn handle(&mut self, closed: ConnectionClosed, ctx: &mut Self::Context) {
         let is_present = closed.link == self.link;
-        self.has_parted |= is_present;
+        self.is_connection_closed |= is_present;
         match self.attachment {
             Attachment::Connected(_) if is_present => {
                 if !closed.finished && self.detach(ctx) {
                     self.send_late(closed, ctx);
-                    self.tell_home(ctx);
+                    self.report_detached(ctx);
                 } else {
                     self.finish(closed.undelivered, ctx);
                 }
@@ -447,7 +447,7 @@ impl Handler<ConnectionClosed> for SessionActor {
             }
             _ => self.send_late(closed, ctx),
         }
-        self.go_on_leaving(ctx);
+        self.continue_transfer(ctx);
     }
 }
 
@@ -471,8 +471,8 @@ impl Handler<Released> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: Released, ctx: &mut Self::Context) {
-        // The home of one that is on its way has been told of that before its node.
-        if !self.late.is_empty() && !self.is_on_its_way() {
+        // The home learns of a move before this node does, so a moving session must not end here.
+        if !self.late.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);
         }
     }

@@ -1,5 +1,4 @@
-//! `[session]`: how much may wait for, and how much may be in flight from, one client, and for how long a session
-//! outlives its connection.
+//! `[session]`: per-client queue limits, and how long a session outlives its connection.
 
 use std::time::Duration;
 
@@ -9,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::client_state;
 use crate::stream_management::Limits;
 
-/// No timeout is longer than a day, in seconds.
-const LONGEST: u32 = 86_400;
+/// Upper limit of every timeout: one day, in seconds.
+const MAX_TIMEOUT_SECONDS: u32 = 86_400;
 
 /// The default of `resume_timeout_seconds`.
 pub(crate) const DEFAULT_RESUME_TIMEOUT: u32 = 600;
@@ -20,50 +19,51 @@ pub(crate) const DEFAULT_RESUME_TIMEOUT: u32 = 600;
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct Config {
-    /// The most bytes that wait for a client which reads too slowly, or does not acknowledge (XEP-0198). A
-    /// client that lets more pile up is disconnected with `policy-violation`; messages that it did not get go to
-    /// its other sessions or are kept for later.
+    /// Maximum bytes queued for a client that reads slowly or does not acknowledge (XEP-0198).
+    ///
+    /// Beyond it the client is disconnected with `policy-violation`, and its undelivered messages go to its other
+    /// sessions or to offline storage.
     pub max_outgoing_bytes: usize,
-    /// The most stanzas of one client that are on their way inside the server. While there are as many,
-    /// nothing more is read from the client.
+    /// Maximum number of one client's stanzas in flight inside the server. At the limit, the server stops reading from
+    /// the client.
     pub max_in_flight_stanzas: usize,
-    /// The most bytes of stanzas of one client that are on their way inside the server. While there are as
-    /// many, nothing more is read from the client.
+    /// Maximum bytes of one client's stanzas in flight inside the server. At the limit, the server stops reading from
+    /// the client.
     pub max_in_flight_bytes: usize,
-    /// How long a session waits for a client that has lost its connection and asked to be able to resume its
-    /// stream (XEP-0198), in seconds, up to a day; a client may ask for less. What arrives in the meantime waits
-    /// for it, within the limits of this section. 0 turns resumption off.
+    /// Seconds for which a session stays resumable (XEP-0198) after its connection is lost, up to a day. A client may
+    /// ask for less. 0 turns resumption off.
+    ///
+    /// Stanzas that arrive meanwhile are queued within the limits of this section.
     #[schemars(extend("x-reload" = false))]
     pub resume_timeout_seconds: u32,
     /// Replaces `resume_timeout_seconds` for a session that has enabled push notifications (XEP-0357) and joined a room, up to a
     /// day. Room messages wake a phone only while its session is in the room. It does not apply if `resume_timeout_seconds`, or the
     /// client, asks for less than 600 seconds; 0 turns it off.
     pub push_resume_timeout_seconds: u32,
-    /// The most stanzas that a client may leave unacknowledged (XEP-0198). With more its session ends as if
-    /// it read too slowly.
+    /// Maximum number of stanzas that a client may leave unacknowledged (XEP-0198). Beyond it, the session ends like
+    /// that of a slow reader.
     pub max_unacknowledged_stanzas: usize,
-    /// How long a client may take to answer when it is asked what it has received (XEP-0198), in seconds. A
-    /// client that is silent for longer has lost its connection.
+    /// Seconds that a client has to answer an acknowledgement request (XEP-0198). After that its connection counts as
+    /// lost.
     pub acknowledge_timeout_seconds: u32,
-    /// The most sessions of this node that wait at one time for clients that have lost their connections. A
-    /// further one ends with its connection.
+    /// Maximum number of detached sessions (resumable, without a connection) on this node. Beyond it, a session ends
+    /// with its connection.
     pub max_detached: usize,
-    /// The most bytes that wait at one time for all of these clients. A session that needs more ends.
+    /// Maximum bytes queued for all detached sessions together. A session that would exceed it ends.
     pub max_detached_bytes: usize,
-    /// The most sessions of one account that wait at one time. A further one ends the one that has waited for
-    /// the longest.
+    /// Maximum number of detached sessions of one account. Beyond it, the one that has been detached longest ends.
     pub max_detached_per_account: usize,
-    /// What waits for clients that nobody looks at.
+    /// Which stanzas are held back from inactive clients (XEP-0352).
     pub client_state: client_state::Config,
 }
 
-/// A value that is not allowed.
+/// An invalid setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
 pub struct ConfigError {
     /// The key.
     pub key: &'static str,
-    /// What is allowed.
+    /// The allowed range.
     pub allowed: &'static str,
 }
 
@@ -76,7 +76,7 @@ impl Default for Config {
             max_in_flight_stanzas: 512,
             max_in_flight_bytes: 4 * 1024 * 1024,
             resume_timeout_seconds: DEFAULT_RESUME_TIMEOUT,
-            push_resume_timeout_seconds: LONGEST,
+            push_resume_timeout_seconds: MAX_TIMEOUT_SECONDS,
             max_unacknowledged_stanzas: 10_000,
             acknowledge_timeout_seconds: 60,
             max_detached: 100_000,
@@ -88,7 +88,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks what types cannot.
+    /// Checks the ranges that the types do not express.
     ///
     /// # Errors
     /// The first value that is out of bounds.
@@ -101,17 +101,17 @@ impl Config {
             }
         };
         check(
-            self.resume_timeout_seconds <= LONGEST,
+            self.resume_timeout_seconds <= MAX_TIMEOUT_SECONDS,
             "resume_timeout_seconds",
             "0 to 86400",
         )?;
         check(
-            self.push_resume_timeout_seconds <= LONGEST,
+            self.push_resume_timeout_seconds <= MAX_TIMEOUT_SECONDS,
             "push_resume_timeout_seconds",
             "0 to 86400",
         )?;
         check(
-            (1..=LONGEST).contains(&self.acknowledge_timeout_seconds),
+            (1..=MAX_TIMEOUT_SECONDS).contains(&self.acknowledge_timeout_seconds),
             "acknowledge_timeout_seconds",
             "1 to 86400",
         )?;
@@ -132,8 +132,7 @@ impl Config {
         )
     }
 
-    /// With bounds that keep to each other: what waits for an inactive client is unread as well, so that no more than
-    /// half of what may be unread waits for it.
+    /// Caps the bytes held for an inactive client at half of `max_outgoing_bytes`, which they count towards.
     pub(crate) fn in_proportion(mut self) -> Self {
         let most = self.max_outgoing_bytes / 2;
         self.client_state.max_bytes = self.client_state.max_bytes.min(most);
@@ -145,7 +144,7 @@ impl Config {
         (self.resume_timeout_seconds > 0).then_some(self.resume_timeout_seconds)
     }
 
-    /// How long a client may take to answer, while somebody looks at it or nobody does.
+    /// The acknowledgement timeout for an active or an inactive client.
     pub(crate) fn answer_within(&self, is_active: bool) -> Duration {
         let (all, inactive) = (
             self.acknowledge_timeout_seconds,
@@ -155,7 +154,7 @@ impl Config {
         Duration::from_secs(seconds.into())
     }
 
-    /// What stream management keeps to.
+    /// The limits for stream management.
     pub(crate) fn limits(&self) -> Limits {
         Limits {
             stanzas: self.max_unacknowledged_stanzas,
@@ -174,7 +173,7 @@ mod tests {
     fn values_out_of_bounds_are_named() {
         assert_eq!(Config::default().validate(), Ok(()));
         let config = Config {
-            resume_timeout_seconds: LONGEST + 1,
+            resume_timeout_seconds: MAX_TIMEOUT_SECONDS + 1,
             ..Config::default()
         };
         let error = config.validate().unwrap_err().to_string();

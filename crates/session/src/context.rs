@@ -1,4 +1,4 @@
-//! What all sessions of a node share.
+//! The context that all sessions of a node share.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use crate::metrics::Metrics;
 use crate::resumable_streams::ResumableStreams;
 use crate::stream_management;
 
-/// What all sessions of a node share. There is one of it.
+/// Settings, metrics and services that all sessions of a node share.
 pub struct SessionContext {
     /// Where sessions are bound.
     pub homes: Arc<dyn Homes>,
-    /// Where sessions go that leave this node, if they can.
+    /// Moves or saves sessions that leave this node, if that is possible.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The settings.
     pub config: Settings<Config>,
-    /// The time.
+    /// The clock.
     pub clock: Clock,
-    /// What is counted.
+    /// Stanza metrics.
     pub metrics: Arc<Metrics>,
-    /// What is counted about stream management.
+    /// Stream management metrics.
     pub stream_management: stream_management::Metrics,
-    /// What is counted about inactive clients.
+    /// Metrics of inactive clients.
     pub client_state: client_state::Metrics,
     /// The streams that can be resumed.
     pub resumable: Arc<ResumableStreams>,
@@ -36,7 +36,7 @@ pub struct SessionContext {
 // === impl SessionContext ===
 
 impl SessionContext {
-    /// For sessions that are bound at these homes, and can go elsewhere if there are other nodes.
+    /// Creates the context and registers its metrics.
     pub fn new(
         homes: Arc<dyn Homes>,
         session_transfer: Option<Arc<dyn SessionTransfer>>,
@@ -58,7 +58,7 @@ impl SessionContext {
         })
     }
 
-    /// From now on these settings hold. Whether there is resumption at all stays as it was announced.
+    /// Applies reloaded settings. Whether resumption is offered stays as it was announced.
     pub fn configure(&self, config: Config) {
         self.config.set(config.in_proportion());
     }
@@ -66,7 +66,7 @@ impl SessionContext {
 
 impl fmt::Debug for SessionContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Surroundings")
+        f.debug_struct("SessionContext")
             .field("config", &self.config)
             .finish_non_exhaustive()
     }

@@ -1,4 +1,4 @@
-//! XEP-0198 §5, §7: the life of a session between two connections.
+//! XEP-0198 §5, §7: detached sessions and their resumption.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use actix::{Addr, AsyncContext, Context, Handler, SpawnHandle};
 use rookery_delivery::{Close, Delivery};
 use rookery_stanza::{Condition, Kind};
 
-use crate::actor::{Attachment, RETRY, SessionActor};
-use crate::link::{Claim, ConnectionClosed, NotResumed, Resumed, Takeover, ToConnection};
+use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor};
+use crate::link::{SessionClaim, ConnectionClosed, NotResumed, Resumed, Takeover, ToConnection};
 use crate::metrics::Limiter;
 use crate::resumable_streams::DetachedPermit;
-use crate::stream_management::{Attempt, DetachedEnd, Failed, Reply, ResumeError};
+use crate::stream_management::{ResumeResult, DetachedEnd, Failed, Reply, ResumeError};
 
 type Ctx = Context<SessionActor>;
 
@@ -19,11 +19,11 @@ type Ctx = Context<SessionActor>;
 pub(crate) struct Detached {
     place: DetachedPermit,
     pub(crate) expiry: SpawnHandle,
-    /// Whether its home knows.
+    /// Whether the home has been notified.
     pub(crate) is_told: bool,
 }
 
-/// From a later session of the same account: too many wait for their client.
+/// Ends the oldest detached session of an account that has too many.
 #[derive(Debug, actix::Message)]
 #[rtype(result = "()")]
 struct Displaced;
@@ -43,15 +43,15 @@ impl Detached {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Whether a batch may wait for a client that is away.
+    /// Reserves room for a batch if the session is detached, and returns whether it may be queued.
     pub(crate) fn has_place(&mut self, batch: &[Delivery]) -> bool {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         let has_place = self.place().is_none_or(|place| place.take(bytes).is_ok());
-        has_place || self.puts_off(DetachedEnd::Full)
+        has_place || self.defer_end(DetachedEnd::Full)
     }
 
-    /// So many bytes less wait for it.
-    pub(crate) fn give_place_back(&mut self, bytes: usize) {
+    /// Returns `bytes` to the quota of detached sessions.
+    pub(crate) fn release_detached_bytes(&mut self, bytes: usize) {
         if let Some(place) = self.place() {
             place.give_back(bytes);
         }
@@ -62,8 +62,8 @@ impl SessionActor {
         Some(&mut detached.place)
     }
 
-    /// The connection is lost. True if the session waits for its client (§7). What an inactive client did not need to
-    /// see goes on waiting, and is replaced by what is newer (XEP-0352).
+    /// Handles a lost connection, and returns whether the session stays resumable (§7). Stanzas held for an inactive
+    /// client stay held, and newer ones still replace them (XEP-0352).
     pub(crate) fn detach(&mut self, ctx: &mut Ctx) -> bool {
         let shared = &self.shared;
         let (Some(managed), Some(key)) = (&mut self.managed, self.session.key()) else {
@@ -83,7 +83,7 @@ impl SessionActor {
         };
         Self::displace(displaced);
         shared.stream_management.lost.increment();
-        tracing::debug!(session = key.id.0, jid = %key.jid, max, "waits for its client");
+        tracing::debug!(session = key.id.0, jid = %key.jid, max, "session detached; waiting for the client to resume");
         let max = Duration::from_secs(max.into());
         let expiry = ctx.run_later(max, Self::expired);
         managed.detached = Some(Detached::new(place, expiry, false));
@@ -93,8 +93,8 @@ impl SessionActor {
         true
     }
 
-    /// What a connection was passed before stream management was enabled, and has not sent. It keeps its place ahead of the rest
-    /// (RFC 6120 §10.1), unless the client has resumed and may have counted some of that.
+    /// Requeues unsent stanzas that the connection got before stream management was enabled. They stay ahead of the
+    /// rest (RFC 6120 §10.1), unless the client has resumed and may have counted later ones.
     pub(crate) fn send_late(&mut self, closed: ConnectionClosed, ctx: &mut Ctx) {
         let (batch, has_resumed) = (closed.undelivered, closed.link != self.link);
         if !self.has_place(&batch) {
@@ -108,15 +108,16 @@ impl SessionActor {
         }
     }
 
-    /// Has the session end that waits for longest, if there are too many.
+    /// Ends the detached session that was picked to make room, if any.
     pub(crate) fn displace(displaced: Option<Addr<Self>>) {
         if displaced.is_some_and(|displaced| displaced.try_send(Displaced).is_err()) {
-            tracing::debug!("a session that was to make room has ended");
+            tracing::debug!("the detached session to evict has already ended");
         }
     }
 
-    /// The home learns that the session waits, and what waits with it, unless the client is about to be back.
-    pub(crate) fn tell_home(&mut self, ctx: &mut Ctx) {
+    /// Notifies the home that the session is detached and which messages are queued, unless the client is about to
+    /// resume.
+    pub(crate) fn report_detached(&mut self, ctx: &mut Ctx) {
         let Some(managed) = &mut self.managed else {
             return;
         };
@@ -130,10 +131,10 @@ impl SessionActor {
         self.report_messages(waiting, ctx);
     }
 
-    /// The home learns what else waits.
+    /// Reports newly queued messages to the home.
     pub(crate) fn report(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        // One that leaves says so where it arrives.
+        // A moving session reports them on its new node.
         if self.is_leaving() || detached.is_some_and(|detached| !detached.is_told) {
             return;
         }
@@ -165,8 +166,8 @@ impl SessionActor {
                 .of(Limiter::HomeQueue)
                 .increment();
             let link = self.link;
-            ctx.run_later(RETRY, move |act, ctx| {
-                // If the client was back in the meantime, all of it is told anew.
+            ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
+                // If the client resumed in the meantime, the next detach reports everything again.
                 if act.link == link {
                     act.report_messages(busy.0, ctx);
                 }
@@ -174,8 +175,8 @@ impl SessionActor {
         }
     }
 
-    /// The home learns that the client has a connection, and whether somebody looks at it.
-    pub(crate) fn tell_of_client(&self, ctx: &mut Ctx) {
+    /// Notifies the home that the client is connected, and whether it is active.
+    pub(crate) fn report_client_state(&self, ctx: &mut Ctx) {
         let is_connected = matches!(self.attachment, Attachment::Connected(_));
         let (Some(key), true) = (self.session.key(), is_connected) else {
             return;
@@ -191,7 +192,7 @@ impl SessionActor {
                 .limited
                 .of(Limiter::HomeQueue)
                 .increment();
-            ctx.run_later(RETRY, |act, ctx| act.tell_of_client(ctx));
+            ctx.run_later(RETRY_INTERVAL, |act, ctx| act.report_client_state(ctx));
         }
     }
 
@@ -200,10 +201,10 @@ impl SessionActor {
     }
 
     pub(crate) fn detached_ends(&mut self, why: DetachedEnd, ctx: &mut Ctx) {
-        if matches!(self.attachment, Attachment::Detached) && !self.puts_off(why) {
+        if matches!(self.attachment, Attachment::Detached) && !self.defer_end(why) {
             self.shared.stream_management.ended.of(why).increment();
             let session = self.session.id().0;
-            tracing::debug!(session, ?why, "no longer waits for its client");
+            tracing::debug!(session, ?why, "detached session ended");
             self.finish(Vec::new(), ctx);
         }
     }
@@ -213,13 +214,13 @@ impl SessionActor {
         let metrics = &self.shared.stream_management;
         let origin = takeover.origin;
         let Some(managed) = &mut self.managed else {
-            metrics.resumed(origin, Attempt::NotFound);
+            metrics.resumed(origin, ResumeResult::NotFound);
             let failed = Failed::new(Condition::ItemNotFound);
             return takeover.refuse(NotResumed::Failed(failed));
         };
         match managed.core.resume(takeover.request.handled) {
             Ok(resumed) => {
-                metrics.resumed(origin, Attempt::Ok);
+                metrics.resumed(origin, ResumeResult::Ok);
                 let took = self
                     .shared
                     .clock
@@ -233,29 +234,29 @@ impl SessionActor {
                 self.send_again(resumed.again, ctx);
                 self.open_gate(ctx);
                 if is_news {
-                    self.tell_of_client(ctx);
+                    self.report_client_state(ctx);
                 }
             }
             Err(ResumeError::Unsettled(_)) => {
-                // Nothing more comes over the former connection, and what has come is settled soon.
-                self.wait_with(takeover);
+                // Close the old connection, and retry once its stanzas are settled.
+                self.queue_takeover(takeover);
                 self.cut_off(Close::Conflict, ctx);
             }
             Err(ResumeError::NotResumable) => {
-                metrics.resumed(origin, Attempt::NotFound);
+                metrics.resumed(origin, ResumeResult::NotFound);
                 let failed = Failed::new(Condition::ItemNotFound);
                 takeover.refuse(NotResumed::Failed(failed));
             }
             Err(ResumeError::TooHigh(too_high)) => {
-                metrics.resumed(origin, Attempt::TooHigh);
+                metrics.resumed(origin, ResumeResult::TooHigh);
                 takeover.refuse(NotResumed::Error(Box::new(too_high.into())));
-                self.tell_home(ctx);
+                self.report_detached(ctx);
             }
         }
     }
 
-    /// The last who wants to resume the stream waits until that can be decided.
-    fn wait_with(&mut self, takeover: Takeover) {
+    /// Queues a resume request until it can be decided. It replaces any earlier request.
+    fn queue_takeover(&mut self, takeover: Takeover) {
         let Some(managed) = &mut self.managed else {
             return;
         };
@@ -267,7 +268,7 @@ impl SessionActor {
         }
     }
 
-    /// The session goes on at this connection. One that has ended in the meantime says so, as any does.
+    /// Attaches the new connection. If that has closed in the meantime, it reports so as usual.
     fn attach(&mut self, takeover: Takeover, reply: &Reply, ctx: &mut Ctx) {
         let (Some(managed), Some(key)) = (&mut self.managed, self.session.key()) else {
             return;
@@ -275,32 +276,32 @@ impl SessionActor {
         if let Some(detached) = managed.detached.take() {
             ctx.cancel_future(detached.expiry);
         }
-        // There may be an old one still (§5).
+        // The old connection may still be open (§5).
         self.tell(ToConnection::Close(Close::Conflict));
         self.link = self.link.next();
-        self.has_parted = false;
+        self.is_connection_closed = false;
         self.attachment = Attachment::Connected(takeover.connection);
         self.budget.set_away(false);
         tracing::debug!(session = key.id.0, jid = %key.jid, "resumed");
         self.tell(ToConnection::Resumed(Ok(Box::new(Resumed {
-            claim: Claim::new(ctx.address(), self.link),
+            claim: SessionClaim::new(ctx.address(), self.link),
             budget: Arc::clone(&self.budget),
             jid: key.jid,
             reply: reply.to_element(),
         }))));
     }
 
-    /// Sends what the client has not acknowledged once more (§5). It is kept already.
+    /// Resends the unacknowledged stanzas (§5), which are already in the queue.
     fn send_again(&mut self, mut again: Vec<Delivery>, ctx: &mut Ctx) {
         for delivery in &mut again {
-            // How long it took is not measured.
+            // Exclude resent stanzas from the latency metric.
             delivery.since = None;
         }
         self.pass_on(again, ctx);
     }
 }
 
-/// Whether its client is called for it: a message, and no copy of one.
+/// Whether it triggers a push notification: a message, but not a copy.
 fn is_message(delivery: &Delivery) -> bool {
     matches!(delivery.stanza.kind, Kind::Message(_)) && !delivery.custody.is_copy()
 }
@@ -313,13 +314,13 @@ impl Handler<Takeover> for SessionActor {
             Attachment::Gone => takeover.send_on(),
             Attachment::Ending | Attachment::Over => {
                 let metrics = &self.shared.stream_management;
-                metrics.resumed(takeover.origin, Attempt::NotFound);
+                metrics.resumed(takeover.origin, ResumeResult::NotFound);
                 let failed = Failed::new(Condition::ItemNotFound);
                 takeover.refuse(NotResumed::Failed(failed));
             }
             Attachment::Connected(_) | Attachment::Detached if self.is_leaving() => {
-                self.wait_with(takeover);
-                self.may_stay(ctx);
+                self.queue_takeover(takeover);
+                self.try_cancel_transfer(ctx);
             }
             Attachment::Connected(_) | Attachment::Detached => self.take_over(takeover, ctx),
         }

@@ -1,4 +1,4 @@
-//! Keeps from the client what a home resends after a crash.
+//! Drops the duplicates that a home resends after a crash.
 
 use rookery_delivery::Delivery;
 use rookery_stanza::{Kind, MessageType};
@@ -7,7 +7,7 @@ use crate::actor::SessionActor;
 
 impl SessionActor {
     /// Drops the room messages, carbons and answers that the client has been sent before.
-    pub(crate) fn leave_out_repeats(&mut self, batch: &mut Vec<Delivery>) {
+    pub(crate) fn drop_duplicates(&mut self, batch: &mut Vec<Delivery>) {
         let shared = &self.shared;
         batch.retain(|it| {
             let has_rooms = |domain: &str| shared.homes.has_rooms(domain);

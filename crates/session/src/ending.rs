@@ -1,4 +1,4 @@
-//! How a session ends, and what becomes of what its client did not get.
+//! Ends a session, and returns its undelivered stanzas to the home.
 
 use std::mem;
 
@@ -6,14 +6,14 @@ use actix::{AsyncContext, Context, Handler, Message};
 use rookery_delivery::{Close, Delivery};
 use rookery_stanza::Kind;
 
-use crate::actor::{Attachment, RETRY, SessionActor, sizes};
+use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor, sizes};
 use crate::link::ToConnection;
 use crate::metrics::Limiter;
 use crate::stream_management::DetachedEnd;
 
 type Ctx = Context<SessionActor>;
 
-/// The session is over, and whatever it was handed before has come.
+/// Sent to an ended session once its mailbox is drained.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct MailboxEmpty;
@@ -21,12 +21,12 @@ struct MailboxEmpty;
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Has the connection end its stream, and then the session; without a connection it ends at once.
+    /// Asks the connection to close its stream, which then ends the session. A detached session ends at once.
     pub(crate) fn end(&mut self, last: ToConnection, ctx: &mut Ctx) {
         match self.attachment {
             Attachment::Connected(_) => {
                 if let ToConnection::Close(_) = last {
-                    self.say_what_arrived();
+                    self.send_final_ack();
                 }
                 self.tell(last);
                 self.attachment = Attachment::Ending;
@@ -39,7 +39,8 @@ impl SessionActor {
         }
     }
 
-    /// Whether its node, which stops, is going to write it down. The node has not asked a session yet that has just come from another one.
+    /// Whether the stopping node will save this session. One that has just arrived from another node has not been
+    /// asked to leave yet.
     fn is_saved(&self) -> bool {
         let asked = self
             .shared
@@ -49,20 +50,20 @@ impl SessionActor {
         asked.is_some_and(|(session_transfer, key)| session_transfer.saves(&key.jid.bare()))
     }
 
-    /// The last word on a connection: what has arrived need not be sent again (XEP-0198 §4).
-    pub(crate) fn say_what_arrived(&mut self) {
+    /// Sends a final `<a/>`, so that the client does not resend handled stanzas (XEP-0198 §4).
+    pub(crate) fn send_final_ack(&mut self) {
         let managed = self.managed.as_mut();
         if let Some(reply) = managed.and_then(|managed| managed.core.tell()) {
             self.reply(&reply);
         }
     }
 
-    /// The session is over: everything goes back that the client did not get. What it was handed before is in its mailbox,
-    /// and goes back with it; what comes from now on the home keeps behind that (RFC 6120 §10.1).
+    /// Ends the session, and returns all undelivered stanzas to the home, including those still in the mailbox. The
+    /// home queues later ones behind them (RFC 6120 §10.1).
     pub(crate) fn finish(&mut self, mut undelivered: Vec<Delivery>, ctx: &mut Ctx) {
         self.attachment = Attachment::Over;
         self.budget.close();
-        undelivered.extend(self.let_management_go(ctx));
+        undelivered.extend(self.end_stream_management(ctx));
         undelivered.extend(self.gate.open());
         undelivered.append(&mut self.late);
         self.late = undelivered;
@@ -70,7 +71,7 @@ impl SessionActor {
         ctx.notify(MailboxEmpty);
     }
 
-    /// Gives the resource back; a home that is busy is asked again.
+    /// Releases the resource, and retries if the home is busy.
     fn unbind(&mut self, undelivered: Vec<Delivery>, ctx: &mut Ctx) {
         let Some(key) = self.session.key() else {
             return;
@@ -78,7 +79,7 @@ impl SessionActor {
         if let Err(busy) = self.shared.homes.unbind(&key, undelivered) {
             let limited = self.shared.metrics.limited.of(Limiter::HomeQueue);
             limited.increment();
-            ctx.run_later(RETRY, move |act, ctx| act.unbind(busy.0, ctx));
+            ctx.run_later(RETRY_INTERVAL, move |act, ctx| act.unbind(busy.0, ctx));
         }
     }
 }
@@ -87,20 +88,20 @@ impl Handler<MailboxEmpty> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: MailboxEmpty, ctx: &mut Ctx) {
-        // One that waits for its resource finishes once more when it has it.
+        // A session whose bind is pending calls `finish` again when it completes.
         if self.session.key().is_none() {
             return;
         }
         let mut undelivered = mem::take(&mut self.late);
         self.budget.give_back(sizes(&undelivered));
-        undelivered.retain(is_missed);
+        undelivered.retain(needs_rerouting);
         self.unbind(undelivered, ctx);
     }
 }
 
-/// Whether anybody would miss it: messages find another way, and requests want an answer. Presence and
-/// results are for this client only.
-fn is_missed(delivery: &Delivery) -> bool {
+/// Whether an undelivered stanza goes back to the home: messages are rerouted, and requests need a reply. Presence and
+/// results were for this client only.
+fn needs_rerouting(delivery: &Delivery) -> bool {
     let is_wanted = match delivery.stanza.kind {
         Kind::Message(_) => true,
         Kind::Iq(kind) => kind.is_request(),
@@ -112,7 +113,7 @@ fn is_missed(delivery: &Delivery) -> bool {
 // === impl DetachedEnd ===
 
 impl DetachedEnd {
-    /// Why a session ends whose client would be told this if it had a connection.
+    /// The end reason of a detached session, given the message that its connection would have received.
     fn of(last: &ToConnection) -> Self {
         match last {
             ToConnection::Close(Close::SystemShutdown) => Self::Stopped,

@@ -1,11 +1,11 @@
-//! A client's session: what is bound to a full JID, and outlives its connection.
+//! A client's session: the state bound to a full JID, which outlives its connection.
 //!
 //! [`Session`] is the pure core, [`SessionActor`] the thin shell around it. The session stamps what its
 //! client sends and hands it to the home of its account; it takes what the home delivers and passes it
 //! to the connection. Session, connection and home of an account run on one arbiter.
 //!
-//! [`client_state`] is the core of XEP-0352: what waits while nobody looks at the client.
-//! [`stream_management`] is the core of XEP-0198: what is acknowledged, and how a stream is resumed.
+//! [`client_state`] is the core of XEP-0352, which holds back stanzas from inactive clients. [`stream_management`] is
+//! the core of XEP-0198: acknowledgements and resumption.
 //!
 //! This crate does not know sockets, XML framing, or how stanzas are routed.
 
@@ -16,15 +16,15 @@ mod context;
 mod detached;
 mod duplicates;
 mod ending;
-mod finding;
-mod leaving;
+mod lookup;
+mod transfer;
 mod link;
 mod local_sessions;
 mod managed;
 mod metrics;
 mod port;
 mod positions;
-mod repeats;
+mod room_duplicates;
 mod requests;
 mod resumable_streams;
 mod room_push;
@@ -35,10 +35,10 @@ pub mod stream_management;
 pub use actor::SessionActor;
 pub use config::{Config, ConfigError};
 pub use context::SessionContext;
-pub use finding::SessionLocation;
+pub use lookup::SessionLocation;
 pub use link::{
-    Aside, Bound, Claim, ConnectionClosed, FromClient, Link, NotResumed, Resumed, Said, Takeover,
-    ToConnection, Wanted, Written,
+    PositionedInput, Bound, SessionClaim, ConnectionClosed, FromClient, ConnectionId, NotResumed, Resumed, ClientInput, Takeover,
+    ToConnection, BindParameters, RowsWritten,
 };
 pub use local_sessions::NodeSessions;
 pub use metrics::{Direction, Limiter, Metrics};

@@ -1,4 +1,4 @@
-//! What a session and the connection of its client tell each other.
+//! Messages between a session and its client's connection.
 
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
@@ -11,64 +11,62 @@ use tokio::time::Instant;
 use crate::actor::SessionActor;
 use crate::stream_management::{Failed, Origin, Resume};
 
-/// Names one of the connections that a session has had. What one says that was replaced by another is known
-/// by it.
+/// Identifies one of a session's successive connections, so that messages from a replaced one are recognised.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Link(u32);
+pub struct ConnectionId(u32);
 
 /// The resource that a client asks for (RFC 6120 §7).
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct BindParameters {
     /// The authenticated account.
     pub account: BareJid,
     /// The resource, not yet prepared; `None` lets the server choose.
     pub resource: Option<String>,
-    /// The `<enable/>` of a client that enables stream management in one step with binding (XEP-0386): it is
-    /// carried out once the resource is bound.
+    /// The `<enable/>` of a client that enables stream management inline with binding (XEP-0386). It takes effect once
+    /// the resource is bound.
     pub enable: Option<Element>,
-    /// What else comes along with the resource.
+    /// Further options of the bind.
     pub terms: BindTerms,
 }
 
-/// What a client has got.
+/// The result of a successful bind.
 #[derive(Debug)]
 pub struct Bound {
     /// Its full JID.
     pub jid: Jid,
-    /// What it is told along with that (XEP-0386): what its archive holds, and the answer to its `<enable/>`.
+    /// Inline results for the client (XEP-0386): archive metadata, and the reply to its `<enable/>`.
     pub outcomes: Vec<Element>,
 }
 
-/// For the connection: what its client shall receive, or how its stream shall end.
+/// A message from the session to its connection.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum ToConnection {
-    /// The home has answered, once: what is bound, or why nothing is.
+    /// The result of the bind. Sent once.
     Bound(Result<Box<Bound>, BindRefused>),
-    /// The session has answered, once, to the wish to resume it.
+    /// The result of the resume request. Sent once.
     Resumed(Result<Box<Resumed>, NotResumed>),
     /// Stanzas for the client, in order.
     Deliver(Vec<Delivery>),
-    /// Stanzas for the client, in order, that the session keeps until the client acknowledges them
-    /// (XEP-0198 §4): nothing is reported of them.
+    /// Stanzas for the client, in order, that the session keeps until they are acknowledged (XEP-0198 §4). The
+    /// connection does not report on them.
     Kept(Vec<Delivery>),
-    /// An element of the session's own for the client, written out.
+    /// A serialised element that the session generated, such as `<a/>`.
     Reply(Bytes),
-    /// The stream shall be closed.
+    /// Close the stream.
     Close(Close),
-    /// The stream shall be closed with this error.
+    /// Close the stream with this error.
     Fail(Box<StreamError>),
-    /// The client does not answer: the connection shall be closed, and the stream left as it is
-    /// (XEP-0198 §7).
+    /// The client is unresponsive: close the connection but not the stream (XEP-0198 §7).
     Abandon,
 }
 
-/// A session that goes on at another connection (XEP-0198 §5).
+/// A session that was resumed on a new connection (XEP-0198 §5).
 #[derive(Debug)]
 pub struct Resumed {
     /// The session, which the connection has to take.
-    pub claim: Claim,
-    /// What its client has not acknowledged.
+    pub claim: SessionClaim,
+    /// The budget that its unacknowledged stanzas count against.
     pub budget: Arc<Budget>,
     /// Its full JID.
     pub jid: Jid,
@@ -76,118 +74,117 @@ pub struct Resumed {
     pub reply: Element,
 }
 
-/// A session on its way to a connection. If nobody takes it, because the connection has ended, that is lost to the
-/// session like any other.
+/// A resumed session that its new connection has yet to take. Dropping it untaken reports a lost connection to the
+/// session.
 #[derive(Debug)]
-pub struct Claim {
+pub struct SessionClaim {
     /// `None` once it was taken.
     session: Option<Addr<SessionActor>>,
-    link: Link,
+    link: ConnectionId,
 }
 
-/// Why a session does not go on at another connection.
+/// Why a session was not resumed.
 #[derive(Debug)]
 pub enum NotResumed {
     /// The client may bind a resource instead.
     Failed(Failed),
-    /// The client acknowledges what it was never sent (XEP-0198 §6), or has to ask again later.
+    /// The client acknowledged more than it was sent (XEP-0198 §6), or must retry later.
     Error(Box<StreamError>),
-    /// The session lives on another node now: it can be asked for there.
+    /// The session has moved to another node; repeat this request to fetch it.
     Gone(Box<Resume>),
 }
 
-/// From the connection: what the client sent, in order.
+/// A batch of input from the client, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct FromClient {
-    /// Which connection.
-    pub link: Link,
+    /// The sending connection.
+    pub link: ConnectionId,
     /// The stanzas.
     pub stanzas: Vec<Stanza>,
-    /// What else there was.
-    pub asides: Vec<Aside>,
-    /// The credit that all of it took.
+    /// Nonzas and rejected stanzas.
+    pub asides: Vec<PositionedInput>,
+    /// The credit that the batch uses.
     pub permit: Permit,
 }
 
-/// Something between the stanzas of a client.
+/// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
-pub struct Aside {
+pub struct PositionedInput {
     /// How many of the stanzas come before it.
     pub behind: usize,
-    /// What it is.
-    pub what: Said,
+    /// The input.
+    pub what: ClientInput,
 }
 
-/// What a client says besides stanzas that can be taken.
+/// Client input other than a valid stanza.
 #[derive(Debug)]
-pub enum Said {
-    /// An element that is no stanza.
+pub enum ClientInput {
+    /// An element that is not a stanza.
     Nonza(Element),
-    /// A stanza that could not be read, or is not allowed, and its answer, if it gets one. It counts like any
-    /// other (XEP-0198 §4).
+    /// A malformed or forbidden stanza, with its error reply if it gets one. It counts like any other (XEP-0198 §4).
     Fault(Option<Box<Stanza>>),
 }
 
-/// From the connection: these rows of the account's log were written.
+/// From the connection: these rows of the account's log were written to the socket.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Written(pub Vec<RowId>);
+pub struct RowsWritten(pub Vec<RowId>);
 
-/// From the connection: it sends nothing more to its client, and this was not written. What reaches it
-/// later all the same comes back in another message.
+/// From the connection: it has closed, and returns the stanzas that it did not write. Stanzas that reach it later are
+/// returned in a further message.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ConnectionClosed {
-    /// Which connection.
-    pub link: Link,
+    /// The sending connection.
+    pub link: ConnectionId,
     /// What the client did not get, in order.
     pub undelivered: Vec<Delivery>,
-    /// Whether the stream was closed, by either side, and not only the connection lost: then the session
-    /// cannot be resumed (XEP-0198 §7).
+    /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
+    /// (XEP-0198 §7).
     pub finished: bool,
 }
 
-/// From a connection: its client wants the session to go on there, and may ask for it.
+/// From a new connection: its client is authorised to resume the session, and asks to.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Takeover {
     /// The connection.
     pub connection: Recipient<ToConnection>,
-    /// What the client asks for.
+    /// The client's `<resume/>`.
     pub request: Resume,
-    /// Where the session was when it did.
+    /// Where the session was at the time of the request.
     pub origin: Origin,
-    /// When it did.
+    /// The time of the request.
     pub since: Instant,
 }
 
-// === impl Link ===
+// === impl ConnectionId ===
 
-impl Link {
+impl ConnectionId {
     /// The connection after this one.
     pub(crate) fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
 }
 
-// === impl Claim ===
+// === impl SessionClaim ===
 
-impl Claim {
-    pub(crate) fn new(session: Addr<SessionActor>, link: Link) -> Self {
+impl SessionClaim {
+    pub(crate) fn new(session: Addr<SessionActor>, link: ConnectionId) -> Self {
         Self {
             session: Some(session),
             link,
         }
     }
 
-    /// The session, and which of its connections this is. Whoever takes it tells it when that ends.
-    pub fn take(mut self) -> Option<(Addr<SessionActor>, Link)> {
+    /// Returns the session and this connection's id. The caller must notify the session when the connection closes.
+    pub fn take(mut self) -> Option<(Addr<SessionActor>, ConnectionId)> {
         Some((self.session.take()?, self.link))
     }
 }
 
-impl Drop for Claim {
+impl Drop for SessionClaim {
     fn drop(&mut self) {
         let Some(session) = self.session.take() else {
             return;
@@ -199,7 +196,7 @@ impl Drop for Claim {
         };
         // An address that nobody has used always has a place in the mailbox (actix grants each sender one).
         if session.try_send(closed).is_err() {
-            tracing::debug!("a session that nobody took has ended");
+            tracing::debug!("a resumed session ended before its connection took it");
         }
     }
 }
@@ -207,12 +204,12 @@ impl Drop for Claim {
 // === impl Takeover ===
 
 impl Takeover {
-    /// Tells the connection that it does not get the session.
+    /// Refuses the resume request.
     pub(crate) fn refuse(self, why: NotResumed) {
         self.answer(why);
     }
 
-    /// Tells the connection that the session lives on another node now.
+    /// Notifies the connection that the session has moved to another node.
     pub(crate) fn send_on(self) {
         let request = Box::new(self.request.clone());
         self.answer(NotResumed::Gone(request));
@@ -224,7 +221,7 @@ impl Takeover {
             .try_send(ToConnection::Resumed(Err(why)))
             .is_err()
         {
-            tracing::debug!("who wanted to resume a session has left");
+            tracing::debug!("the connection that asked to resume has closed");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The sessions of this node, as the other nodes see them: those that leave it, and those that come.
+//! Gives the cluster access to this node's sessions, to move them out and in.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,20 +13,19 @@ use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
 use tokio::sync::oneshot;
 
-use crate::actor::{Attachment, MAILBOX, SessionActor};
+use crate::actor::{Attachment, MAILBOX_CAPACITY, SessionActor};
 use crate::client_state::Gate;
 use crate::context::SessionContext;
 use crate::detached::Detached;
-use crate::leaving::Leave;
-use crate::link::Link;
+use crate::transfer::Leave;
+use crate::link::ConnectionId;
 use crate::port::Port;
 use crate::saved::SavedSession;
 use crate::state::Session;
-use crate::stream_management::{Asker, DetachedEnd, SmId};
+use crate::stream_management::{Requester, DetachedEnd, SmId};
 
-/// A client whose session has come to another node is expected there in this time. Its home is not told before that it is
-/// away.
-const EXPECTED: Duration = Duration::from_secs(5);
+/// Time for a client to resume a session that has just moved here. Only then is the home notified that it is detached.
+const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// All sessions of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -35,7 +34,7 @@ pub struct NodeSessions(Arc<SessionContext>);
 // === impl NodeSessions ===
 
 impl NodeSessions {
-    /// Those that share these surroundings.
+    /// Creates a handle to the sessions that share this context.
     pub fn new(shared: Arc<SessionContext>) -> Self {
         Self(shared)
     }
@@ -53,7 +52,7 @@ impl LocalSessions for NodeSessions {
         to: NodeId,
         why: MoveReason,
     ) -> BoxFuture<'static, Result<(), NotMoved>> {
-        let asker = Asker {
+        let asker = Requester {
             account: Some(account),
             bound: false,
         };
@@ -82,11 +81,11 @@ impl LocalSessions for NodeSessions {
                 port: SessionActor::revive(saved, &self.0),
             }),
             Ok(_) => {
-                tracing::error!(jid = %session.jid, "another session came in its place");
+                tracing::error!(jid = %session.jid, "incoming session dropped: its saved state belongs to a different session");
                 None
             }
             Err(error) => {
-                tracing::error!(jid = %session.jid, %error, "a session of another node is lost");
+                tracing::error!(jid = %session.jid, %error, "incoming session dropped: cannot decode its saved state");
                 None
             }
         }
@@ -96,22 +95,22 @@ impl LocalSessions for NodeSessions {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Goes on with a session of another node, on this arbiter. It waits for its client.
+    /// Restores a session from another node on this arbiter, as a detached session.
     fn revive(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
         let queued = shared.metrics.shared.queued.clone();
         let budget = Arc::new(Budget::new(shared.config.get().max_outgoing_bytes, queued));
         let for_port = Arc::clone(&budget);
         let session: Addr<Self> = Self::create(|ctx| {
-            ctx.set_mailbox_capacity(MAILBOX);
+            ctx.set_mailbox_capacity(MAILBOX_CAPACITY);
             let mut session = Session::new(saved.key.id);
             session.bind(saved.key.jid.clone());
             let mut actor = Self {
                 session,
                 shared: Arc::clone(shared),
                 budget,
-                link: Link::default(),
+                link: ConnectionId::default(),
                 attachment: Attachment::Detached,
-                has_parted: true,
+                is_connection_closed: true,
                 managed: None,
                 gate: Gate::default(),
                 late: Vec::new(),
@@ -120,13 +119,13 @@ impl SessionActor {
                 requests: std::mem::take(&mut saved.requests),
                 repeats: saved.repeats.take(),
             };
-            actor.settle_in(saved, ctx);
+            actor.restore_state(saved, ctx);
             actor
         });
         Arc::new(Port::new(session, for_port, Arc::clone(&shared.metrics)))
     }
 
-    fn settle_in(&mut self, saved: SavedSession, ctx: &mut Context<Self>) {
+    fn restore_state(&mut self, saved: SavedSession, ctx: &mut Context<Self>) {
         let shared = Arc::clone(&self.shared);
         let SavedSession {
             key,
@@ -149,7 +148,7 @@ impl SessionActor {
         self.budget.set_away(true);
         shared.stream_management.waiting_changed(0, count);
         let (Some(id), Some(expires)) = (core.id().cloned(), core.expires()) else {
-            return; // A record of such a session is not read.
+            return; // Unreachable: decoding rejects a session that cannot be resumed.
         };
         self.manage(core, key.jid.bare(), ctx);
         let place = shared.resumable.detach(key.jid.bare(), id.clone(), bytes);
@@ -161,12 +160,12 @@ impl SessionActor {
         let expiry = ctx.run_later(Duration::from_millis(left), Self::expired);
         managed.detached = Some(Detached::new(place, expiry, is_away));
         Self::displace(displaced);
-        tracing::debug!(session = key.id.0, jid = %key.jid, "has come from another node");
+        tracing::debug!(session = key.id.0, jid = %key.jid, "session arrived from another node");
         if is_over {
             return self.detached_ends(DetachedEnd::Closed, ctx);
         }
         if !is_away {
-            ctx.run_later(EXPECTED, Self::tell_home);
+            ctx.run_later(RESUME_GRACE_PERIOD, Self::report_detached);
         }
         shared.resumable.arrived(&id, &ctx.address());
     }

@@ -1,4 +1,4 @@
-//! XEP-0198 in a session: what its core wants done, the clock, and the life of a session between two connections.
+//! XEP-0198 in the session actor: carries out the core's effects and runs its timers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use tokio::time::Instant;
 
 use crate::actor::{Attachment, SessionActor};
 use crate::detached::Detached;
-use crate::leaving::Leaving;
+use crate::transfer::Transfer;
 use crate::link::{NotResumed, Takeover, ToConnection};
 use crate::room_push::RoomPush;
 use crate::stream_management::{
-    Attempt, Command, DetachedEnd, Due, Effect, Enable, Failed, Mode, Origin, Reply, Resumable,
+    ResumeResult, Command, DetachedEnd, TimerAction, Effect, Enable, Failed, Mode, Origin, Reply, Resumable,
     SmId, StreamManagement, Unacknowledged,
 };
 
 type Ctx = Context<SessionActor>;
 
-/// How long the answer to `<r/>` waits for what the client has sent just before: longer than a disk mostly takes.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// How long the reply to `<r/>` waits for the client's latest stanzas to settle. Longer than a typical disk write.
+const ACK_DELAY: Duration = Duration::from_millis(100);
 
 /// Stream management of a session.
 pub(crate) struct Managed {
     pub(crate) core: StreamManagement,
-    /// What is settled of what the client sent.
+    /// Reports which of the client's stanzas are settled.
     settlements: Arc<Settlements>,
     settling: SpawnHandle,
-    /// When the core wants to be asked, while something is open.
+    /// The timer for the core's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
-    /// Whether a client that has asked is looked after, should it have to wait for its answer.
+    /// Whether the timer for a delayed reply to `<r/>` is running.
     is_asked: bool,
-    /// What there is while the connection is lost.
+    /// Set while the connection is lost.
     pub(crate) detached: Option<Detached>,
-    /// The node that it is about to go to.
-    pub(crate) leaving: Option<Leaving>,
-    /// Who wants to resume it, once all is settled that came over the former connection.
+    /// Set while the session moves to another node.
+    pub(crate) leaving: Option<Transfer>,
+    /// A resume request that waits for the old connection's stanzas to settle.
     pub(crate) takeover: Option<Takeover>,
     pub(crate) room_push: RoomPush,
     mode: Gauge,
@@ -51,7 +51,7 @@ pub(crate) struct Managed {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// An element of the client that is no stanza.
+    /// Handles a nonza from the client.
     pub(crate) fn nonza(&mut self, element: &Element, ctx: &mut Ctx) {
         match Command::parse(element) {
             Ok(Some(command)) => self.command(command, ctx),
@@ -70,17 +70,17 @@ impl SessionActor {
                 self.enable(enable, account, ctx)
             }
             (Command::Enable(enable), Some(managed)) => managed.core.enable(enable, true, None),
-            // It has a resource, and this is its stream (§5).
+            // Resumption is not allowed after binding (§5).
             (Command::Resume(_), _) => {
                 let metrics = &self.shared.stream_management;
-                metrics.resumed(Origin::SameNode, Attempt::OutOfOrder);
+                metrics.resumed(Origin::SameNode, ResumeResult::OutOfOrder);
                 vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))]
             }
             (Command::Request, Some(managed)) => {
                 let reply = managed.core.requested();
                 if reply.is_none() && !managed.is_asked {
                     managed.is_asked = true;
-                    ctx.run_later(PATIENCE, Self::answer_late);
+                    ctx.run_later(ACK_DELAY, Self::answer_late);
                 }
                 reply.into_iter().map(Effect::Reply).collect()
             }
@@ -112,8 +112,8 @@ impl SessionActor {
         }
     }
 
-    /// Enables stream management in one step with binding (XEP-0386): the answer.
-    pub(crate) fn enable_along(
+    /// Enables stream management inline with binding (XEP-0386), and returns the reply.
+    pub(crate) fn enable_inline(
         &mut self,
         element: &Element,
         account: &BareJid,
@@ -149,7 +149,7 @@ impl SessionActor {
         effects
     }
 
-    /// From now on the session has stream management, which its client has enabled, here or on another node.
+    /// Installs stream management that the client enabled on this or another node.
     pub(crate) fn manage(&mut self, core: StreamManagement, account: BareJid, ctx: &mut Ctx) {
         let shared = &self.shared;
         let mode = match core.id() {
@@ -195,7 +195,7 @@ impl SessionActor {
         self.tell(ToConnection::Reply(bytes));
     }
 
-    /// The client has these, which are not kept any more.
+    /// Releases acknowledged stanzas, and confirms their rows to the home.
     pub(crate) fn acknowledged(&mut self, stanzas: &[Unacknowledged], ctx: &mut Ctx) {
         let sizes = stanzas.iter().map(|one| one.delivery.stanza.size());
         self.budget.give_back(sizes.sum());
@@ -225,7 +225,7 @@ impl SessionActor {
         }
     }
 
-    /// A stanza was answered before it came here: it counts, and is settled.
+    /// Counts a stanza that the connection has already rejected as received and settled.
     pub(crate) fn count_fault(&mut self) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -253,21 +253,21 @@ impl SessionActor {
             Attachment::Detached if has_room => self.report(batch, ctx),
             Attachment::Detached => self.detached_ends(DetachedEnd::Full, ctx),
             _ if has_room => self.pass_on(batch, ctx),
-            _ => self.has_too_much(ctx),
+            _ => self.end_for_queue_limit(ctx),
         }
     }
 
-    /// More waits for the client than may. A stream from which something was missing could not be resumed, so
-    /// that the session ends, and all of it finds another way.
-    fn has_too_much(&mut self, ctx: &mut Ctx) {
+    /// Ends a session whose queue is over its limit, which reroutes all its stanzas. Dropping only some would break
+    /// resumption.
+    fn end_for_queue_limit(&mut self, ctx: &mut Ctx) {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
             .with_text("you do not acknowledge what is sent to you");
         self.end(ToConnection::Fail(Box::new(error)), ctx);
     }
 
-    /// Somebody looks at the client, or nobody does: so long it may take to answer (XEP-0352).
-    pub(crate) fn set_patience(&mut self, ctx: &mut Ctx) {
+    /// Sets the acknowledgement timeout for the client's active or inactive state (XEP-0352).
+    pub(crate) fn update_ack_timeout(&mut self, ctx: &mut Ctx) {
         let time = self.shared.config.get().answer_within(self.gate.is_open());
         if let Some(managed) = &mut self.managed {
             managed.core.expect_answers_within(time);
@@ -275,7 +275,7 @@ impl SessionActor {
         }
     }
 
-    /// Has the core asked when it wants to be: one timer, and only while something is open.
+    /// Arms the single timer for the core's next deadline, or cancels it if there is none.
     pub(crate) fn set_timer(&mut self, ctx: &mut Ctx) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -285,7 +285,7 @@ impl SessionActor {
             _ => None,
         };
         match (&managed.timer, deadline) {
-            // A timer that fires early is set again: that is cheaper than to move it with each stanza.
+            // An early timer is simply set again, which is cheaper than moving it for each stanza.
             (Some((at, _)), Some(deadline)) if *at <= deadline => {}
             (_, Some(deadline)) => {
                 let left = deadline.saturating_duration_since(self.shared.clock.now());
@@ -309,10 +309,10 @@ impl SessionActor {
         };
         managed.timer = None;
         match managed.core.due(now) {
-            Due::Nothing => {}
-            Due::Ask => self.reply(&Reply::Request),
-            Due::Silent => {
-                tracing::debug!(session = self.session.id().0, "the client does not answer");
+            TimerAction::Nothing => {}
+            TimerAction::Ask => self.reply(&Reply::Request),
+            TimerAction::Silent => {
+                tracing::debug!(session = self.session.id().0, "acknowledgement request timed out");
                 self.shared.stream_management.silent.increment();
                 self.tell(ToConnection::Abandon);
                 return;
@@ -321,7 +321,7 @@ impl SessionActor {
         self.set_timer(ctx);
     }
 
-    /// Sends stanzas that are kept, and asks for them if it is time.
+    /// Sends stanzas that are already queued, followed by `<r/>` if one is due.
     pub(crate) fn pass_on(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let now = self.shared.clock.now();
         let managed = self.managed.as_mut();
@@ -335,7 +335,7 @@ impl SessionActor {
         }
     }
 
-    /// Has everything end that was under way for a stream. What is left is what can be written down.
+    /// Cancels the timers and tasks of stream management, and returns its core.
     pub(crate) fn release(managed: Managed, ctx: &mut Ctx) -> StreamManagement {
         let Managed {
             core,
@@ -354,8 +354,8 @@ impl SessionActor {
         core
     }
 
-    /// The session is over: what the client has not acknowledged, in order (§4).
-    pub(crate) fn let_management_go(&mut self, ctx: &mut Ctx) -> Vec<Delivery> {
+    /// Shuts down stream management, and returns the unacknowledged stanzas in order (§4).
+    pub(crate) fn end_stream_management(&mut self, ctx: &mut Ctx) -> Vec<Delivery> {
         let Some(managed) = self.managed.take() else {
             return Vec::new();
         };
@@ -370,7 +370,7 @@ impl SessionActor {
         if let Some(takeover) = takeover {
             let metrics = &self.shared.stream_management;
             metrics.waiting.add(-1);
-            metrics.resumed(takeover.origin, Attempt::Expired);
+            metrics.resumed(takeover.origin, ResumeResult::Expired);
             takeover.refuse(NotResumed::Failed(Failed {
                 handled: Some(handled),
                 ..Failed::new(Condition::ItemNotFound)
@@ -385,8 +385,8 @@ impl SessionActor {
     }
 }
 
-/// A stanza that goes another way, with a note of when it was first sent (§4). The log notes that of its rows
-/// itself.
+/// Prepares a stanza for rerouting: a message gets a delay stamp with its first send time (§4). The log stamps its own
+/// rows.
 fn returned(
     Unacknowledged { mut delivery, sent }: Unacknowledged,
     bound: Option<&Jid>,
@@ -402,13 +402,13 @@ fn returned(
     delivery
 }
 
-/// An id that nobody can guess.
+/// Generates an unguessable stream id.
 fn new_id() -> Option<SmId> {
     let mut bytes = [0; 16];
     match getrandom::fill(&mut bytes) {
         Ok(()) => Some(SmId::from_random(bytes)),
         Err(error) => {
-            tracing::error!(%error, "the system gives no randomness: a stream cannot be resumed");
+            tracing::error!(%error, "stream resumption not offered: no random bytes available");
             None
         }
     }
@@ -435,7 +435,7 @@ impl StreamHandler<Settled> for SessionActor {
             self.shared.stream_management.waiting.add(-1);
             self.take_over(takeover, ctx);
         }
-        self.go_on_leaving(ctx);
+        self.continue_transfer(ctx);
     }
 
     fn finished(&mut self, _: &mut Ctx) {}

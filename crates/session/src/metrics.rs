@@ -1,14 +1,14 @@
-//! What is counted about the stanzas of sessions.
+//! Stanza and rate-limit metrics of sessions.
 
 use std::sync::Arc;
 
 use rookery_delivery::Delivery;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{IqType, Kind, MessageType, PresenceType, Stanza};
-use rookery_telemetry::{Counter, CounterFamily, Family, Label, Labels, Registry, Sizes, label};
+use rookery_telemetry::{Counter, CounterFamily, Family, Label, Labels, Registry, SizeHistogram, label};
 
 label! {
-    /// Which way a stanza goes, seen from the server.
+    /// Direction of a stanza, as seen from the server.
     pub enum Direction("direction") {
         /// From the client.
         In = "in",
@@ -18,7 +18,7 @@ label! {
 }
 
 label! {
-    /// With whom the server exchanges a stanza.
+    /// The kind of peer that a stanza is exchanged with.
     pub(crate) enum Origin("origin") {
         /// A client.
         Client = "c2s",
@@ -26,26 +26,26 @@ label! {
 }
 
 label! {
-    /// Which limit was met.
+    /// The limit that was reached.
     pub enum Limiter("limiter") {
         /// A client does not read what is sent to it.
         OutgoingBytes = "outgoing_bytes",
-        /// The home of the account takes no more.
+        /// The home's mailbox is full.
         HomeQueue = "home_queue",
-        /// The connection's actor takes no more.
+        /// The connection's mailbox is full.
         ConnectionQueue = "connection_queue",
-        /// A client sends more bytes a second than are read.
+        /// A client exceeds its byte rate.
         ReadBytes = "read_bytes",
-        /// A client sends more stanzas a second than are read.
+        /// A client exceeds its stanza rate.
         ReadStanzas = "read_stanzas",
-        /// As many stanzas of a client, or bytes of them, are on their way as may be: it is read no further.
+        /// A client has the maximum of stanzas or bytes in flight, so reading pauses.
         InFlight = "in_flight",
-        /// A client is read no further before it has read what waits for it.
+        /// Reading pauses until the client has read its queued output.
         UnreadBytes = "unread_bytes",
     }
 }
 
-/// The labels of a stanza: which way it goes, whose it is, its kind with the type of that kind.
+/// The labels of a stanza: direction, origin, kind and type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Traffic {
     direction: Direction,
@@ -78,14 +78,14 @@ const KINDS: [Kind; 17] = [
 #[derive(Debug)]
 pub struct Metrics {
     stanzas: Family<Counter, Traffic>,
-    bytes: Family<Sizes, (Direction, Origin)>,
-    /// Limits that were met.
+    bytes: Family<SizeHistogram, (Direction, Origin)>,
+    /// Times that each limit was reached.
     pub limited: CounterFamily<Limiter>,
-    /// Stanzas whose `from` named somebody else.
+    /// Stanzas with a forged `from`.
     pub spoofed: Counter,
-    /// Messages of rooms that came a second time.
+    /// Duplicates that were dropped.
     pub repeated: Counter,
-    /// What is measured together with others.
+    /// Metrics shared with other crates.
     pub shared: rookery_delivery::Metrics,
     clock: Clock,
 }
@@ -93,22 +93,22 @@ pub struct Metrics {
 // === impl Metrics ===
 
 impl Metrics {
-    /// Registers the metrics. By the clock it is measured how long messages take.
+    /// Registers the metrics. `clock` measures delivery latency.
     pub fn register(registry: &Registry, clock: Clock) -> Arc<Self> {
         Arc::new(Self {
             stanzas: registry.family(
                 "stanzas_total",
-                "How many stanzas pass, of which kind and type?",
+                "Stanzas sent and received, by direction, origin, kind and type.",
             ),
-            bytes: registry.family("stanza_bytes", "How large are stanzas?"),
-            limited: registry.counters("rate_limited_total", "Which limit is biting?"),
+            bytes: registry.family("stanza_bytes", "Size of stanzas."),
+            limited: registry.counters("rate_limited_total", "Times that a rate or queue limit was reached, by limit."),
             repeated: registry.counter(
                 "session_repeated_messages_total",
-                "How many messages of rooms came a second time, since a node has fallen, and were left out?",
+                "Duplicate room messages, carbons and IQ responses dropped after a node crash.",
             ),
             spoofed: registry.counter(
                 "stanzas_spoofed_total",
-                "How many stanzas named another sender and were corrected?",
+                "Stanzas whose forged sender address was corrected.",
             ),
             shared: rookery_delivery::Metrics::of(registry),
             clock,
@@ -175,7 +175,7 @@ impl Labels for Traffic {
     }
 }
 
-/// The place of a kind with its type among all of them.
+/// The index of a kind and type in [`KINDS`].
 fn index(kind: Kind) -> usize {
     match kind {
         Kind::Message(name) => name as usize,

@@ -1,4 +1,4 @@
-//! The session's door for the home of its account.
+//! The port through which a home delivers to a session.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rookery_delivery::{Budget, Close, Delivery, Refusal, Refused, SessionPort};
 
 use crate::actor::{Deliver, End, Released, SessionActor};
-use crate::leaving::Suspended;
+use crate::transfer::Suspended;
 use crate::metrics::{Limiter, Metrics};
 
 /// Takes deliveries for one session within its budget.
@@ -89,14 +89,14 @@ impl SessionPort for Port {
         }
         // A fresh clone has a place in any mailbox.
         if self.session.clone().try_send(End(reason)).is_err() {
-            tracing::debug!(?reason, "a session that was to end has ended");
+            tracing::debug!(?reason, "the session to close has already ended");
         }
     }
 
     fn suspended(&self, state: Bytes) {
-        // Behind what was handed over before.
+        // The mailbox keeps this behind earlier deliveries.
         if self.session.clone().try_send(Suspended(state)).is_err() {
-            tracing::debug!("a session that was to go has ended");
+            tracing::debug!("the session to move has already ended");
         }
     }
 

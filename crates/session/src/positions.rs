@@ -1,4 +1,4 @@
-//! The newest row that a session was handed of each log: that of its account, and those of this server's rooms.
+//! The newest row delivered to a session from each log: its account's, and those of this server's rooms.
 //!
 //! After a crash the next home resends what may not have arrived. Rows come in order, so whatever is not newer is a duplicate.
 
@@ -7,13 +7,13 @@ use rookery_stanza::RowId;
 
 /// The positions of one session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Positions {
+pub struct LogPositions {
     /// The newest message or carbon.
     pub(crate) account: Option<RowId>,
     pub(crate) rooms: RoomPositions,
 }
 
-impl Positions {
+impl LogPositions {
     /// Notes a delivery, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this server.
     pub(crate) fn is_duplicate(
         &mut self,
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_repeated_carbon_is_dropped_after_its_message_and_an_older_message_is_not() {
-        let mut positions = Positions::default();
+        let mut positions = LogPositions::default();
         let custodies = [
             Custody::Log(row(2)),
             Custody::RepeatedCopy(row(2)),

@@ -12,7 +12,7 @@ const MAX_REQUESTS: usize = 64;
 
 /// The requests of one session, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Requests {
+pub struct RecentRequests {
     latest: VecDeque<Request>,
     /// How many were forgotten before their answers came. As many unexpected answers pass: the client may reuse ids.
     forgotten: u32,
@@ -33,9 +33,9 @@ fn hash(text: Option<&str>) -> u32 {
     u32::try_from(hasher.finish() >> 32).map_or(1, |it| it.max(1))
 }
 
-// === impl Requests ===
+// === impl RecentRequests ===
 
-impl Requests {
+impl RecentRequests {
     /// Notes a stanza of the client, if it is a request.
     pub(crate) fn sent(&mut self, stanza: &Stanza) {
         if stanza.is_request() {
@@ -101,8 +101,8 @@ mod tests {
         iq
     }
 
-    fn asked(ids: &[&str]) -> Requests {
-        let mut requests = Requests::default();
+    fn asked(ids: &[&str]) -> RecentRequests {
+        let mut requests = RecentRequests::default();
         for id in ids {
             requests.sent(&iq(IqType::Get, id, None));
         }
@@ -113,7 +113,7 @@ mod tests {
     fn only_the_first_answer_passes_also_after_a_move() {
         let mut requests = asked(&["a"]);
         assert!(!requests.is_duplicate(&iq(IqType::Error, "a", Some("romeo@example.com"))));
-        let mut moved = Requests::from_numbers(&requests.to_numbers());
+        let mut moved = RecentRequests::from_numbers(&requests.to_numbers());
         assert!(moved.is_duplicate(&iq(IqType::Result, "a", None)));
     }
 

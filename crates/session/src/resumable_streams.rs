@@ -1,4 +1,4 @@
-//! XEP-0198 §5: which streams of this node can be resumed, and which could be until recently.
+//! XEP-0198 §5: the registry of this node's resumable and recently ended streams.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
@@ -15,39 +15,39 @@ use tokio::time::Instant;
 
 use crate::actor::SessionActor;
 use crate::config::Config;
-use crate::stream_management::{Asker, Attempt, Failed, Former, Metrics, Origin, SmId, may_resume};
+use crate::stream_management::{Requester, ResumeResult, Failed, PreviousStream, Metrics, Origin, SmId, may_resume};
 
-/// How many streams that are over are remembered, to tell their clients what was handled.
-const REMEMBERED: usize = 10_000;
-/// How long they are.
-const REMEMBERED_FOR: Duration = Duration::from_secs(3600);
+/// Number of ended streams that are remembered, to tell their clients the handled count.
+const MAX_ENDED_STREAMS: usize = 10_000;
+/// How long an ended stream is remembered.
+const ENDED_STREAM_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// All streams of a node that can be resumed. There are at most as many as sessions.
 pub struct ResumableStreams {
-    known: Mutex<Known>,
-    /// Bytes that wait for clients whose connections are lost.
+    known: Mutex<StreamIndex>,
+    /// Bytes queued for all detached sessions.
     detached_bytes: AtomicUsize,
     config: Settings<Config>,
     metrics: Metrics,
 }
 
 #[derive(Default)]
-struct Known {
+struct StreamIndex {
     streams: HashMap<SmId, Stream>,
-    /// How many have come in all.
+    /// Number of streams registered so far.
     opened: u64,
-    /// Those that are over, the oldest first, each with the moment when it is forgotten.
+    /// Ended streams with their expiry times, oldest first.
     over: VecDeque<(Instant, SmId)>,
-    /// Those whose connections are lost, the oldest first.
+    /// Detached streams by account, oldest first.
     detached: HashMap<BareJid, VecDeque<SmId>>,
     detached_count: usize,
-    /// Who waits for streams that come from other nodes.
+    /// Waiters for streams that are moving here from other nodes.
     expected: HashMap<SmId, Vec<oneshot::Sender<Addr<SessionActor>>>>,
 }
 
-/// A stream that is on its way from another node, as long as somebody waits for it.
+/// A wait for a stream that is moving here from another node.
 #[derive(Debug)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedStream {
     all: Arc<ResumableStreams>,
     id: SmId,
     session: oneshot::Receiver<Addr<SessionActor>>,
@@ -57,7 +57,7 @@ struct Stream {
     account: BareJid,
     /// Since when it is on this node.
     since: Instant,
-    /// How many came before it.
+    /// Its registration order.
     number: u64,
     state: State,
 }
@@ -68,7 +68,7 @@ enum State {
     Over(u32),
 }
 
-/// The place of a session among those whose connections are lost, until it is dropped.
+/// A session's share of the limits on detached sessions, released on drop.
 #[derive(Debug)]
 pub(crate) struct DetachedPermit {
     all: Arc<ResumableStreams>,
@@ -77,14 +77,14 @@ pub(crate) struct DetachedPermit {
     bytes: usize,
 }
 
-/// There are as many sessions without a connection, or bytes that wait for them, as there may be.
+/// The limit on detached sessions or on their queued bytes is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NoPlace;
+pub(crate) struct LimitReached;
 
 // === impl ResumableStreams ===
 
 impl ResumableStreams {
-    /// Nothing can be resumed yet.
+    /// Creates an empty registry.
     pub fn new(config: Settings<Config>, metrics: Metrics) -> Arc<Self> {
         Arc::new(Self {
             known: Mutex::default(),
@@ -97,33 +97,33 @@ impl ResumableStreams {
     /// The session whose stream `asker` wants to resume; `None` when no session of this node ever had that stream.
     ///
     /// # Errors
-    /// What the client is told.
+    /// The `<failed/>` for the client.
     pub(crate) fn find(
         &self,
-        asker: Asker<'_>,
+        asker: Requester<'_>,
         id: &SmId,
     ) -> Result<Option<Addr<SessionActor>>, Failed> {
         if self.config.get().resumption().is_none() {
-            self.metrics.resumed(Origin::SameNode, Attempt::NotFound);
+            self.metrics.resumed(Origin::SameNode, ResumeResult::NotFound);
             return Err(Failed::new(Condition::FeatureNotImplemented));
         }
         let known = self.known.lock();
         let stream = known.streams.get(id);
-        let former = stream.map_or(Former::Unknown, Stream::former);
+        let former = stream.map_or(PreviousStream::Unknown, Stream::former);
         let allowed = may_resume(asker, former);
         match (allowed, stream.map(|stream| &stream.state)) {
             (Ok(()), Some(State::Open(session))) => Ok(Some(session.clone())),
             (Ok(()), _) => Err(Failed::new(Condition::ItemNotFound)),
             (Err(_), None) if asker.account.is_some() && !asker.bound => Ok(None),
             (Err(failed), _) => {
-                let how = Attempt::refused(asker, former);
+                let how = ResumeResult::refused(asker, former);
                 self.metrics.resumed(Origin::SameNode, how);
                 Err(failed)
             }
         }
     }
 
-    /// This stream can be resumed from now on.
+    /// Registers a resumable stream.
     pub(crate) fn open(&self, id: SmId, account: BareJid, session: Addr<SessionActor>) {
         let mut known = self.known.lock();
         let stream = Stream {
@@ -136,7 +136,7 @@ impl ResumableStreams {
         known.streams.insert(id, stream);
     }
 
-    /// The streams that can be resumed and have been on this node for so long, and whose they are. The oldest is first.
+    /// Account and id of each resumable stream that has been on this node for at least `age`, oldest first.
     pub(crate) fn all(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
         let known = self.known.lock();
         let streams = known.streams.iter();
@@ -149,57 +149,57 @@ impl ResumableStreams {
         open.into_iter().map(name).collect()
     }
 
-    /// Somebody waits for a stream of another node.
-    pub(crate) fn expect(self: &Arc<Self>, id: &SmId) -> Expected {
+    /// Starts waiting for a stream from another node.
+    pub(crate) fn expect(self: &Arc<Self>, id: &SmId) -> ExpectedStream {
         let (sender, session) = oneshot::channel();
         let mut known = self.known.lock();
         known.expected.entry(id.clone()).or_default().push(sender);
-        Expected {
+        ExpectedStream {
             all: Arc::clone(self),
             id: id.clone(),
             session,
         }
     }
 
-    /// A session with this stream has come from another node, and waits here.
+    /// Wakes the waiters for a stream that has arrived from another node.
     pub(crate) fn arrived(&self, id: &SmId, session: &Addr<SessionActor>) {
         let waiting = self.known.lock().expected.remove(id);
         for waiting in waiting.into_iter().flatten() {
             if waiting.send(session.clone()).is_err() {
-                tracing::debug!("a client does not wait for its session any more");
+                tracing::debug!("the client stopped waiting for its session to arrive");
             }
         }
     }
 
-    /// The session with this stream lives on another node now.
+    /// Removes a stream that has moved to another node.
     pub(crate) fn forget(&self, id: &SmId) {
         self.known.lock().streams.remove(id);
     }
 
-    /// The session has ended; so many stanzas of its client were handled.
+    /// Marks a stream as ended, with the number of client stanzas that it handled.
     pub(crate) fn close(&self, id: &SmId, handled: u32, now: Instant) {
         let mut known = self.known.lock();
         if let Some(stream) = known.streams.get_mut(id) {
             stream.state = State::Over(handled);
-            known.over.push_back((now + REMEMBERED_FOR, id.clone()));
+            known.over.push_back((now + ENDED_STREAM_LIFETIME, id.clone()));
         }
         known.forget(now);
     }
 
-    /// The session with this stream has lost its connection, and `bytes` wait for its client: its place, and
-    /// the session of the same account that has to make room, if there is one.
+    /// Reserves room for a detached session with `bytes` queued. Returns its permit, and the account's oldest detached
+    /// session if that must end.
     pub(crate) fn detach(
         self: &Arc<Self>,
         account: BareJid,
         id: SmId,
         bytes: usize,
-    ) -> Result<(DetachedPermit, Option<Addr<SessionActor>>), NoPlace> {
+    ) -> Result<(DetachedPermit, Option<Addr<SessionActor>>), LimitReached> {
         self.take_bytes(bytes)?;
         let config = self.config.get();
         let mut known = self.known.lock();
         if known.detached_count >= config.max_detached {
             self.give_back_bytes(bytes);
-            return Err(NoPlace);
+            return Err(LimitReached);
         }
         known.detached_count += 1;
         let of_account = known.detached.entry(account.clone()).or_default();
@@ -222,7 +222,7 @@ impl ResumableStreams {
         Ok((place, displaced))
     }
 
-    fn take_bytes(&self, bytes: usize) -> Result<(), NoPlace> {
+    fn take_bytes(&self, bytes: usize) -> Result<(), LimitReached> {
         let most = self.config.get().max_detached_bytes;
         let taken = |now: usize| {
             let then = now.saturating_add(bytes);
@@ -231,7 +231,7 @@ impl ResumableStreams {
         self.detached_bytes
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken)
             .map(|_| ())
-            .map_err(|_| NoPlace)
+            .map_err(|_| LimitReached)
     }
 
     fn give_back_bytes(&self, bytes: usize) {
@@ -245,13 +245,13 @@ impl fmt::Debug for ResumableStreams {
     }
 }
 
-// === impl Known ===
+// === impl StreamIndex ===
 
-impl Known {
-    /// Forgets what was over for long, and the oldest of what is too much.
+impl StreamIndex {
+    /// Removes ended streams that have expired or exceed the limit.
     fn forget(&mut self, now: Instant) {
         while let Some((until, _)) = self.over.front()
-            && (*until <= now || self.over.len() > REMEMBERED)
+            && (*until <= now || self.over.len() > MAX_ENDED_STREAMS)
         {
             if let Some((_, id)) = self.over.pop_front() {
                 self.streams.remove(&id);
@@ -273,16 +273,16 @@ impl Known {
     }
 }
 
-// === impl Expected ===
+// === impl ExpectedStream ===
 
-impl Expected {
-    /// The session, when it is here. `None`: it will not come.
+impl ExpectedStream {
+    /// Waits for the session; `None` if it will not arrive.
     pub(crate) async fn session(&mut self) -> Option<Addr<SessionActor>> {
         (&mut self.session).await.ok()
     }
 }
 
-impl Drop for Expected {
+impl Drop for ExpectedStream {
     fn drop(&mut self) {
         self.session.close();
         let mut known = self.all.known.lock();
@@ -298,11 +298,11 @@ impl Drop for Expected {
 // === impl Stream ===
 
 impl Stream {
-    fn former(&self) -> Former<'_> {
+    fn former(&self) -> PreviousStream<'_> {
         let account = &self.account;
         match self.state {
-            State::Open(_) => Former::Resumable { account },
-            State::Over(handled) => Former::Expired { account, handled },
+            State::Open(_) => PreviousStream::Resumable { account },
+            State::Over(handled) => PreviousStream::Expired { account, handled },
         }
     }
 }
@@ -310,14 +310,14 @@ impl Stream {
 // === impl DetachedPermit ===
 
 impl DetachedPermit {
-    /// So many bytes more wait for the client.
-    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), NoPlace> {
+    /// Reserves `bytes` more.
+    pub(crate) fn take(&mut self, bytes: usize) -> Result<(), LimitReached> {
         self.all.take_bytes(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// So many bytes less do.
+    /// Releases `bytes`.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;

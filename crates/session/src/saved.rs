@@ -1,6 +1,6 @@
-//! A session as one value: what goes from one node to another when its client does, or when its node stops.
+//! The serialised form of a session, used when its client moves to another node or its node stops.
 //!
-//! Nothing that proves who the client is belongs to it: whoever resumes the stream has logged in before.
+//! It contains no credentials: a client authenticates before it resumes.
 
 use bytes::Bytes;
 use prost::Message;
@@ -8,33 +8,33 @@ use rookery_delivery::{Delivery, SessionId, SessionKey};
 use rookery_stanza::{Jid, RowId};
 use rookery_storage::record::{Record, RecordError};
 
-use crate::positions::Positions;
-use crate::repeats::Repeats;
-use crate::requests::Requests;
+use crate::positions::LogPositions;
+use crate::room_duplicates::RecentRoomMessages;
+use crate::requests::RecentRequests;
 use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedMessage};
 
-/// A session that waits for its client, written down: nothing is under way for it.
+/// The saved state of a detached session that has no stanzas in flight.
 #[derive(Debug)]
 pub struct SavedSession {
-    /// Its full JID, and which session it is.
+    /// Its full JID and session id.
     pub key: SessionKey,
-    /// What is acknowledged, what is not, and until when the stream can be resumed.
+    /// Stream management state: counters, unacknowledged stanzas and expiry.
     pub management: StreamManagement,
-    /// What waits, in order, since nobody looks at the client (XEP-0352); `None` while somebody does.
+    /// The stanzas held for an inactive client (XEP-0352), in order; `None` if the client is active.
     pub inactive: Option<Vec<Delivery>>,
-    /// Whether its home knows that the client is away.
+    /// Whether its home knows that it is detached.
     pub is_away: bool,
-    /// Whether it was to end on its way: it does so where it arrives.
+    /// Whether it must end on arrival, because it was closed during the move.
     pub is_over: bool,
-    /// What its home knows of it ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty if it was written down
-    /// by a version that had this elsewhere.
+    /// The home's state for it ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty if saved
+    /// by an older version.
     pub state: Bytes,
-    /// The newest rows that it was handed.
-    pub positions: Positions,
+    /// The newest rows that were delivered to it.
+    pub positions: LogPositions,
     /// The latest requests of its client.
-    pub requests: Requests,
-    /// The last messages that its client has got from rooms, which may come once more.
-    pub repeats: Option<Box<Repeats>>,
+    pub requests: RecentRequests,
+    /// The latest room messages, for dropping duplicates.
+    pub repeats: Option<Box<RecentRoomMessages>>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -73,7 +73,7 @@ struct PositionMessage {
     salt: u64,
 }
 
-fn write_positions(positions: &Positions) -> Vec<PositionMessage> {
+fn write_positions(positions: &LogPositions) -> Vec<PositionMessage> {
     let account = positions.account.map(|row| ("", row));
     let rooms = positions.rooms.iter();
     let write = |(room, row): (&str, RowId)| PositionMessage {
@@ -84,7 +84,7 @@ fn write_positions(positions: &Positions) -> Vec<PositionMessage> {
     account.into_iter().chain(rooms).map(write).collect()
 }
 
-fn read_positions(messages: Vec<PositionMessage>) -> Positions {
+fn read_positions(messages: Vec<PositionMessage>) -> LogPositions {
     let (mut account, mut rooms) = (None, Vec::new());
     for PositionMessage { room, order, salt } in messages {
         let row = RowId::from_halves(order, salt);
@@ -95,12 +95,12 @@ fn read_positions(messages: Vec<PositionMessage>) -> Positions {
         }
     }
     let rooms = rooms.into_iter().collect();
-    Positions { account, rooms }
+    LogPositions { account, rooms }
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct InactiveMessage {
-    /// They have not been sent, so that it does not say when.
+    /// These were never sent, so their send time is 0.
     #[prost(message, repeated, tag = "1")]
     waiting: Vec<UnacknowledgedMessage>,
 }
@@ -133,14 +133,14 @@ impl Record for SavedSession {
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let message = SavedSessionMessage::decode(body)?;
-        let jid: Jid = (message.jid.parse()).map_err(|_| RecordError::Field("its address"))?;
+        let jid: Jid = (message.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
         if jid.resource().is_none() {
-            return Err(RecordError::Field("it has no resource"));
+            return Err(RecordError::Field("session JID has no resource"));
         }
         let management = StreamManagement::from_record(&message.management)
-            .map_err(|_| RecordError::Field("its stream management"))?;
+            .map_err(|_| RecordError::Field("invalid stream management state"))?;
         if management.expires().is_none() || management.unsettled() > 0 {
-            return Err(RecordError::Field("its stream cannot be resumed"));
+            return Err(RecordError::Field("the stream is not resumable"));
         }
         let read = |inactive: InactiveMessage| {
             let waiting = inactive.waiting.into_iter();
@@ -158,8 +158,8 @@ impl Record for SavedSession {
             is_over: message.is_over,
             state: message.state,
             positions: read_positions(message.positions),
-            requests: Requests::from_numbers(&message.requests),
-            repeats: Repeats::read(message.repeats),
+            requests: RecentRequests::from_numbers(&message.requests),
+            repeats: RecentRoomMessages::read(message.repeats),
         })
     }
 }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
     use crate::stream_management::{Enable, Resumable, SmId};
 
-    /// What must be read for ever: never change these, add to them.
+    /// Must stay decodable for ever: never change these bytes, only add new samples.
     const GOLDEN: &[u8] = b"\x08\x01\x12\xa5\x01\
         \x0a\x1ajuliet@capulet.lit/balcony\
         \x11\x2a\x00\x00\x00\x00\x00\x00\x00\
@@ -231,8 +231,8 @@ mod tests {
             is_away: messages > 0,
             is_over: false,
             state: Bytes::new(),
-            positions: Positions::default(),
-            requests: Requests::default(),
+            positions: LogPositions::default(),
+            requests: RecentRequests::default(),
             repeats: None,
         }
     }
@@ -252,13 +252,13 @@ mod tests {
     fn what_its_home_knows_and_its_client_has_not_confirmed_comes_along() {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
-            positions: Positions {
+            positions: LogPositions {
                 account: Some(RowId::from_halves(1, 2)),
                 rooms: [("a@rooms.example".into(), RowId::from_halves(3, 4))]
                     .into_iter()
                     .collect(),
             },
-            repeats: Repeats::read(vec![7]),
+            repeats: RecentRoomMessages::read(vec![7]),
             ..saved(2, None)
         };
         let read = SavedSession::from_record(&session.to_record()).unwrap();

@@ -1,4 +1,4 @@
-//! The pure core of a session: what becomes of a stanza that the client sends.
+//! The pure core of a session, which stamps the client's stanzas with their sender.
 
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::{Jid, Kind, PresenceType, Stanza};
@@ -33,7 +33,7 @@ impl Session {
         self.bound = Some(jid);
     }
 
-    /// Which session it is.
+    /// The session id.
     pub fn id(&self) -> SessionId {
         self.id
     }

@@ -1,26 +1,27 @@
-//! `[session.client_state]`: what waits for a client that nobody looks at.
+//! `[session.client_state]`: settings for inactive clients (XEP-0352).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[session.client_state]`: what waits until a client that said that it is inactive (XEP-0352) is active again,
-/// or something important takes it along.
+/// `[session.client_state]`: which stanzas are held back from an inactive client (XEP-0352). They are sent when it
+/// becomes active, or ahead of the next important stanza.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Whether presence waits. Of each sender only the last is sent; of rooms, all.
+    /// Whether presence is held back. Only the latest of each sender is sent, but all presence from rooms.
     pub hold_presence: bool,
-    /// Whether chat states (somebody is typing) wait. Of each sender only the last is sent.
+    /// Whether chat states (typing notifications) are held back. Only the latest of each sender is sent.
     pub hold_chat_states: bool,
-    /// The most stanzas that wait for one client; with one more, all of them are sent.
+    /// Maximum number of stanzas held for one client. Beyond it, all of them are sent.
     pub max_stanzas: usize,
-    /// The most bytes of stanzas that wait for one client; with more, all of them are sent. They count as unread
-    /// bytes of the client too, so that no more than half of `session.max_outgoing_bytes` is taken, whatever stands
-    /// here.
+    /// Maximum bytes held for one client. Beyond it, all held stanzas are sent. They count towards
+    /// `session.max_outgoing_bytes`, so this is capped at half of that.
     pub max_bytes: usize,
-    /// How long an inactive client may take to answer when it is asked what it has received (XEP-0198), in seconds, if that is less
-    /// than `session.acknowledge_timeout_seconds`. A phone that sleeps leaves its connection open; it is called (XEP-0357) when that
-    /// is seen to be lost.
+    /// Seconds that an inactive client has to answer an acknowledgement request (XEP-0198), if less than
+    /// `session.acknowledge_timeout_seconds`.
+    ///
+    /// A sleeping phone leaves its connection open, and gets push notifications (XEP-0357) only once that connection
+    /// is found to be dead.
     pub acknowledge_timeout_seconds: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What can wait (XEP-0352 §3.2).
+//! Decides which stanzas can be held back (XEP-0352 §3.2).
 
 use rookery_archive::Content;
 use rookery_delivery::Delivery;
@@ -8,33 +8,33 @@ use rookery_stanza::{Jid, Kind, MessageType, PayloadName, PresenceType, Stanza, 
 
 use super::config::Config;
 
-/// Rooms say with it what an occupant is (XEP-0045).
+/// Namespace of occupant information in room presence (XEP-0045).
 const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// How urgently a client that nobody looks at needs a stanza.
+/// How urgently an inactive client needs a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// At once.
+    /// Send at once.
     High,
-    /// It can wait, but it has to come.
+    /// May be held back, but must be delivered.
     Low,
-    /// It can wait, and is not needed any more once there is something later about the same topic.
+    /// May be held back, and replaced by a later stanza on the same topic.
     Latest(Topic),
 }
 
-/// What only the last stanza counts about: something about its sender.
+/// A state of a sender for which only the latest stanza matters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Topic {
-    /// What it is up to.
+    /// The sender's presence.
     Presence(Jid),
-    /// What it does in a conversation: in a room, or with the account alone.
+    /// The sender's chat state, in a room or in a one-to-one chat.
     ChatState(Jid, MessageType),
 }
 
 // === impl Importance ===
 
 impl Importance {
-    /// Whatever is not known to be able to wait is important, and so is what the account's log owes.
+    /// Classifies a delivery. Unknown stanzas and messages that the account's log owes are important.
     pub(super) fn of(delivery: &Delivery, config: &Config) -> Self {
         let stanza = &delivery.stanza;
         let Some(from) = &stanza.from else {
@@ -55,8 +55,8 @@ impl Importance {
         }
     }
 
-    /// Presence of a room carries what happened in it, so that each counts; to hear of itself a client may be
-    /// waiting.
+    /// Room presence carries events, so none is replaced. Self-presence is urgent, as the client may be waiting for
+    /// it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
             Self::Latest(Topic::Presence(from.clone()))
@@ -77,13 +77,13 @@ impl Importance {
     }
 }
 
-/// Whether a message carries a chat state (XEP-0085) and nothing else that anybody would miss.
+/// Whether a message carries a chat state (XEP-0085) and no content that must be delivered.
 fn is_chat_state(names: &[PayloadName]) -> bool {
     let real_time_text = |name: &PayloadName| name.is("rtt", "urn:xmpp:rtt:0");
     Content::of(names) == Content::Momentary && !names.iter().any(real_time_text)
 }
 
-/// Whether it is a copy (XEP-0280) of a message that is of interest only now.
+/// Whether it is a carbon (XEP-0280) of a transient message.
 fn is_momentary_copy(stanza: &Stanza) -> bool {
     let copy = [Direction::Sent, Direction::Received]
         .into_iter()

@@ -1,17 +1,17 @@
-//! What is counted about clients that nobody looks at.
+//! Metrics of inactive clients.
 
 use rookery_telemetry::{CounterFamily, Registry, label};
 
-use super::Passed;
+use super::GateOutput;
 
 label! {
-    /// What became of stanzas for a client that is inactive.
-    pub(crate) enum Fate("fate") {
-        /// A later one took its place.
+    /// The outcome of a stanza for an inactive client.
+    pub(crate) enum StanzaOutcome("fate") {
+        /// A later stanza replaced it.
         Replaced = "replaced",
-        /// It was sent at once, with whatever waited before it.
+        /// It was sent as, or ahead of, an important stanza.
         Sent = "sent",
-        /// It was sent because more may not wait.
+        /// It was sent because the queue was full.
         Overflowed = "overflowed",
     }
 }
@@ -19,7 +19,7 @@ label! {
 /// The metrics of all gates.
 #[derive(Debug)]
 pub struct Metrics {
-    stanzas: CounterFamily<Fate>,
+    stanzas: CounterFamily<StanzaOutcome>,
 }
 
 // === impl Metrics ===
@@ -30,19 +30,19 @@ impl Metrics {
         Self {
             stanzas: registry.counters(
                 "inactive_stanzas_total",
-                "What becomes of stanzas for clients that are inactive?",
+                "Stanzas for inactive clients (XEP-0352), by outcome.",
             ),
         }
     }
 
-    /// Counts what a gate that is not open did.
-    pub fn passed(&self, passed: &Passed) {
+    /// Counts the result of a delivery to a closed gate.
+    pub fn passed(&self, passed: &GateOutput) {
         let sent = if passed.overflowed {
-            Fate::Overflowed
+            StanzaOutcome::Overflowed
         } else {
-            Fate::Sent
+            StanzaOutcome::Sent
         };
         self.stanzas.of(sent).add(passed.send.len() as u64);
-        self.stanzas.of(Fate::Replaced).add(passed.replaced as u64);
+        self.stanzas.of(StanzaOutcome::Replaced).add(passed.replaced as u64);
     }
 }

@@ -1,15 +1,14 @@
-//! XEP-0352: what reaches a client while nobody looks at it.
+//! XEP-0352 Client State Indication: holds back stanzas from inactive clients.
 //!
-//! A [`Gate`] stands between what the home delivers and what is sent, before stream management (XEP-0198)
-//! numbers anything: what waits here was not sent. It is open as long as the client is active. Once it is not,
-//! presence and chat states wait (`importance.rs` says which), and of those only the last of each sender
-//! (`queue.rs`). Anything important takes along whatever came before it, so that nothing is ever overtaken:
-//! what is sent is what was delivered, in the same order, without what was replaced.
+//! A [`Gate`] filters the home's deliveries before stream management (XEP-0198) numbers them, so held stanzas do not
+//! count as sent. It is open while the client is active. Otherwise it holds back presence and chat states
+//! (`importance.rs`), and keeps only the latest of each sender (`queue.rs`). An important stanza flushes everything
+//! before it, so the order is preserved.
 //!
-//! The gate of a session that loses its connection stays as it is: an inactive client needs no more of what came while it
-//! was away than of what came before. A client that resumes is taken for active (§5.2), which opens the gate.
+//! The gate keeps its state when the connection is lost, and continues to filter. A client that resumes counts as
+//! active (§5.2), which opens the gate.
 //!
-//! The gate knows no clock. What waits is bounded by [`Config`]; at the bound all of it is sent.
+//! The gate has no timer. [`Config`] bounds the queue, and a full queue is flushed.
 
 mod config;
 mod importance;
@@ -27,36 +26,35 @@ pub use metrics::Metrics;
 use self::importance::Importance;
 use self::queue::Queue;
 
-/// Lets deliveries pass to the client, or has them wait. Costs a pointer while the client is active.
+/// Passes deliveries to the client or holds them back. Costs one pointer while the client is active.
 #[derive(Debug, Default)]
 pub struct Gate {
-    /// What waits; `None`: it is open.
+    /// The held stanzas; `None` while the gate is open.
     waiting: Option<Box<Queue>>,
 }
 
-/// What became of deliveries.
+/// The result of passing a batch through the gate.
 #[derive(Debug, Default)]
-pub struct Passed {
-    /// What is to be sent now, in order.
+pub struct GateOutput {
+    /// The stanzas to send now, in order.
     pub send: Vec<Delivery>,
-    /// How many stanzas were replaced by later ones: the client never gets them, nor does it miss them.
+    /// Number of stanzas that later ones replaced. The client never gets them.
     pub replaced: usize,
-    /// The bytes of those ([`Stanza::size`](rookery_stanza::Stanza::size)), for the budget that they were taken
-    /// from.
+    /// Their size ([`Stanza::size`](rookery_stanza::Stanza::size)), to be returned to the budget.
     pub replaced_bytes: usize,
-    /// Whether so much waited that all of it is sent, though nothing of it is important.
+    /// Whether the queue was flushed because it was full.
     pub overflowed: bool,
 }
 
 // === impl Gate ===
 
 impl Gate {
-    /// The gate of an inactive client, with what waited at it elsewhere.
+    /// Restores a closed gate with the stanzas that it held on another node.
     pub(crate) fn shut(waiting: Vec<Delivery>, config: &Config) -> Self {
         let mut queue = Queue::default();
         for delivery in waiting {
             match Importance::of(&delivery, config) {
-                // What is old has been replaced already.
+                // Outdated stanzas were already replaced on that node.
                 Importance::Latest(topic) => drop(queue.replace(topic, delivery)),
                 Importance::High | Importance::Low => queue.push(delivery),
             }
@@ -66,7 +64,7 @@ impl Gate {
         }
     }
 
-    /// What the client has said last.
+    /// The state that the client last indicated.
     pub(crate) fn state(&self) -> ClientState {
         if self.is_open() {
             ClientState::Active
@@ -80,22 +78,22 @@ impl Gate {
         self.waiting.is_none()
     }
 
-    /// What is to be sent of a batch that the home delivered.
+    /// Filters a batch from the home.
     ///
-    /// What waits still counts as unsent; what was replaced does not any more.
-    pub fn deliver(&mut self, batch: Vec<Delivery>, config: &Config) -> Passed {
+    /// Held stanzas still count against the budget; replaced ones do not.
+    pub fn deliver(&mut self, batch: Vec<Delivery>, config: &Config) -> GateOutput {
         let Some(waiting) = &mut self.waiting else {
-            return Passed::all(batch);
+            return GateOutput::all(batch);
         };
-        let mut passed = Passed::default();
+        let mut passed = GateOutput::default();
         for delivery in batch {
             deliver(waiting, delivery, config, &mut passed);
         }
         passed
     }
 
-    /// The client says whether somebody looks at it (§4.2): what is to be sent now, before anything that answers
-    /// what the client sent behind this (§5.1).
+    /// Applies the client's indication (§4.2). Returns the stanzas to send now, before any reply to what the client
+    /// sent after it (§5.1).
     pub fn indicate(&mut self, state: ClientState) -> Vec<Delivery> {
         match state {
             ClientState::Active => self.open(),
@@ -106,28 +104,28 @@ impl Gate {
         }
     }
 
-    /// Opens the gate, since the connection or the session ends: what the client did not get, in order.
+    /// Opens the gate, and returns the held stanzas in order.
     pub fn open(&mut self) -> Vec<Delivery> {
         let waiting = self.waiting.take().unwrap_or_default();
         waiting.into_deliveries().collect()
     }
 
-    /// The bytes of all stanzas that wait.
+    /// Total size of the held stanzas.
     pub fn bytes(&self) -> usize {
         self.waiting.as_ref().map_or(0, |waiting| waiting.bytes())
     }
 
-    /// What waits, in order.
+    /// The held stanzas, in order.
     pub fn waiting(&self) -> impl Iterator<Item = &Delivery> {
         self.waiting.iter().flat_map(|waiting| waiting.iter())
     }
 }
 
-/// One delivery at a gate that is not open.
-fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed: &mut Passed) {
+/// Passes one delivery through a closed gate.
+fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed: &mut GateOutput) {
     let importance = Importance::of(&delivery, config);
     if importance != Importance::High {
-        // How long the server took is not measured for what it was told to hold.
+        // Exclude held stanzas from the latency metric.
         delivery.since = None;
     }
     match importance {
@@ -149,10 +147,10 @@ fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed:
     }
 }
 
-// === impl Passed ===
+// === impl GateOutput ===
 
-impl Passed {
-    /// All of it is sent.
+impl GateOutput {
+    /// A result that sends the whole batch.
     fn all(send: Vec<Delivery>) -> Self {
         Self {
             send,

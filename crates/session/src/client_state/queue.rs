@@ -1,4 +1,4 @@
-//! Deliveries in the order in which they came, of which later ones replace earlier ones.
+//! Queue of held deliveries, in which a later one replaces an earlier one on the same topic.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,14 +7,14 @@ use rookery_delivery::Delivery;
 use super::config::Config;
 use super::importance::Topic;
 
-/// What waits.
+/// The held deliveries of one client.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// By when it came.
+    /// By arrival number.
     deliveries: BTreeMap<u64, Delivery>,
-    /// Where the last one about a topic is.
+    /// Arrival number of the latest delivery on each topic.
     latest: HashMap<Topic, u64>,
-    /// How many ever came.
+    /// The next arrival number.
     came: u64,
     /// The bytes of all stanzas.
     bytes: usize,
@@ -33,14 +33,14 @@ impl Queue {
         self.bytes
     }
 
-    /// One more, at the end.
+    /// Appends a delivery.
     pub(super) fn push(&mut self, delivery: Delivery) {
         self.bytes += delivery.stanza.size();
         self.deliveries.insert(self.came, delivery);
         self.came += 1;
     }
 
-    /// One more, at the end; the earlier one about its topic is taken out.
+    /// Appends a delivery, and removes and returns the earlier one on its topic.
     pub(super) fn replace(&mut self, topic: Topic, delivery: Delivery) -> Option<Delivery> {
         let earlier = self.latest.insert(topic, self.came);
         self.push(delivery);
@@ -49,17 +49,16 @@ impl Queue {
         Some(earlier)
     }
 
-    /// All of them, in order.
+    /// Iterates in arrival order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Delivery> {
         self.deliveries.values()
     }
 
-    /// All of them, in order; it is empty then.
+    /// Drains the queue in arrival order.
     pub(super) fn take(&mut self) -> impl Iterator<Item = Delivery> {
         std::mem::take(self).into_deliveries()
     }
 
-    /// All of them, in order.
     pub(super) fn into_deliveries(self) -> impl Iterator<Item = Delivery> {
         self.deliveries.into_values()
     }

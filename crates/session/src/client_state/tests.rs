@@ -8,7 +8,7 @@ use rookery_stanza::payload::carbon::{Carbon, Direction};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, RowId, Stanza};
 
-use super::{Config, Gate, Passed};
+use super::{Config, Gate, GateOutput};
 
 const AVAILABLE: &str = "<presence from='romeo@montague.lit/orchard' id='available'/>";
 const AWAY: &str =
@@ -37,7 +37,7 @@ fn ids(deliveries: &[Delivery]) -> Vec<&str> {
     ids.map(|id| id.as_deref().unwrap()).collect()
 }
 
-fn deliver(gate: &mut Gate, stanzas: &[&str]) -> Passed {
+fn deliver(gate: &mut Gate, stanzas: &[&str]) -> GateOutput {
     let batch = stanzas.iter().map(|xml| delivery(xml)).collect();
     gate.deliver(batch, &Config::default())
 }

@@ -1,11 +1,11 @@
-//! XEP-0198: the elements that are exchanged, which are no stanzas and are never counted.
+//! XEP-0198 elements. They are not stanzas and are never counted.
 
 use rookery_stanza::{Condition, ns};
 use rookery_xml::Element;
 
 use super::resumption::SmId;
 
-/// What a client sends.
+/// A stream management element from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// `<enable/>` (§3).
@@ -36,7 +36,7 @@ pub struct Resume {
     pub handled: u32,
 }
 
-/// What the server sends.
+/// A stream management element from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// `<enabled/>` (§3).
@@ -56,18 +56,18 @@ pub enum Reply {
     Answer(u32),
 }
 
-/// What `<enabled/>` says of a stream that can be resumed (§3, §5).
+/// The resumption attributes of `<enabled/>` (§3, §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resumable {
-    /// What to resume it by.
+    /// The stream id.
     pub id: SmId,
-    /// For how many seconds after its connection was lost.
+    /// Seconds for which it can be resumed after its connection is lost.
     pub max: u32,
     /// Where to connect for it, as `host:port` or `host` (RFC 6120 §4.9.3.19).
     pub location: Option<Box<str>>,
 }
 
-/// Why nothing was enabled or resumed (§6); the stream goes on.
+/// `<failed/>`: why enabling or resuming failed (§6). The stream stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed {
     /// The reason.
@@ -76,7 +76,7 @@ pub struct Failed {
     pub handled: Option<u32>,
 }
 
-/// An element that is not as its schema says (§13).
+/// An element that violates its schema (§13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElementError {
     /// An `<enable/>`, whose answer is `<failed/>`.
@@ -85,7 +85,7 @@ pub enum ElementError {
     /// A `<resume/>`, whose answer is `<failed/>`.
     #[error("resume needs a previd, and a number as h")]
     Resume,
-    /// An `<a/>`: what it acknowledges is not known.
+    /// An `<a/>` without a valid count.
     #[error("a needs a number as h")]
     Answer,
 }
@@ -93,7 +93,7 @@ pub enum ElementError {
 // === impl Command ===
 
 impl Command {
-    /// Reads an element. `None`: it is none that a client sends.
+    /// Parses an element; `None` if it is not a stream management element that clients send.
     ///
     /// # Errors
     /// See [`ElementError`].
@@ -167,7 +167,7 @@ impl Reply {
 // === impl Failed ===
 
 impl Failed {
-    /// Sent in the wrong order: before binding, a second time (§3).
+    /// A request at the wrong time: before binding, or repeated (§3).
     pub const OUT_OF_ORDER: Self = Self::new(Condition::UnexpectedRequest);
 
     /// A failure with this reason.
@@ -193,13 +193,13 @@ fn handled(element: &Element) -> Option<u32> {
     digits(element.attribute("h")?)?.parse().ok()
 }
 
-/// An `xs:positiveInteger`; one that is too large is the largest that there is.
+/// Parses an `xs:positiveInteger`, saturating at `u32::MAX`.
 fn positive(text: &str) -> Option<u32> {
     let digits = digits(text)?.trim_start_matches('0');
     (!digits.is_empty()).then(|| digits.parse().unwrap_or(u32::MAX))
 }
 
-/// Decimal digits, and nothing else but the white space around them that XML Schema takes away.
+/// Returns the text without surrounding XML white space, if it has only decimal digits.
 fn digits(text: &str) -> Option<&str> {
     let text = text.trim_matches([' ', '\t', '\n', '\r']);
     let all = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,8 +1,7 @@
-//! XEP-0198 §4: which stanzas of the client the server has taken over.
+//! XEP-0198 §4: counts the client's stanzas that the server has taken responsibility for.
 //!
-//! A stanza counts when it is *settled*: durable, handed over, or answered. Stanzas settle in any order; the
-//! count that the client is told covers the first of them without a gap, so that what it says is true of
-//! each stanza before it.
+//! A stanza counts when it is *settled*: stored, delivered or answered. Stanzas settle in any order. The count
+//! reported to the client covers only the prefix without gaps.
 
 use std::collections::VecDeque;
 
@@ -10,35 +9,35 @@ use std::collections::VecDeque;
 /// only on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inbound {
-    /// Stanzas that came.
+    /// Number of stanzas received.
     pub(super) received: u64,
-    /// The first so many of them are settled.
+    /// Length of the settled prefix.
     pub(super) settled: u64,
-    /// Of those after them, which are settled. The first is never; there are at most as many as have come.
+    /// Settled flags of the stanzas after the prefix. The first is always false, and `received` bounds the length.
     ahead: VecDeque<bool>,
-    /// How many had come when the client last asked.
+    /// The value of `received` at the client's last `<r/>`.
     pub(super) asked: u64,
     /// The count that the client was last told.
     pub(super) answered: u64,
 }
 
-/// More stanzas than any server has under way for one client.
-const MOST_AHEAD: u64 = 1 << 20;
+/// Sanity limit on a saved session's stanzas in flight.
+const MAX_UNSETTLED: u64 = 1 << 20;
 
-/// More stanzas than any client sends.
-const MOST: u64 = 1 << 62;
+/// Sanity limit on a saved session's stanza count.
+const MAX_COUNT: u64 = 1 << 62;
 
 // === impl Inbound ===
 
 impl Inbound {
-    /// A stanza has come: its number, counted from 1.
+    /// Counts a received stanza, and returns its number, starting at 1.
     pub fn received(&mut self) -> u64 {
         self.received += 1;
         self.received
     }
 
-    /// The stanza of this number is settled. True if the client is to be told: it had asked, and everything
-    /// that it had sent until then is settled now.
+    /// Settles a stanza. Returns true if an `<a/>` is due: the client has asked, and everything that it sent before
+    /// asking is now settled.
     pub fn settle(&mut self, number: u64) -> bool {
         self.mark(number);
         let owes = self.answered < self.asked && self.asked <= self.settled;
@@ -48,8 +47,8 @@ impl Inbound {
         owes
     }
 
-    /// Marks a number, and moves on over all that are settled. One that is settled already, or has not come,
-    /// changes nothing.
+    /// Marks a number as settled, and advances the prefix. Ignores numbers that are already settled or not yet
+    /// received.
     fn mark(&mut self, number: u64) {
         if number <= self.settled || number > self.received {
             return;
@@ -67,20 +66,21 @@ impl Inbound {
         }
     }
 
-    /// The client asks: the count to answer with. `None`: what it has sent just before does not count yet, and the answer comes
-    /// when it does, or when that takes [too long](Self::overdue).
+    /// Handles `<r/>`, and returns the count to reply with. `None` defers the reply until the latest stanzas settle,
+    /// or until it is [overdue](Self::overdue).
     pub fn asked(&mut self) -> Option<u32> {
         let waits = self.answered < self.asked;
         self.asked = self.received;
         (waits || self.unsettled() == 0).then(|| self.told())
     }
 
-    /// The count for a client that has asked and waits; it is told once more when all is settled that had come by then.
+    /// The count for a deferred reply that can wait no longer. Another reply follows once the remaining stanzas
+    /// settle.
     pub fn overdue(&mut self) -> Option<u32> {
         (self.answered < self.asked).then(|| self.told())
     }
 
-    /// The client is told the count without having asked.
+    /// Returns the count, and records that the client was told it.
     pub fn told(&mut self) -> u32 {
         self.answered = self.settled;
         self.handled()
@@ -91,19 +91,19 @@ impl Inbound {
         wire(self.settled)
     }
 
-    /// How many stanzas have come and do not count yet.
+    /// Number of received stanzas that do not count yet.
     pub fn unsettled(&self) -> u64 {
         self.received - self.settled
     }
 
-    /// The numbers of those that are settled although one before them is not, rising.
+    /// The settled numbers beyond the prefix, in ascending order.
     pub(super) fn ahead(&self) -> impl Iterator<Item = u64> {
         let first = self.settled + 1;
         let marks = (first..).zip(&self.ahead);
         marks.filter_map(|(number, settled)| settled.then_some(number))
     }
 
-    /// The counts of a session that was written down. `None` if they contradict each other.
+    /// Restores the counts of a saved session; `None` if they are inconsistent.
     pub(super) fn restore(
         (received, settled): (u64, u64),
         ahead: &[u64],
@@ -116,11 +116,11 @@ impl Inbound {
             asked,
             answered,
         };
-        // Numbers rise: what is far ahead shall not cost memory that no stanza ever took.
+        // Bound the gap, so that a corrupt record cannot cause a huge allocation.
         let gaps_fit = ahead
             .last()
-            .is_none_or(|last| last.saturating_sub(settled) <= MOST_AHEAD && *last <= received);
-        let is_sound = received < MOST
+            .is_none_or(|last| last.saturating_sub(settled) <= MAX_UNSETTLED && *last <= received);
+        let is_sound = received < MAX_COUNT
             && settled <= received
             && asked <= received
             && answered <= settled
@@ -138,7 +138,7 @@ impl Inbound {
     }
 }
 
-/// A count as it is written: modulo 2^32 (§4).
+/// A count as it appears on the wire: modulo 2^32 (§4).
 #[expect(
     clippy::cast_possible_truncation,
     reason = "counts are taken modulo 2^32 by XEP-0198 §4"

@@ -1,11 +1,11 @@
-//! What is counted about stream management.
+//! Stream management metrics.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Highest, Histogram,
+    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, MaxGauge, Histogram,
     HistogramFamily, Registry, label,
 };
 
-use super::resumption::{Asker, Former};
+use super::resumption::{Requester, PreviousStream};
 
 label! {
     /// What stream management is used for.
@@ -18,21 +18,21 @@ label! {
 }
 
 label! {
-    /// Where the session was whose stream a client wants to resume.
+    /// Where a session was when its client asked to resume it.
     pub enum Origin("origin") {
         /// On the node that the client reached.
         SameNode = "same_node",
         /// On another node.
         OtherNode = "other_node",
-        /// It was written down, and its node is gone.
+        /// Saved in the store by a node that has stopped.
         Store = "store",
     }
 }
 
 label! {
     /// How an attempt to resume a stream ended.
-    pub enum Attempt("result") {
-        /// The stream goes on.
+    pub enum ResumeResult("result") {
+        /// The stream was resumed.
         Ok = "ok",
         /// There is no such stream, or it cannot be resumed.
         NotFound = "not_found",
@@ -54,7 +54,7 @@ label! {
     pub enum DetachedEnd("reason") {
         /// It was not resumed in time.
         Expired = "expired",
-        /// More waited for its client than may.
+        /// Its queue exceeded a limit.
         Full = "full",
         /// A later one of the same account took its place.
         Displaced = "displaced",
@@ -72,27 +72,27 @@ pub struct Metrics {
     pub streams: GaugeFamily<Mode>,
     /// Sessions without a connection.
     pub detached: Gauge,
-    /// Clients that want to resume a stream and wait until all is settled that they sent before.
+    /// Resume requests that wait for the old connection's stanzas to settle.
     pub waiting: Gauge,
     unacknowledged: Gauge,
-    worst: Highest,
-    /// How long clients take to say what they have received.
+    worst: MaxGauge,
+    /// Time that clients take to answer `<r/>`.
     pub answer_seconds: Histogram,
     /// How long it takes to resume a stream.
     pub resume_seconds: HistogramFamily<Origin>,
     /// Stanzas that were sent again when a stream was resumed.
     pub replayed: Counter,
-    /// Connections that were lost, and whose sessions wait.
+    /// Sessions that became detached.
     pub lost: Counter,
-    /// Clients that did not answer.
+    /// Clients that did not answer `<r/>` in time.
     pub silent: Counter,
-    /// Sessions that waited in vain.
+    /// Detached sessions that ended without being resumed.
     pub ended: CounterFamily<DetachedEnd>,
-    /// Sessions that could not wait, since as many do as may.
+    /// Sessions that could not be detached because of the limits.
     pub no_place: Counter,
     /// Streams that ended because the client did not acknowledge.
     pub queue_limit: Counter,
-    resumptions: CounterFamily2<Origin, Attempt>,
+    resumptions: CounterFamily2<Origin, ResumeResult>,
 }
 
 // === impl Metrics ===
@@ -101,71 +101,71 @@ impl Metrics {
     /// Registers them.
     pub fn register(registry: &Registry) -> Self {
         Self {
-            streams: registry.gauges("sm_streams", "Who uses stream management, and what for?"),
+            streams: registry.gauges("sm_streams", "Streams with stream management (XEP-0198), by mode."),
             detached: registry.gauge(
                 "sm_detached_sessions",
-                "How many sessions wait for their client to come back?",
+                "Detached sessions that wait for their client to resume.",
             ),
             waiting: registry.gauge(
                 "sm_resumptions_waiting",
-                "How many clients wait for what they sent before, to resume a stream?",
+                "Resume requests that wait for stanzas from the old connection to be processed.",
             ),
             unacknowledged: registry.gauge(
                 "sm_unacked_stanzas",
-                "How many stanzas have clients not acknowledged?",
+                "Stanzas that clients have not acknowledged.",
             ),
             worst: registry
-                .family::<Highest, ()>(
+                .family::<MaxGauge, ()>(
                     "sm_unacked_stanzas_max",
-                    "How many stanzas has one client not acknowledged at most, rounded up to a power of two?",
+                    "Most stanzas that any one client has not acknowledged, rounded up to a power of two.",
                 )
                 .get(())
                 .clone(),
             answer_seconds: registry.histogram(
                 "sm_ack_duration_seconds",
-                "How long do clients take to acknowledge when they are asked?",
+                "Time that clients take to answer an acknowledgement request.",
             ),
             resume_seconds: registry.histograms(
                 "sm_resume_duration_seconds",
-                "How long does it take to resume a stream, by where its session was?",
+                "Time to resume a stream, by where its session was.",
             ),
             replayed: registry.counter(
                 "sm_replayed_stanzas_total",
-                "How many stanzas were sent again on resumed streams?",
+                "Stanzas resent on resumed streams.",
             ),
             lost: registry.counter(
                 "sm_detached_total",
-                "How many sessions lost their connection and waited?",
+                "Sessions that lost their connection and stayed resumable.",
             ),
             silent: registry.counter(
                 "sm_silent_clients_total",
-                "How many clients did not answer and were taken for lost?",
+                "Connections closed because an acknowledgement request timed out.",
             ),
             ended: registry.counters(
                 "sm_detached_ended_total",
-                "Why did sessions end that waited for their client?",
+                "Detached sessions that ended without being resumed, by reason.",
             ),
             no_place: registry.counter(
                 "sm_detached_refused_total",
-                "How many sessions ended with their connection, since too many waited?",
+                "Sessions that ended with their connection because a limit on detached sessions was reached.",
             ),
             queue_limit: registry.counter(
                 "sm_queue_limit_closed_total",
-                "How many streams ended because the client did not acknowledge?",
+                "Streams closed because too many stanzas were unacknowledged.",
             ),
             resumptions: registry.counters2(
                 "sm_resumptions_total",
-                "How do attempts to resume a stream end?",
+                "Attempts to resume a stream, by session origin and result.",
             ),
         }
     }
 
-    /// An attempt to resume a stream has ended.
-    pub fn resumed(&self, origin: Origin, how: Attempt) {
+    /// Counts an attempt to resume a stream.
+    pub fn resumed(&self, origin: Origin, how: ResumeResult) {
         self.resumptions.of(origin, how).increment();
     }
 
-    /// So many stanzas waited for a client to acknowledge them, and so many do now.
+    /// Records a change in one client's number of unacknowledged stanzas.
     pub(crate) fn waiting_changed(&self, before: usize, now: usize) {
         let signed = |count| i64::try_from(count).unwrap_or(i64::MAX);
         self.unacknowledged.add(signed(now) - signed(before));
@@ -173,21 +173,21 @@ impl Metrics {
     }
 }
 
-// === impl Attempt ===
+// === impl ResumeResult ===
 
-impl Attempt {
-    /// Why [`may_resume`](super::may_resume) says no.
-    pub(crate) fn refused(asker: Asker<'_>, former: Former<'_>) -> Self {
+impl ResumeResult {
+    /// The reason why [`may_resume`](super::may_resume) refused.
+    pub(crate) fn refused(asker: Requester<'_>, former: PreviousStream<'_>) -> Self {
         match former {
             _ if asker.bound || asker.account.is_none() => Self::OutOfOrder,
-            Former::Unknown => Self::NotFound,
-            Former::Resumable { account } | Former::Expired { account, .. }
+            PreviousStream::Unknown => Self::NotFound,
+            PreviousStream::Resumable { account } | PreviousStream::Expired { account, .. }
                 if asker.account != Some(account) =>
             {
                 Self::WrongUser
             }
-            Former::Expired { .. } => Self::Expired,
-            Former::Resumable { .. } => Self::Ok,
+            PreviousStream::Expired { .. } => Self::Expired,
+            PreviousStream::Resumable { .. } => Self::Ok,
         }
     }
 }

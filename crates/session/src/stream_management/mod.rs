@@ -1,11 +1,11 @@
 //! XEP-0198: Stream Management.
 //!
-//! [`StreamManagement`] is what one session knows: which stanzas of the client are taken over
-//! ([`Inbound`]), which the client has not acknowledged ([`Outbound`]), and whether the stream can be resumed
-//! ([`may_resume`]). It outlives the connection, and is written down as one record.
+//! [`StreamManagement`] holds one session's state: the handled stanzas of the client ([`Inbound`]), the unacknowledged
+//! stanzas for it ([`Outbound`]), and whether the stream can be resumed ([`may_resume`]). It outlives the connection,
+//! and is serialised as one record.
 //!
-//! It knows no clock, no connection and no store: whoever holds it tells it what happens, and does what it
-//! answers. Ids of streams are given to it, because they have to be unguessable.
+//! It has no clock, connection or store: its owner feeds it events and carries out the effects. The owner also
+//! supplies stream ids, which must be unguessable.
 
 mod element;
 mod inbound;
@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 pub use element::{Command, ElementError, Enable, Failed, Reply, Resumable, Resume};
 pub use inbound::Inbound;
-pub use metrics::{Attempt, DetachedEnd, Metrics, Mode, Origin};
-pub use outbound::{Due, Limits, Outbound, TooHigh, Unacknowledged};
+pub use metrics::{ResumeResult, DetachedEnd, Metrics, Mode, Origin};
+pub use outbound::{TimerAction, Limits, Outbound, TooHigh, Unacknowledged};
 pub(crate) use record::UnacknowledgedMessage;
-pub use resumption::{Asker, Former, SmId, may_resume};
+pub use resumption::{Requester, PreviousStream, SmId, may_resume};
 
 /// The stream management of one session.
 #[derive(Clone, Debug, Default)]
@@ -36,7 +36,7 @@ pub struct StreamManagement {
     managed: Option<Managed>,
 }
 
-/// What there is once it is enabled.
+/// The state once stream management is enabled.
 #[derive(Clone, Debug)]
 struct Managed {
     inbound: Inbound,
@@ -48,18 +48,18 @@ struct Managed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Resumption {
     id: SmId,
-    /// For how many seconds after the connection was lost.
+    /// Seconds for which it can be resumed after the connection is lost.
     max: u32,
     /// When it was lost, in unix milliseconds; `None` while there is one.
     detached: Option<u64>,
 }
 
-/// What to do now.
+/// An action for the session to carry out.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write this to the client, behind what was sent before.
+    /// Write this to the client, after everything sent so far.
     Reply(Reply),
-    /// The client has these stanzas.
+    /// The client has acknowledged these stanzas.
     Confirmed(Vec<Unacknowledged>),
     /// End the stream, and with it the session.
     Fail(Box<StreamError>),
@@ -70,20 +70,20 @@ pub enum Effect {
 pub struct Resumed {
     /// `<resumed/>`, which is written first.
     pub reply: Reply,
-    /// What the client has, as it says.
+    /// The stanzas that the client has just acknowledged.
     pub confirmed: Vec<Unacknowledged>,
-    /// What is then sent again, in order. It stays unacknowledged.
+    /// The stanzas to resend, in order. They stay unacknowledged.
     pub again: Vec<Delivery>,
 }
 
-/// Why a stream is not resumed after all.
+/// Why an authorised resume request did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResumeError {
     /// It cannot be resumed at all.
-    #[error("the stream was not made to be resumed")]
+    #[error("resumption was not enabled for this stream")]
     NotResumable,
-    /// Stanzas that came over the former connection are not settled yet. The count would not cover them, and
-    /// the client would send them a second time: it has to wait until they are.
+    /// Stanzas from the old connection are not settled yet, so the request must wait. Otherwise the count would omit
+    /// them, and the client would send them twice.
     #[error("{0} stanzas of the former connection are not settled yet")]
     Unsettled(u64),
     /// The client acknowledges what it was never sent (§6). The new stream ends with this error; the former
@@ -103,12 +103,12 @@ impl StreamManagement {
         }
     }
 
-    /// With the limits of this server, after it was read from a record.
+    /// Applies this server's limits to a state that was read from a record.
     pub fn with_limits(self, limits: Limits) -> Self {
         Self { limits, ..self }
     }
 
-    /// From now on the client has this time to answer when it is asked.
+    /// Sets the timeout for the client's answer to `<r/>`.
     pub fn expect_answers_within(&mut self, time: Duration) {
         self.limits.answer_within = time;
     }
@@ -118,8 +118,7 @@ impl StreamManagement {
         self.managed.is_some()
     }
 
-    /// The client enables it (§3). `offer` is what the stream could be resumed by; `None` where it cannot
-    /// be.
+    /// Handles `<enable/>` (§3). `offer` holds the resumption parameters, or `None` if resumption is unavailable.
     pub fn enable(&mut self, enable: Enable, bound: bool, offer: Option<Resumable>) -> Vec<Effect> {
         if self.is_enabled() {
             let error = StreamError::new(StreamCondition::PolicyViolation)
@@ -144,12 +143,12 @@ impl StreamManagement {
         vec![Effect::Reply(Reply::Enabled(offer))]
     }
 
-    /// A stanza of the client has come: the number to settle it by. `None`: it does not count.
+    /// Counts a stanza from the client, and returns the number to settle it with; `None` if stream management is off.
     pub fn received(&mut self) -> Option<u64> {
         Some(self.managed.as_mut()?.inbound.received())
     }
 
-    /// A stanza of the client is durable, handed over or answered: an `<a/>` if the client waits for it (§4).
+    /// Settles a stanza that was stored, delivered or answered. Returns an `<a/>` if the client waits for one (§4).
     pub fn settled(&mut self, number: u64) -> Option<Reply> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         inbound
@@ -157,7 +156,7 @@ impl StreamManagement {
             .then(|| Reply::Answer(inbound.handled()))
     }
 
-    /// `<r/>`: the client asks (§4). Nothing: it is answered as soon as what it has sent counts, or when that is
+    /// Handles `<r/>` (§4). `None` defers the reply until the client's stanzas settle, or until it is
     /// [overdue](Self::overdue).
     pub fn requested(&mut self) -> Option<Reply> {
         match &mut self.managed {
@@ -166,24 +165,24 @@ impl StreamManagement {
         }
     }
 
-    /// The client has asked a while ago. If it waits, it is told what counts now.
+    /// Returns a deferred `<a/>` with the current count, if the client still waits for one.
     pub fn overdue(&mut self) -> Option<Reply> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         inbound.overdue().map(Reply::Answer)
     }
 
-    /// What counts now, for a client that has not asked. Nothing if it is not enabled.
+    /// Returns an unrequested `<a/>` with the current count; `None` if stream management is off.
     pub fn tell(&mut self) -> Option<Reply> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         Some(Reply::Answer(inbound.told()))
     }
 
-    /// When the client was asked what it has received, if it has not answered yet.
+    /// When the unanswered `<r/>` was sent, if there is one.
     pub fn asked(&self) -> Option<Instant> {
         self.managed.as_ref()?.outbound.open_question()
     }
 
-    /// `<a/>`: the client has handled so many stanzas (§4, §6).
+    /// Handles `<a/>` with the count `handled` (§4, §6).
     pub fn answered(&mut self, handled: u32, now: Instant) -> Vec<Effect> {
         let Some(managed) = &mut self.managed else {
             return vec![Effect::Reply(Reply::Failed(Failed::OUT_OF_ORDER))];
@@ -230,14 +229,15 @@ impl StreamManagement {
         }
     }
 
-    /// The last `count` stanzas that were kept are from before it was enabled: a client that resumes gets them first.
+    /// Moves the last `count` queued stanzas, which predate `<enable/>`, to the front, so that a resuming client gets
+    /// them first.
     pub fn put_first(&mut self, count: usize) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.put_first(count);
         }
     }
 
-    /// The client has answered a request that it was sent: when the session ends, nobody else has to.
+    /// Notes the client's response to an IQ request, which then needs no error reply when the session ends.
     pub fn answers(&mut self, answer: &Stanza) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.answered(answer);
@@ -250,14 +250,14 @@ impl StreamManagement {
         outbound.ask(now, &self.limits).then_some(Reply::Request)
     }
 
-    /// When [`due`](Self::due) has an answer, if nothing happens before.
+    /// When to call [`due`](Self::due) next.
     pub fn deadline(&self) -> Option<Instant> {
         self.managed.as_ref()?.outbound.deadline(&self.limits)
     }
 
-    /// What is to be done at `now`.
-    pub fn due(&mut self, now: Instant) -> Due {
-        self.managed.as_mut().map_or(Due::Nothing, |managed| {
+    /// The action that is due at `now`.
+    pub fn due(&mut self, now: Instant) -> TimerAction {
+        self.managed.as_mut().map_or(TimerAction::Nothing, |managed| {
             managed.outbound.due(now, &self.limits)
         })
     }
@@ -298,7 +298,7 @@ impl StreamManagement {
         }
     }
 
-    /// What the stream is resumed by.
+    /// The stream id, if the stream is resumable.
     pub fn id(&self) -> Option<&SmId> {
         let resumption = self.managed.as_ref()?.resumption.as_ref()?;
         Some(&resumption.id)
@@ -342,24 +342,24 @@ impl StreamManagement {
         managed.map_or(0, |managed| managed.inbound.unsettled())
     }
 
-    /// How many stanzas of the client count, modulo 2^32: what `<failed/>` says of a stream that is over (§5).
+    /// The number of handled client stanzas, modulo 2^32, as `<failed/>` reports it for an ended stream (§5).
     pub fn handled(&self) -> Option<u32> {
         Some(self.managed.as_ref()?.inbound.handled())
     }
 
-    /// The stanzas that wait for the client: their number and bytes.
+    /// Number and total size of the unacknowledged stanzas.
     pub fn waiting(&self) -> (usize, usize) {
         let outbound = self.managed.as_ref().map(|managed| &managed.outbound);
         outbound.map_or((0, 0), |outbound| (outbound.len(), outbound.bytes()))
     }
 
-    /// What waits for the client, in order.
+    /// The unacknowledged stanzas, in order.
     pub fn unacknowledged(&self) -> impl Iterator<Item = &Unacknowledged> {
         let managed = self.managed.iter();
         managed.flat_map(|managed| managed.outbound.unacknowledged())
     }
 
-    /// The session ends: what the client has not acknowledged, in order, goes another way (§4).
+    /// Returns the unacknowledged stanzas in order, for rerouting when the session ends (§4).
     pub fn into_unacknowledged(self) -> Vec<Unacknowledged> {
         let managed = self.managed;
         managed.map_or_else(Vec::new, |managed| managed.outbound.into_unacknowledged())

@@ -1,4 +1,4 @@
-//! XEP-0198 §4: what the client was sent and has not acknowledged, and when to ask for it.
+//! XEP-0198 §4: the queue of unacknowledged stanzas, and when to send `<r/>`.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -19,13 +19,14 @@ pub struct Limits {
     pub stanzas: usize,
     /// The most bytes of stanzas that may wait for one.
     pub bytes: usize,
-    /// As many stanzas, none of which the store waits for, are reason enough to ask.
+    /// Queue length that triggers `<r/>` even if the store waits for none of the stanzas.
     pub ask_after_stanzas: usize,
-    /// As many bytes are reason enough to ask: what waits for room, as results of a query do, waits for their acknowledgement.
+    /// Queue size in bytes that triggers `<r/>`. Output that waits for room, such as query results, depends on the
+    /// acknowledgement.
     pub ask_after_bytes: usize,
-    /// A client that did not answer for so long has lost its connection.
+    /// Timeout for the answer to `<r/>`, after which the connection counts as lost.
     pub answer_within: Duration,
-    /// A client that answered, and left something unacknowledged that somebody waits for, is asked again after this time.
+    /// Delay before repeating `<r/>` when the answer left awaited stanzas unacknowledged.
     pub ask_again_after: Duration,
 }
 
@@ -34,7 +35,7 @@ pub struct Limits {
 pub struct Unacknowledged {
     /// The stanza, and its row in the account's log if it has one.
     pub delivery: Delivery,
-    /// When it was first sent, in unix milliseconds: what a note of its delay says (§4).
+    /// When it was first sent, in Unix milliseconds. Used for its delay stamp (§4).
     pub sent: u64,
 }
 
@@ -51,12 +52,12 @@ pub struct Outbound {
     /// How many the client has acknowledged.
     acknowledged: u64,
     /// When the client was last asked.
-    asked: Option<Asked>,
+    asked: Option<AckRequest>,
 }
 
-/// A question to the client.
+/// An `<r/>` that was sent to the client.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct AckRequest {
     at: Instant,
     /// How many stanzas had been sent before it.
     sent: u64,
@@ -64,9 +65,9 @@ struct Asked {
     answered: bool,
 }
 
-/// What is to be done because time has passed.
+/// The action that a timer triggers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Due {
+pub enum TimerAction {
     /// Nothing.
     Nothing,
     /// `<r/>` is sent.
@@ -75,21 +76,20 @@ pub enum Due {
     Silent,
 }
 
-/// The client acknowledges more than it was sent (§6). The stream cannot go on: nobody knows what the client
-/// has.
+/// The client acknowledged more than it was sent (§6). The stream must end, since the client's state is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the client acknowledged {handled} stanzas of {sent} (modulo 2^32)")]
 pub struct TooHigh {
-    /// What it acknowledges.
+    /// The count that it acknowledged.
     pub handled: u32,
-    /// What it was sent.
+    /// The count that it was sent.
     pub sent: u32,
 }
 
 // === impl Unacknowledged ===
 
 impl Unacknowledged {
-    /// What is sent once more. A message says when it was first sent, since its client goes by that (XEP-0203).
+    /// The stanza to resend. A message gets a delay stamp with its first send time, which clients rely on (XEP-0203).
     pub(super) fn again(&self) -> Delivery {
         let mut delivery = self.delivery.clone();
         let stanza = &mut delivery.stanza;
@@ -136,8 +136,8 @@ impl Outbound {
         self.queue.push_back(stanza);
     }
 
-    /// The client has handled so many stanzas, modulo 2^32: those among them that it had not acknowledged
-    /// before, in order. A count that it has passed before is no news (§4).
+    /// Applies the client's count (modulo 2^32), and returns the newly acknowledged stanzas in order. An outdated
+    /// count is ignored (§4).
     ///
     /// # Errors
     /// [`TooHigh`] when it was sent fewer.
@@ -181,15 +181,15 @@ impl Outbound {
         behind <= self.acknowledged.min(HALF)
     }
 
-    /// Whether to send `<r/>` now, behind the stanzas of a batch: at most one question is open, and there is
-    /// something to ask about. Sent behind other data it wakes no sleeping client (§8.2).
+    /// Whether to send `<r/>` after a batch: none is pending, and the queue gives a reason. Sent with other data, it
+    /// wakes no sleeping client (§8.2).
     pub fn ask(&mut self, now: Instant, limits: &Limits) -> bool {
         let open = self.asked.is_some_and(|asked| !asked.answered);
         let reason = self.is_waited_for(limits) || self.queue.len() >= limits.ask_after_stanzas;
         if open || !reason {
             return false;
         }
-        self.asked = Some(Asked {
+        self.asked = Some(AckRequest {
             at: now,
             sent: self.total(),
             answered: false,
@@ -197,13 +197,13 @@ impl Outbound {
         true
     }
 
-    /// Whether somebody waits for the client: the store, or who has more for it.
+    /// Whether the store, or a sender that needs room, waits for an acknowledgement.
     fn is_waited_for(&self, limits: &Limits) -> bool {
         self.awaited > 0 || self.bytes >= limits.ask_after_bytes.min(limits.bytes / 2)
     }
 
-    /// Whether to send `<r/>` once more because the client has just answered: it keeps up, and there is
-    /// something that was sent behind the question. A client that does not keep up is given time.
+    /// Whether to send another `<r/>` right after an answer: the client keeps up, and more was sent since. A client
+    /// that lags is given time.
     pub fn ask_on(&mut self, now: Instant, limits: &Limits) -> bool {
         let keeps_up = self
             .asked
@@ -211,13 +211,13 @@ impl Outbound {
         keeps_up && self.ask(now, limits)
     }
 
-    /// When the question was asked that the client has not answered.
+    /// When the unanswered `<r/>` was sent, if there is one.
     pub fn open_question(&self) -> Option<Instant> {
         let open = self.asked.filter(|asked| !asked.answered);
         open.map(|asked| asked.at)
     }
 
-    /// When [`due`](Self::due) will have an answer, if nothing happens before.
+    /// When to call [`due`](Self::due) next.
     pub fn deadline(&self, limits: &Limits) -> Option<Instant> {
         let asked = self.asked?;
         if !asked.answered {
@@ -229,19 +229,19 @@ impl Outbound {
         }
     }
 
-    /// What is to be done at `now`.
-    pub fn due(&mut self, now: Instant, limits: &Limits) -> Due {
+    /// The action that is due at `now`.
+    pub fn due(&mut self, now: Instant, limits: &Limits) -> TimerAction {
         if self.deadline(limits).is_none_or(|deadline| now < deadline) {
-            Due::Nothing
+            TimerAction::Nothing
         } else if self.ask(now, limits) {
-            Due::Ask
+            TimerAction::Ask
         } else {
-            Due::Silent
+            TimerAction::Silent
         }
     }
 
-    /// The client has answered a request: it has that, whether it acknowledges it or not, and nobody else needs to
-    /// answer it (RFC 6120 §8.2.3).
+    /// Marks an IQ request as answered by the client, so that it needs no error reply even if it stays unacknowledged
+    /// (RFC 6120 §8.2.3).
     pub fn answered(&mut self, answer: &Stanza) {
         let asked = |one: &&mut Unacknowledged| {
             let (stanza, custody) = (&one.delivery.stanza, one.delivery.custody);
@@ -253,18 +253,18 @@ impl Outbound {
         }
     }
 
-    /// The connection is gone, and with it the question.
+    /// Forgets the pending `<r/>` of a lost connection.
     pub fn detach(&mut self) {
         self.asked = None;
         self.queue.shrink_to_fit();
     }
 
-    /// What is not acknowledged, in order: what is sent again when the stream is resumed (§5).
+    /// The unacknowledged stanzas in order, which are resent on resumption (§5).
     pub fn unacknowledged(&self) -> impl ExactSizeIterator<Item = &Unacknowledged> {
         self.queue.iter()
     }
 
-    /// Takes all that is not acknowledged, when the stream will not be resumed: it finds another way (§4).
+    /// Returns the unacknowledged stanzas for rerouting, when the stream will not be resumed (§4).
     pub fn into_unacknowledged(self) -> Vec<Unacknowledged> {
         self.queue.into()
     }
@@ -274,12 +274,12 @@ impl Outbound {
         self.queue.len()
     }
 
-    /// Whether none does.
+    /// Whether all stanzas are acknowledged.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Bytes of those that do.
+    /// Total size of the unacknowledged stanzas.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -294,7 +294,7 @@ impl Outbound {
         self.acknowledged.wrapping_add(self.queue.len() as u64)
     }
 
-    /// The queue of a session that was written down.
+    /// Restores the queue of a saved session.
     pub(super) fn restore(acknowledged: u64, queue: Vec<Unacknowledged>) -> Self {
         let mut outbound = Self {
             acknowledged,
@@ -310,13 +310,12 @@ impl Outbound {
 // === impl Unacknowledged ===
 
 impl Unacknowledged {
-    /// Whether the store waits for the client to have it.
+    /// Whether the store waits for its acknowledgement.
     fn is_awaited(&self) -> bool {
         self.delivery.custody.row().is_some()
     }
 }
 
-/// What a stanza counts for in a queue.
 fn size(delivery: &Delivery) -> usize {
     delivery.stanza.size()
 }

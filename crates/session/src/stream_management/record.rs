@@ -1,4 +1,4 @@
-//! The stream management of a session, written down.
+//! Serialisation of a session's stream management state.
 
 use prost::Message;
 use rookery_delivery::{Custody, Delivery};
@@ -10,7 +10,7 @@ use super::{Inbound, Limits, Managed, Resumption, SmId, StreamManagement, Unackn
 
 #[derive(Clone, PartialEq, Message)]
 struct StreamManagementMessage {
-    /// Nothing while it is not enabled.
+    /// `None` while stream management is off.
     #[prost(message, optional, tag = "1")]
     managed: Option<ManagedMessage>,
 }
@@ -58,13 +58,13 @@ pub(crate) struct UnacknowledgedMessage {
     sent: u64,
     #[prost(fixed64, tag = "4")]
     salt: u64,
-    /// Nobody misses it.
+    /// It is a copy, and is not rerouted if undelivered.
     #[prost(bool, tag = "5")]
     copy: bool,
 }
 
-/// What one session knows of its stream. Limits are not part of it: they are those of the server that reads
-/// it ([`StreamManagement::with_limits`]). A question to the client that is open is forgotten.
+/// The record omits the limits, which the reading server supplies ([`StreamManagement::with_limits`]), and any pending
+/// `<r/>`.
 impl Record for StreamManagement {
     const NAME: &'static str = "stream management";
     const VERSION: u32 = 1;
@@ -114,7 +114,7 @@ impl Managed {
             .map(Unacknowledged::try_from)
             .collect::<Result<Vec<_>, _>>()?;
         Ok(Self {
-            inbound: inbound.ok_or(RecordError::Field("its counts contradict each other"))?,
+            inbound: inbound.ok_or(RecordError::Field("inconsistent stanza counts"))?,
             outbound: Outbound::restore(message.acknowledged, queue),
             resumption: message.resumption.map(Resumption::from_message),
         })
@@ -160,7 +160,7 @@ impl TryFrom<UnacknowledgedMessage> for Unacknowledged {
 
     fn try_from(message: UnacknowledgedMessage) -> Result<Self, RecordError> {
         let stanza = Stanza::parse_again(message.xml.into())
-            .map_err(|_| RecordError::Field("a stanza in it cannot be read"))?;
+            .map_err(|_| RecordError::Field("cannot parse a queued stanza"))?;
         let mut delivery = Delivery::from(stanza);
         delivery.custody = match message.order {
             Some(order) => Custody::Log(RowId::from_halves(order, message.salt)),

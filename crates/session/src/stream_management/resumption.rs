@@ -6,15 +6,14 @@ use rookery_stanza::{BareJid, Condition};
 
 use super::element::Failed;
 
-/// What a stream is resumed by. Whoever has it, and the account's credentials, has the session: it is not
-/// written to logs.
+/// The id of a resumable stream. With the account's credentials it gives access to the session, so it is never logged.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SmId(Box<str>);
 
-/// The stream that a client resumes another one on.
+/// The new stream on which a client asks to resume.
 #[derive(Clone, Copy, Debug)]
-pub struct Asker<'a> {
-    /// Who it is; `None` before it has authenticated.
+pub struct Requester<'a> {
+    /// Its account; `None` before authentication.
     pub account: Option<&'a BareJid>,
     /// Whether it has a resource.
     pub bound: bool,
@@ -22,19 +21,19 @@ pub struct Asker<'a> {
 
 /// The stream that is to be resumed, as far as it is known.
 #[derive(Clone, Copy, Debug)]
-pub enum Former<'a> {
+pub enum PreviousStream<'a> {
     /// No stream has this id.
     Unknown,
     /// It was not resumed in time.
     Expired {
-        /// Whose it was.
+        /// The account that owned it.
         account: &'a BareJid,
         /// How many stanzas of the client were handled.
         handled: u32,
     },
     /// It can be resumed.
     Resumable {
-        /// Whose it is.
+        /// The account that owns it.
         account: &'a BareJid,
     },
 }
@@ -42,17 +41,17 @@ pub enum Former<'a> {
 // === impl SmId ===
 
 impl SmId {
-    /// An id that a client names.
+    /// Wraps an id that a client sent.
     pub fn new(text: impl Into<Box<str>>) -> Self {
         Self(text.into())
     }
 
-    /// A new id, made of bytes that nobody can guess and that are never the same twice (§5).
+    /// Creates an id from unguessable, unique bytes (§5).
     pub fn from_random(bytes: [u8; 16]) -> Self {
         Self(format!("{:032x}", u128::from_be_bytes(bytes)).into())
     }
 
-    /// As it is written.
+    /// The id as it appears on the wire.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -64,23 +63,23 @@ impl fmt::Debug for SmId {
     }
 }
 
-/// Whether a client may resume a stream (§5, §10). To somebody else, a stream is as if there were none.
+/// Checks whether a client may resume a stream (§5, §10). Another account's stream is treated as unknown.
 ///
 /// # Errors
 /// `unexpected-request` before authentication, and when a resource is bound; `item-not-found` when there is
 /// no such stream of the account, with the last count if there was one.
-pub fn may_resume(asker: Asker<'_>, former: Former<'_>) -> Result<(), Failed> {
+pub fn may_resume(asker: Requester<'_>, former: PreviousStream<'_>) -> Result<(), Failed> {
     let Some(asker_account) = asker.account.filter(|_| !asker.bound) else {
         return Err(Failed::OUT_OF_ORDER);
     };
     let not_found = Failed::new(Condition::ItemNotFound);
     match former {
-        Former::Resumable { account } if account == asker_account => Ok(()),
-        Former::Expired { account, handled } if account == asker_account => Err(Failed {
+        PreviousStream::Resumable { account } if account == asker_account => Ok(()),
+        PreviousStream::Expired { account, handled } if account == asker_account => Err(Failed {
             handled: Some(handled),
             ..not_found
         }),
-        Former::Resumable { .. } | Former::Expired { .. } | Former::Unknown => Err(not_found),
+        PreviousStream::Resumable { .. } | PreviousStream::Expired { .. } | PreviousStream::Unknown => Err(not_found),
     }
 }
 
@@ -95,20 +94,20 @@ mod tests {
     #[test]
     fn only_the_account_itself_resumes_and_only_before_binding_s5() {
         let (romeo, juliet) = (jid("romeo@montague.lit"), jid("juliet@capulet.lit"));
-        let unbound = Asker {
+        let unbound = Requester {
             account: Some(&romeo),
             bound: false,
         };
-        let bound = Asker {
+        let bound = Requester {
             account: Some(&romeo),
             bound: true,
         };
-        let nobody = Asker {
+        let nobody = Requester {
             account: None,
             bound: false,
         };
-        let own = Former::Resumable { account: &romeo };
-        let expired = Former::Expired {
+        let own = PreviousStream::Resumable { account: &romeo };
+        let expired = PreviousStream::Expired {
             account: &romeo,
             handled: 7,
         };
@@ -124,17 +123,17 @@ mod tests {
                     ..not_found
                 }),
             ),
-            ("unknown", unbound, Former::Unknown, Err(not_found)),
+            ("unknown", unbound, PreviousStream::Unknown, Err(not_found)),
             (
                 "another's",
                 unbound,
-                Former::Resumable { account: &juliet },
+                PreviousStream::Resumable { account: &juliet },
                 Err(not_found),
             ),
             (
                 "another's, over",
                 unbound,
-                Former::Expired {
+                PreviousStream::Expired {
                     account: &juliet,
                     handled: 7,
                 },

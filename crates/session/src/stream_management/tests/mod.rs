@@ -256,8 +256,8 @@ fn client_that_does_not_keep_up_is_asked_again_after_a_while() {
     assert_eq!(shown(&management.answered(1, now)), ["confirmed 1"]);
     let again = now + Duration::from_secs(10);
     assert_eq!(management.deadline(), Some(again));
-    assert_eq!(management.due(now), Due::Nothing);
-    assert_eq!(management.due(again), Due::Ask);
+    assert_eq!(management.due(now), TimerAction::Nothing);
+    assert_eq!(management.due(again), TimerAction::Ask);
 }
 
 #[test]
@@ -269,9 +269,9 @@ fn client_that_never_answers_has_lost_its_connection() {
     assert_eq!(management.deadline(), Some(late));
     assert_eq!(
         management.due(now + Duration::from_millis(59_999)),
-        Due::Nothing
+        TimerAction::Nothing
     );
-    assert_eq!(management.due(late), Due::Silent);
+    assert_eq!(management.due(late), TimerAction::Silent);
     assert!(management.detach(5_000));
     assert_eq!(management.deadline(), None);
     assert_eq!(management.expires(), Some(305_000));

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::super::inbound::wire;
 use super::super::{
-    Due, Effect, Inbound, Managed, Outbound, Reply, StreamManagement, Unacknowledged,
+    TimerAction, Effect, Inbound, Managed, Outbound, Reply, StreamManagement, Unacknowledged,
 };
 use super::{delivery, enabled};
 
@@ -215,9 +215,9 @@ impl Play {
     fn pass(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         match self.server.due(self.now) {
-            Due::Nothing => {}
-            Due::Ask => self.reply(Some(Reply::Request)),
-            Due::Silent => {
+            TimerAction::Nothing => {}
+            TimerAction::Ask => self.reply(Some(Reply::Request)),
+            TimerAction::Silent => {
                 assert_eq!(self.questions, 1, "it was asked");
                 self.lose(false);
             }

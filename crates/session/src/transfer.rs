@@ -1,4 +1,4 @@
-//! A session that goes to another node, as its present node sees it. `rookery_delivery::SessionTransfer` says how it goes.
+//! The sending side of a session's move to another node. `rookery_delivery::SessionTransfer` describes the protocol.
 
 use std::mem;
 use std::time::Duration;
@@ -10,39 +10,40 @@ use rookery_delivery::{Close, MoveReason, NodeId, NotMoved};
 use rookery_storage::record::Record;
 use tokio::sync::oneshot;
 
-use crate::actor::{Attachment, RETRY, SessionActor};
+use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor};
 use crate::link::ToConnection;
 use crate::saved::SavedSession;
 use crate::stream_management::DetachedEnd;
 
 type Ctx = Context<SessionActor>;
 
-/// How long the home may take to hand over nothing more: longer than the store for whatever is under way there.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Timeout for the home to suspend deliveries. Longer than the store's timeout for the home's pending work.
+const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What is known of a session that is about to leave.
+/// The state of a move in progress.
 #[derive(Debug)]
-pub(crate) struct Leaving {
+pub(crate) struct Transfer {
     to: NodeId,
-    stage: Stage,
-    /// Why it would have ended in the meantime. If only its node stops, it goes on where it arrives.
+    stage: TransferStage,
+    /// Why the session would have ended during the move. If the reason is only this node's shutdown, it continues on
+    /// the new node.
     end: Option<DetachedEnd>,
     answers: Vec<oneshot::Sender<Result<(), NotMoved>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
-    /// Its connection closes, and what its client sent is settled.
+enum TransferStage {
+    /// Waiting for the connection to close and for the client's stanzas to settle.
     Settling,
-    /// It may go soon.
+    /// Waiting until the transfer is ready.
     Waiting,
-    /// Its home is about to hand it nothing more.
+    /// Waiting for the home to suspend deliveries.
     Suspending,
-    /// It is written down, and on its way.
+    /// The session is serialised and in transit.
     Going,
 }
 
-/// The session shall go to another node.
+/// Asks the session to move to another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Leave {
@@ -51,18 +52,18 @@ pub(crate) struct Leave {
     pub(crate) answer: oneshot::Sender<Result<(), NotMoved>>,
 }
 
-/// The home hands over nothing more, and this is what it knows of the session.
+/// The home has suspended deliveries. Carries the home's state for this session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Suspended(pub(crate) Bytes);
 
-// === impl Leaving ===
+// === impl Transfer ===
 
-impl Leaving {
+impl Transfer {
     fn answer(self, answer: Result<(), NotMoved>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
-                tracing::debug!("nobody waits for the session to leave");
+                tracing::debug!("the requester of a session move stopped waiting");
             }
         }
     }
@@ -71,7 +72,7 @@ impl Leaving {
 // === impl SessionActor ===
 
 impl SessionActor {
-    fn leaving(&mut self) -> Option<&mut Leaving> {
+    fn leaving(&mut self) -> Option<&mut Transfer> {
         self.managed.as_mut()?.leaving.as_mut()
     }
 
@@ -94,7 +95,7 @@ impl SessionActor {
             _ => Some(NotMoved::Unknown),
         };
         if refusal.is_none() {
-            // A connection that there still is has been replaced, or its client shall come back elsewhere.
+            // Close any open connection: it was replaced, or its client should reconnect elsewhere.
             self.cut_off(
                 match why {
                     MoveReason::Resumed => Close::Conflict,
@@ -103,32 +104,32 @@ impl SessionActor {
                 ctx,
             );
         }
-        let leaving = Leaving {
+        let leaving = Transfer {
             to,
-            stage: Stage::Settling,
+            stage: TransferStage::Settling,
             end: None,
             answers: vec![answer],
         };
         match (refusal, &mut self.managed) {
             (None, Some(managed)) => {
                 managed.leaving = Some(leaving);
-                self.go_on_leaving(ctx);
+                self.continue_transfer(ctx);
             }
-            // There was no place for it to wait.
+            // The limits of detached sessions were reached, so it has ended.
             (refusal, _) => leaving.answer(Err(refusal.unwrap_or(NotMoved::Unknown))),
         }
     }
 
-    /// Goes on once nothing is under way any more that came from the client.
-    pub(crate) fn go_on_leaving(&mut self, ctx: &mut Ctx) {
+    /// Continues the move once the connection is closed and the client's stanzas are settled.
+    pub(crate) fn continue_transfer(&mut self, ctx: &mut Ctx) {
         let key = self.session.key();
-        let (has_parted, session_transfer) =
-            (self.has_parted, self.shared.session_transfer.clone());
+        let (is_connection_closed, session_transfer) =
+            (self.is_connection_closed, self.shared.session_transfer.clone());
         let Some(managed) = &mut self.managed else {
             return;
         };
-        let is_settled = has_parted && managed.core.unsettled() == 0;
-        let settling = |leaving: &&mut Leaving| leaving.stage == Stage::Settling;
+        let is_settled = is_connection_closed && managed.core.unsettled() == 0;
+        let settling = |leaving: &&mut Transfer| leaving.stage == TransferStage::Settling;
         let leaving = managed.leaving.as_mut().filter(settling);
         let Some(leaving) = leaving.filter(|_| is_settled) else {
             return;
@@ -136,29 +137,29 @@ impl SessionActor {
         let (Some(session_transfer), Some(key)) = (session_transfer, key) else {
             return self.stay(ctx);
         };
-        leaving.stage = Stage::Waiting;
+        leaving.stage = TransferStage::Waiting;
         let to = leaving.to;
         let ready = session_transfer.ready(&key.jid.bare(), to);
         ctx.spawn(
             wrap_future(ready).map(move |ready, act: &mut Self, ctx| match ready {
-                Ok(()) => act.part_with_home(ctx),
+                Ok(()) => act.begin_suspend(ctx),
                 Err(_) => act.not_saved(to, ctx),
             }),
         );
     }
 
-    /// Has the home hand over nothing more.
-    fn part_with_home(&mut self, ctx: &mut Ctx) {
-        let waiting = |leaving: &&mut Leaving| leaving.stage == Stage::Waiting;
+    /// Asks the home to suspend deliveries.
+    fn begin_suspend(&mut self, ctx: &mut Ctx) {
+        let waiting = |leaving: &&mut Transfer| leaving.stage == TransferStage::Waiting;
         let Some(leaving) = self.leaving().filter(waiting) else {
             return;
         };
-        leaving.stage = Stage::Suspending;
+        leaving.stage = TransferStage::Suspending;
         self.suspend(ctx);
-        ctx.run_later(PATIENCE, |act, ctx| {
+        ctx.run_later(SUSPEND_TIMEOUT, |act, ctx| {
             let stage = act.leaving().map(|leaving| leaving.stage);
-            if stage == Some(Stage::Suspending) {
-                tracing::warn!(session = act.session.id().0, "its home does not let it go");
+            if stage == Some(TransferStage::Suspending) {
+                tracing::warn!(session = act.session.id().0, "session move cancelled: its home did not suspend deliveries in time");
                 act.stay(ctx);
             }
         });
@@ -166,29 +167,29 @@ impl SessionActor {
 
     fn suspend(&mut self, ctx: &mut Ctx) {
         let stage = self.leaving().map(|leaving| leaving.stage);
-        let (Some(Stage::Suspending), Some(key)) = (stage, self.session.key()) else {
+        let (Some(TransferStage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
-        // The next home would hand over again what this one has not heard of.
+        // Wait for pending confirmations, or the next home would deliver those rows again.
         if self.retried_confirmations > 0 || self.shared.homes.suspend(&key).is_err() {
-            ctx.run_later(RETRY, Self::suspend);
+            ctx.run_later(RETRY_INTERVAL, Self::suspend);
         }
     }
 
-    /// It is written down and sent. It can still stay.
+    /// Serialises and sends the session. The move can still fail.
     fn go(&mut self, state: Bytes, ctx: &mut Ctx) {
         let (key, session_transfer) = (self.session.key(), self.shared.session_transfer.clone());
         let Some(managed) = &mut self.managed else {
             return;
         };
-        let suspending = |leaving: &&mut Leaving| leaving.stage == Stage::Suspending;
+        let suspending = |leaving: &&mut Transfer| leaving.stage == TransferStage::Suspending;
         let Some(leaving) = managed.leaving.as_mut().filter(suspending) else {
             return;
         };
         let (Some(session_transfer), Some(key)) = (session_transfer, key) else {
             return self.stay(ctx);
         };
-        leaving.stage = Stage::Going;
+        leaving.stage = TransferStage::Going;
         let gate = &self.gate;
         let saved = SavedSession {
             key,
@@ -211,14 +212,15 @@ impl SessionActor {
         }));
     }
 
-    /// Whether what comes now would be missing where it goes.
-    pub(crate) fn is_on_its_way(&self) -> bool {
+    /// Whether the session is already serialised, so that new deliveries would not reach the new node.
+    pub(crate) fn is_in_transit(&self) -> bool {
         let leaving = (self.managed.as_ref()).and_then(|managed| managed.leaving.as_ref());
-        leaving.is_some_and(|leaving| leaving.stage == Stage::Going)
+        leaving.is_some_and(|leaving| leaving.stage == TransferStage::Going)
     }
 
-    /// Whether it stays for now although it would end: it is about to leave, and ends there or when it has stayed.
-    pub(crate) fn puts_off(&mut self, end: DetachedEnd) -> bool {
+    /// Defers the end of a moving session until it has arrived or the move is cancelled. Returns whether it was
+    /// deferred.
+    pub(crate) fn defer_end(&mut self, end: DetachedEnd) -> bool {
         let leaving = self.leaving();
         leaving.is_some_and(|leaving| {
             if matches!(leaving.end, None | Some(DetachedEnd::Stopped)) {
@@ -228,16 +230,16 @@ impl SessionActor {
         })
     }
 
-    /// Whether it is about to leave.
+    /// Whether a move is in progress.
     pub(crate) fn is_leaving(&self) -> bool {
         let managed = self.managed.as_ref();
         managed.is_some_and(|managed| managed.leaving.is_some())
     }
 
-    /// Its client is back here: it stays after all, if there is a way back.
-    pub(crate) fn may_stay(&mut self, ctx: &mut Ctx) {
+    /// Cancels the move because the client resumes here, unless the session is already in transit.
+    pub(crate) fn try_cancel_transfer(&mut self, ctx: &mut Ctx) {
         let leaving = self.leaving();
-        if leaving.is_some_and(|leaving| leaving.stage != Stage::Going) {
+        if leaving.is_some_and(|leaving| leaving.stage != TransferStage::Going) {
             self.stay(ctx);
         }
     }
@@ -246,14 +248,14 @@ impl SessionActor {
     fn not_saved(&mut self, to: NodeId, ctx: &mut Ctx) {
         if self
             .leaving()
-            .is_some_and(|it| it.to == to && it.stage == Stage::Waiting)
+            .is_some_and(|it| it.to == to && it.stage == TransferStage::Waiting)
         {
-            self.puts_off(DetachedEnd::Stopped);
+            self.defer_end(DetachedEnd::Stopped);
             self.stay(ctx);
         }
     }
 
-    /// It does not leave, and waits for its client here.
+    /// Cancels the move. The session stays detached on this node.
     fn stay(&mut self, ctx: &mut Ctx) {
         let leaving = self
             .managed
@@ -269,7 +271,7 @@ impl SessionActor {
         if let Some(end) = end {
             return self.detached_ends(end, ctx);
         }
-        self.tell_home(ctx);
+        self.report_detached(ctx);
         let takeover = self
             .managed
             .as_mut()
@@ -277,21 +279,21 @@ impl SessionActor {
         if let Some(takeover) = takeover {
             self.shared.stream_management.waiting.add(-1);
             self.take_over(takeover, ctx);
-            self.go_on_here(ctx);
+            self.resume_deliveries(ctx);
         }
     }
 
-    /// Its home hands over to it again, also if its client did not find its stream after all.
-    fn go_on_here(&mut self, ctx: &mut Ctx) {
+    /// Makes the home resume deliveries, even if the client's resume request failed.
+    fn resume_deliveries(&mut self, ctx: &mut Ctx) {
         let is_detached = matches!(self.attachment, Attachment::Detached) && !self.is_leaving();
         if let Some(key) = self.session.key().filter(|_| is_detached)
             && self.shared.homes.detached(&key, Vec::new()).is_err()
         {
-            ctx.run_later(RETRY, Self::go_on_here);
+            ctx.run_later(RETRY_INTERVAL, Self::resume_deliveries);
         }
     }
 
-    /// It lives on the other node, and is over here.
+    /// Cleans up after the session has moved.
     fn depart(&mut self, ctx: &mut Ctx) {
         let Some(mut managed) = self.managed.take() else {
             return;
@@ -304,7 +306,7 @@ impl SessionActor {
             tracing::error!(
                 session,
                 late,
-                "its home handed over to a session that was gone"
+                "dropped stanzas that the home delivered while the session was moving"
             );
         }
         let takeover = managed.takeover.take();
@@ -317,7 +319,7 @@ impl SessionActor {
         metrics.waiting_changed(waiting, 0);
         self.budget.give_back(self.budget.queued());
         self.budget.close();
-        tracing::debug!(session, to = ?leaving.to, "lives on another node");
+        tracing::debug!(session, to = ?leaving.to, "session moved to another node");
         self.attachment = Attachment::Gone;
         leaving.answer(Ok(()));
         if let Some(takeover) = takeover {
@@ -326,10 +328,10 @@ impl SessionActor {
         }
     }
 
-    /// Has a connection that there still is end; the session waits.
+    /// Closes the connection, if there is one, and detaches the session.
     pub(crate) fn cut_off(&mut self, close: Close, ctx: &mut Ctx) {
         if matches!(self.attachment, Attachment::Connected(_)) {
-            self.say_what_arrived();
+            self.send_final_ack();
             self.tell(ToConnection::Close(close));
             if !self.detach(ctx) {
                 self.finish(Vec::new(), ctx);

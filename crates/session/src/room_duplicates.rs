@@ -1,6 +1,6 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! [`Positions`](crate::positions::Positions) does this for the rooms of this server. The hashes remain for rooms of other servers,
+//! [`LogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for rooms of other servers,
 //! and for sessions that move to or from a node whose version has no positions.
 
 use std::collections::VecDeque;
@@ -9,19 +9,19 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rookery_stanza::Stanza;
 use rookery_stanza::payload::stanza_id::StanzaId;
 
-/// How many messages are remembered. A room goes on within seconds.
-const REMEMBERED: usize = 128;
+/// Number of remembered messages. A room recovers within seconds.
+const MAX_MESSAGES: usize = 128;
 
-/// The last messages that a client has got from rooms, by a hash of sender and id.
+/// The latest room messages sent to a client, as hashes of sender and id.
 #[derive(Clone, Debug, Default)]
-pub struct Repeats {
+pub struct RecentRoomMessages {
     last: VecDeque<u64>,
 }
 
-// === impl Repeats ===
+// === impl RecentRoomMessages ===
 
-impl Repeats {
-    /// Those that another node has written down.
+impl RecentRoomMessages {
+    /// Restores the hashes of a saved session.
     pub(crate) fn read(hashes: Vec<u64>) -> Option<Box<Self>> {
         let is_some = !hashes.is_empty();
         is_some.then(|| {
@@ -35,20 +35,20 @@ impl Repeats {
         self.last.iter().copied()
     }
 
-    /// Whether it is a message of a room that came before; else it is remembered. Earlier messages for somebody who enters are
-    /// none: they have a delay behind their id.
+    /// Records a room message, and returns whether it is a duplicate. Room history never counts as one: it has a delay
+    /// element after its id.
     pub(crate) fn include(&mut self, stanza: &Stanza) -> bool {
         let Some(id) = StanzaId::of_room(stanza) else {
             return false;
         };
         let mut hash = DefaultHasher::new();
-        // Nobody else can make a room's message look like a repeated one.
+        // Hashing the sender keeps others from making a room's message look like a duplicate.
         (&stanza.from, id).hash(&mut hash);
         let hash = hash.finish();
         if self.last.contains(&hash) {
             return true;
         }
-        if self.last.len() >= REMEMBERED {
+        if self.last.len() >= MAX_MESSAGES {
             self.last.pop_front();
         }
         self.last.push_back(hash);
@@ -71,13 +71,13 @@ mod tests {
             StanzaId::add(&mut message, RowId::from_halves(row, 1), &room);
             message
         };
-        let mut repeats = Repeats::default();
+        let mut repeats = RecentRoomMessages::default();
         assert!(!repeats.include(&message(1)) && !repeats.include(&message(2)));
         assert!(repeats.include(&message(1)));
         let past = message(1).with_payload(Delay::new(room.to_jid(), 0).to_element());
         assert!(!repeats.include(&past));
-        let (from, to) = (3, 3 + REMEMBERED as u64);
+        let (from, to) = (3, 3 + MAX_MESSAGES as u64);
         assert!((from..to).all(|row| !repeats.include(&message(row))));
-        assert_eq!(repeats.last.len(), REMEMBERED);
+        assert_eq!(repeats.last.len(), MAX_MESSAGES);
     }
 }
