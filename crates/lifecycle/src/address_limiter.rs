@@ -1,4 +1,4 @@
-//! Bounds what may be done from one address in some time.
+//! Rate limiting by IP address.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -8,12 +8,11 @@ use tokio::time::Instant;
 
 use crate::network::Network;
 
-/// Remembers how much each network has done, as the time at which all of it will be forgotten.
+/// A rate limiter by network, which stores the time at which each network's events will have expired.
 ///
-/// What is counted is up to the owner: failed logins, registrations, connections. Each costs
-/// `window / events`; a network whose time lies further ahead than the window allows is refused until time
-/// has passed. At most `networks` are remembered: when there are more, the half that will be forgotten
-/// soonest is forgotten at once.
+/// The owner decides what to count: failed logins, registrations or connections. Each event adds `window / events`,
+/// and a network is blocked while another event would put its time beyond the window. At most `networks` are tracked;
+/// beyond that, the half that expires soonest is dropped.
 #[derive(Debug)]
 pub struct AddressLimiter {
     forgotten: HashMap<Network, Instant>,
@@ -25,7 +24,7 @@ pub struct AddressLimiter {
 // === impl AddressLimiter ===
 
 impl AddressLimiter {
-    /// Bears `events` in `window` from each of at most `networks`.
+    /// Allows `events` per `window` from each network, and tracks at most `networks`.
     pub fn new(events: u32, window: Duration, networks: usize) -> Self {
         Self {
             forgotten: HashMap::new(),
@@ -35,14 +34,14 @@ impl AddressLimiter {
         }
     }
 
-    /// Bears `events` in `window` from now on. What was counted before stays as it is.
+    /// Changes the limit to `events` per `window`. Existing counts are kept.
     pub fn bear(&mut self, events: u32, window: Duration) -> &mut Self {
         self.cost = window / events.max(1);
         self.window = window;
         self
     }
 
-    /// Counts one event from an address if that is still allowed, and says whether it is.
+    /// Counts an event unless the address is blocked, and returns whether it was allowed.
     pub fn admit(&mut self, address: IpAddr, now: Instant) -> bool {
         let admitted = !self.is_blocked(address, now);
         if admitted {
@@ -51,7 +50,7 @@ impl AddressLimiter {
         admitted
     }
 
-    /// Whether so much came from an address that no more is allowed now.
+    /// Whether an address has reached its limit.
     pub fn is_blocked(&self, address: IpAddr, now: Instant) -> bool {
         let forgotten = self.forgotten.get(&Network::of(address));
         forgotten.is_some_and(|at| at.saturating_duration_since(now) + self.cost > self.window)
@@ -72,7 +71,7 @@ impl AddressLimiter {
         self.forgotten.len()
     }
 
-    /// Forgets those whose time has come; if there are none, the half whose time will come soonest.
+    /// Drops expired entries; if there are none, the half that expires soonest.
     fn make_room(&mut self, now: Instant) {
         self.forgotten.retain(|_, at| *at > now);
         if self.forgotten.len() < self.networks {

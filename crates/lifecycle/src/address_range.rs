@@ -14,10 +14,10 @@ pub struct AddressRange {
     bits: u8,
 }
 
-/// Why a text is no range of addresses.
+/// Why an address range cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressRangeError {
-    /// It has another form.
+    /// It is not in CIDR notation.
     #[error("not an address or a range of addresses such as 192.0.2.0/24 or 2001:db8::/32")]
     Malformed,
     /// The address has bits beyond the length of the prefix.
@@ -25,7 +25,7 @@ pub enum AddressRangeError {
     Excess {
         /// The length of the prefix.
         bits: u8,
-        /// What was meant, presumably.
+        /// The range that was probably intended.
         range: AddressRange,
     },
 }
@@ -40,7 +40,7 @@ impl AddressRange {
     }
 }
 
-/// The address with nothing but its first bits.
+/// Zeroes all but the first `bits` bits of an address.
 fn masked(address: IpAddr, bits: u8) -> IpAddr {
     match address {
         IpAddr::V4(address) => {

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-/// How often the machine's clock is looked at, in milliseconds. Whoever asks for the time does it.
-const PERIOD: u64 = 5000;
-/// A difference of so many milliseconds is a jump, and is followed.
-const JUMP: u64 = 100;
+/// Interval between checks of the system clock, in milliseconds. The check runs when the time is read.
+const CHECK_INTERVAL_MS: u64 = 5000;
+/// A difference of this many milliseconds counts as a jump, and is adopted.
+const JUMP_THRESHOLD_MS: u64 = 100;
 
 /// A clock; all clones are the same one. Monotonic time is tokio's, so that a paused test clock moves it too.
 #[derive(Clone)]
@@ -18,7 +18,7 @@ pub struct Clock {
     inner: Arc<Inner>,
 }
 
-/// Says at which wall time a clock was made, by what the machine's clock shows now.
+/// Returns the wall time of the clock's creation, as derived from the current system time.
 type Source = Box<dyn Fn() -> Duration + Send + Sync>;
 
 struct Inner {
@@ -26,8 +26,8 @@ struct Inner {
     source: Source,
     /// The wall time at `started`, in milliseconds. A jump of the machine's clock changes it.
     epoch: AtomicU64,
-    /// When the machine's clock is looked at again, in milliseconds after `started`.
-    next_look: AtomicU64,
+    /// Time of the next check of the system clock, in milliseconds after `started`.
+    next_check: AtomicU64,
     jumps: AtomicU64,
 }
 
@@ -40,7 +40,7 @@ impl Clock {
         reason = "the one place that reads the machine's clocks"
     )]
     pub fn system() -> Self {
-        // Not tokio's, which tests can pause: the machine's two clocks go together.
+        // Not tokio's `Instant`, which tests can pause: this must advance with the system time.
         let started = std::time::Instant::now();
         Self::with_source(move || {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -48,9 +48,10 @@ impl Clock {
         })
     }
 
-    /// A clock that follows another one than the machine's, for tests. `source` says at which time since
-    /// 1970-01-01T00:00:00Z this function was called, as the wall clock sees it now: when somebody sets the wall clock an hour
-    /// ahead, it answers with an hour more.
+    /// A clock with a custom wall-time source, for tests.
+    ///
+    /// `source` returns the time of this call since the Unix epoch, as the wall clock now sees it: if that clock is
+    /// set an hour ahead, it returns an hour more.
     pub fn with_source(source: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         let epoch = millis(source());
         Self {
@@ -58,7 +59,7 @@ impl Clock {
                 started: Instant::now(),
                 source: Box::new(source),
                 epoch: AtomicU64::new(epoch),
-                next_look: AtomicU64::new(PERIOD),
+                next_check: AtomicU64::new(CHECK_INTERVAL_MS),
                 jumps: AtomicU64::new(0),
             }),
         }
@@ -73,19 +74,19 @@ impl Clock {
         Instant::now()
     }
 
-    /// Wall time in milliseconds since 1970-01-01T00:00:00Z, for stamps that people see.
+    /// Wall time in milliseconds since the Unix epoch, for user-visible timestamps.
     ///
     /// It goes with monotonic time, and follows within seconds when the machine's clock was set or the machine was suspended.
     /// So it can jump ahead, and it can go back: take [`Self::now`] for durations.
     pub fn unix_millis(&self) -> u64 {
         let elapsed = millis(self.inner.started.elapsed());
-        if elapsed >= self.inner.next_look.load(Relaxed) {
+        if elapsed >= self.inner.next_check.load(Relaxed) {
             self.inner.look(elapsed);
         }
         self.inner.epoch.load(Relaxed).saturating_add(elapsed)
     }
 
-    /// The same in seconds, as gauges have it.
+    /// Wall time in seconds since the Unix epoch, for gauges.
     pub fn unix_seconds(&self) -> i64 {
         i64::try_from(self.unix_millis() / 1000).unwrap_or(i64::MAX)
     }
@@ -110,23 +111,23 @@ impl Inner {
     /// Follows the machine's clock if it has jumped.
     #[cold]
     fn look(&self, elapsed: u64) {
-        self.next_look
-            .store(elapsed.saturating_add(PERIOD), Relaxed);
+        self.next_check
+            .store(elapsed.saturating_add(CHECK_INTERVAL_MS), Relaxed);
         let before = self.epoch.load(Relaxed);
         let now = millis((self.source)());
-        // A thread can be interrupted between its looks at two clocks. That does not happen twice in the same way.
+        // Read twice: a thread can be preempted between reading the two clocks, but not twice by the same amount.
         let again = millis((self.source)());
-        if now.abs_diff(before) < JUMP || now.abs_diff(again) >= JUMP {
+        if now.abs_diff(before) < JUMP_THRESHOLD_MS || now.abs_diff(again) >= JUMP_THRESHOLD_MS {
             return;
         }
-        // Of several threads that see a jump one counts it.
+        // If several threads see the jump, only one counts it.
         let followed = self.epoch.compare_exchange(before, now, Relaxed, Relaxed);
         if followed.is_ok() {
             self.jumps.fetch_add(1, Relaxed);
             let milliseconds = i128::from(now) - i128::from(before);
             tracing::warn!(
                 milliseconds,
-                "the machine's clock has jumped, and stamps follow it"
+                "the system clock has jumped; timestamps follow the new time"
             );
         }
     }
@@ -170,9 +171,9 @@ mod tests {
         let hour = 60 * 60 * 1000;
         for (count, now) in (1..).zip([START + hour, START, START - hour]) {
             wall.store(now, Relaxed);
-            pass(PERIOD).await;
-            assert_eq!(clock.unix_millis(), now + count * PERIOD);
-            assert_eq!(other.unix_millis(), now + count * PERIOD);
+            pass(CHECK_INTERVAL_MS).await;
+            assert_eq!(clock.unix_millis(), now + count * CHECK_INTERVAL_MS);
+            assert_eq!(other.unix_millis(), now + count * CHECK_INTERVAL_MS);
             assert_eq!(clock.jumps(), count);
         }
     }
@@ -188,9 +189,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_is_no_jump_changes_nothing() {
         let (clock, wall) = clock();
-        wall.store(START + JUMP - 1, Relaxed);
-        pass(PERIOD).await;
-        assert_eq!((clock.unix_millis(), clock.jumps()), (START + PERIOD, 0));
+        wall.store(START + JUMP_THRESHOLD_MS - 1, Relaxed);
+        pass(CHECK_INTERVAL_MS).await;
+        assert_eq!((clock.unix_millis(), clock.jumps()), (START + CHECK_INTERVAL_MS, 0));
     }
 
     #[tokio::test(start_paused = true)]
@@ -198,9 +199,9 @@ mod tests {
         let looks = AtomicU64::new(0);
         let clock = Clock::with_source(move || {
             let late = looks.fetch_add(1, Relaxed) == 1;
-            Duration::from_millis(if late { START - JUMP } else { START })
+            Duration::from_millis(if late { START - JUMP_THRESHOLD_MS } else { START })
         });
-        pass(PERIOD).await;
-        assert_eq!((clock.unix_millis(), clock.jumps()), (START + PERIOD, 0));
+        pass(CHECK_INTERVAL_MS).await;
+        assert_eq!((clock.unix_millis(), clock.jumps()), (START + CHECK_INTERVAL_MS, 0));
     }
 }

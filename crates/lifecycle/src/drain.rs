@@ -1,14 +1,14 @@
-//! The signal to leave in order: given once, seen by everybody who listens.
+//! The drain signal: a one-time broadcast that starts a graceful shutdown.
 
 use tokio::sync::watch;
 
-/// The end that starts the drain.
+/// The sender of the drain signal.
 #[derive(Debug)]
 pub struct Drain {
     sender: watch::Sender<bool>,
 }
 
-/// The end that waits for it; cheap to clone.
+/// A receiver of the drain signal. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct DrainSignal {
     receiver: watch::Receiver<bool>,
@@ -37,7 +37,7 @@ impl DrainSignal {
         *self.receiver.borrow()
     }
 
-    /// Returns when the drain starts, or when nobody is left who could start it.
+    /// Returns when the drain starts, or when the sender is dropped.
     pub async fn draining(&mut self) {
         // An error means that the sender is gone, which is the end of the process too.
         drop(self.receiver.wait_for(|draining| *draining).await);

@@ -1,4 +1,4 @@
-//! The right of a node to act. It runs out by itself when the others do not grant it again.
+//! A node's lease: its right to serve clients, which expires unless a quorum renews it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,22 +9,22 @@ use tokio::sync::Notify;
 
 /// The right of a node to act for its clients. Cheap to clone.
 ///
-/// Whoever reads from a client or writes to one looks whether it [holds](Self::holds), right after and right before: a process
-/// that was frozen does nothing when it goes on.
+/// Check that it [holds](Self::holds) right after reading from a client and right before writing to one, so that a
+/// process that was frozen does nothing when it continues.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
-    /// None for a node that is alone.
-    Option<Arc<Granted>>,
+    /// `None` for a standalone node.
+    Option<Arc<LeaseState>>,
 );
 
 #[derive(Debug, Default)]
-struct Granted {
+struct LeaseState {
     /// In milliseconds of [`boot_time`].
     until: AtomicU64,
     lost: Notify,
 }
 
-/// Time since the machine has started, with the time that it has slept.
+/// Time since boot, including time in suspend.
 pub fn boot_time() -> Duration {
     let time = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(time.tv_sec).unwrap_or_default();
@@ -35,17 +35,17 @@ pub fn boot_time() -> Duration {
 // === impl Lease ===
 
 impl Lease {
-    /// That of a node that is alone: it never runs out.
+    /// The lease of a standalone node, which never expires.
     pub const fn unlimited() -> Self {
         Self(None)
     }
 
-    /// That of a node among others, which has still to grant it.
+    /// The lease of a cluster node, not yet granted.
     pub fn to_be_granted() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// The others have granted it until then.
+    /// Extends the lease to `until`, in [`boot_time`].
     pub fn extend(&self, until: Duration) {
         if let Some(known) = &self.0 {
             known.until.fetch_max(millis(until), Ordering::AcqRel);
@@ -58,7 +58,7 @@ impl Lease {
         millis(boot_time()) < known.until.load(Ordering::Acquire)
     }
 
-    /// Takes it away, and wakes those who wait for that. It may be granted again.
+    /// Revokes the lease, and wakes the tasks that wait for its loss. It may be granted again.
     pub fn end(&self) {
         if let Some(known) = &self.0 {
             known.until.store(0, Ordering::Release);
@@ -66,7 +66,7 @@ impl Lease {
         }
     }
 
-    /// Waits until it [ends](Self::end). `None` for a node that is alone.
+    /// Waits until it [ends](Self::end). `None` for a standalone node.
     pub fn lost(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let known = Arc::clone(self.0.as_ref()?);
         Some(async move { known.lost.notified().await })

@@ -1,5 +1,5 @@
-//! What a part of the server is given to live: a clock, a scope for its tasks, the signal to drain, sockets to accept
-//! connections on, settings, and measures of how much somebody may do.
+//! Runtime basics for every part of the server: clock, task scopes, drain signal, listening sockets, reloadable
+//! settings and rate limiters.
 //!
 //! Nothing here is global: every part gets its own handles through its constructor, so that several
 //! nodes can live in one process.
@@ -23,7 +23,7 @@ pub use address_range::{AddressRange, AddressRangeError};
 pub use clock::Clock;
 pub use drain::{Drain, DrainSignal};
 pub use lease::{Lease, boot_time};
-pub use listening::{Accepting, ListenError, accepted};
+pub use listening::{ListenerOptions, ListenError, accepted};
 pub use network::Network;
 pub use scope::{ScopeClosed, TaskScope};
 pub use settings::Settings;

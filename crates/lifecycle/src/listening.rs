@@ -1,4 +1,4 @@
-//! Sockets on which connections are accepted.
+//! Listening sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,26 +10,26 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::scope::ScopeClosed;
 
 /// How long to wait after accepting failed for want of file descriptors or memory.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What the kernel does for a socket and for the connections that come in by it.
+/// Options of a listening socket and of the connections that it accepts.
 #[derive(Clone, Copy, Debug)]
-pub struct Accepting {
+pub struct ListenerOptions {
     /// How many connections may wait to be accepted.
     pub backlog: i32,
-    /// After how long a silent peer is asked whether it is still there.
+    /// Idle time before TCP keepalive probes start.
     pub keepalive: Duration,
 }
 
 /// Why a listener could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address is not to be had.
+    /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Bind {
         /// The address.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The tasks cannot be started.
@@ -37,13 +37,13 @@ pub enum ListenError {
     Scope(#[from] ScopeClosed),
 }
 
-// === impl Accepting ===
+// === impl ListenerOptions ===
 
-impl Accepting {
-    /// Listens on these addresses: every one is bound, or none is used. To be called where a runtime is entered.
+impl ListenerOptions {
+    /// Binds all of these addresses, or none. Must be called inside a tokio runtime.
     ///
     /// # Errors
-    /// The first address that is not to be had.
+    /// The first address that cannot be bound.
     pub fn bind(&self, addresses: &[SocketAddr]) -> Result<Vec<TcpListener>, ListenError> {
         let bound = addresses.iter().map(|address| {
             self.bind_one(*address).map_err(|source| ListenError::Bind {
@@ -71,8 +71,8 @@ impl Accepting {
     }
 }
 
-/// What came of accepting, if that is a connection. Who failed while it was accepted is passed over; a failure of the
-/// listener itself is logged with its `name`, and waited for a little.
+/// Handles the result of `accept`. Errors of a single connection are ignored. A listener error is logged with `name`,
+/// followed by a short pause.
 pub async fn accepted(
     outcome: io::Result<(TcpStream, SocketAddr)>,
     name: &'static str,
@@ -83,7 +83,7 @@ pub async fn accepted(
         Err(error) => error,
     };
     tracing::error!(listener = name, %error, "accepting connections failed");
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(ACCEPT_BACKOFF).await;
     None
 }
 
@@ -102,7 +102,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 mod tests {
     use super::*;
 
-    const ACCEPTING: Accepting = Accepting {
+    const ACCEPTING: ListenerOptions = ListenerOptions {
         backlog: 16,
         keepalive: Duration::from_secs(60),
     };
@@ -124,6 +124,6 @@ mod tests {
         assert!(failed(io::ErrorKind::ConnectionAborted).await.is_none());
         assert_eq!(begin.elapsed(), Duration::ZERO);
         assert!(failed(io::ErrorKind::OutOfMemory).await.is_none());
-        assert_eq!(begin.elapsed(), PAUSE);
+        assert_eq!(begin.elapsed(), ACCEPT_BACKOFF);
     }
 }

@@ -1,9 +1,8 @@
-//! What counts as one address where there are limits by address.
+//! The unit that per-address limits apply to.
 
 use std::net::IpAddr;
 
-/// An IPv4 address, or the 64 bits of an IPv6 address that its user cannot choose freely: whoever has one
-/// address of such a network has all of them.
+/// An IPv4 address or an IPv6 /64 prefix. The holder of one IPv6 address can use every address of its /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Network {
     /// An IPv4 address, also one that is written as IPv6.

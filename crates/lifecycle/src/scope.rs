@@ -13,10 +13,10 @@ use tokio_util::task::TaskTracker;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeClosed {
     /// The scope has been told to end.
-    #[error("the scope has ended")]
+    #[error("the task scope is closed")]
     Ended,
-    /// The scope runs as many tasks as it may.
-    #[error("the scope is full")]
+    /// The scope has reached its task limit.
+    #[error("the task scope has reached its task limit")]
     Full,
 }
 
@@ -46,8 +46,8 @@ impl TaskScope {
         }
     }
 
-    /// The same scope for tasks that run on another runtime: where what they tell is wanted, no thread has to
-    /// be woken for it.
+    /// Returns the same scope, spawning on another runtime. Running tasks where their results are used avoids waking
+    /// another thread.
     #[must_use]
     pub fn on(&self, runtime: Handle) -> Self {
         Self {
@@ -64,17 +64,17 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), ScopeClosed> {
-        // Everything that is around it moves it, and some keep room for it twice.
+        // Box it, because each wrapper moves the future and some reserve its size twice.
         let task = self.own(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
     }
 
-    /// The same for a task that waits for other threads, started by an actor, on whose thread it runs: however many such tasks
-    /// get their answers at once, the thread is woken once.
+    /// Starts a task on the current actor's thread, for work that waits on other threads. When many such tasks
+    /// complete at once, the thread is woken only once.
     ///
     /// # Panics
-    /// When no actor is at work on this thread.
+    /// When the current thread runs no actors.
     pub fn spawn_here(
         &self,
         task: &'static str,
@@ -85,7 +85,7 @@ impl TaskScope {
         Ok(())
     }
 
-    /// A task that has its place in the scope, and ends with it.
+    /// Wraps a future so that it holds a slot of the scope, and ends with the scope.
     fn own<F: Future<Output = ()> + Unpin>(
         &self,
         task: &'static str,
@@ -127,7 +127,7 @@ impl TaskScope {
             .await
             .is_err()
         {
-            tracing::info!(scope = self.name, running = self.running(), "ending tasks");
+            tracing::info!(scope = self.name, running = self.running(), "cancelling tasks that outlasted the grace period");
         }
         self.cancelled.cancel();
         self.tasks.wait().await;

@@ -5,30 +5,30 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 
-/// The settings of a part of the server, as they are at the moment. Cheap to clone: whoever has a clone sees every change.
-/// Reading takes no lock, so that it may be done for each stanza.
+/// Reloadable settings. Cheap to clone, and every clone sees each change. Reading is lock-free, so it may be done for
+/// each stanza.
 #[derive(Debug)]
 pub struct Settings<T>(Arc<ArcSwap<T>>);
 
 // === impl Settings ===
 
 impl<T> Settings<T> {
-    /// These settings, until they are [`set`](Self::set) anew.
+    /// Wraps the initial settings.
     pub fn new(settings: T) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(settings)))
     }
 
-    /// What holds now, to look at. Ask again the next time.
+    /// The current settings, for a brief read. Call it again for each use.
     pub fn get(&self) -> impl Deref<Target = Arc<T>> + use<T> {
         self.0.load()
     }
 
-    /// What holds now, to keep: for something that goes on as it has begun, such as a connection.
+    /// The current settings, for a holder that keeps them unchanged, such as a connection.
     pub fn keep(&self) -> Arc<T> {
         self.0.load_full()
     }
 
-    /// From now on these hold.
+    /// Replaces the settings.
     pub fn set(&self, settings: T) {
         self.0.store(Arc::new(settings));
     }

@@ -4,15 +4,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How many tokens there are in a second, and how many may be spent at once.
+/// A refill rate in tokens per second, and a burst size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     per_second: u32,
     burst: u32,
 }
 
-/// Tokens of one spender. Spending is a subtraction and a comparison; the clock counts only when all are
-/// spent.
+/// A token bucket. Spending costs a subtraction and a comparison; it refills from the clock only when it is empty.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
     // Negative: a debt.
@@ -23,8 +22,7 @@ pub struct TokenBucket {
 // === impl Rate ===
 
 impl Rate {
-    /// `per_second` tokens in a second, and `burst` at once; `None` if there is no limit, which is what 0
-    /// means.
+    /// Creates a rate; `None` if `per_second` is 0, which means no limit.
     pub fn new(per_second: u32, burst: u32) -> Option<Self> {
         (per_second > 0).then_some(Self { per_second, burst })
     }
@@ -51,11 +49,11 @@ impl TokenBucket {
         }
     }
 
-    /// Spends tokens, if need be on credit, and says for how long nothing more should be spent then: who
-    /// keeps to that spends at most the burst, the rate, and one overdraft.
+    /// Spends tokens, going into debt if necessary, and returns how long to pause. A caller that pauses spends at most
+    /// the burst, the rate and one overdraft.
     pub fn spend(&mut self, rate: Rate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
-        // The rate may be lower than it was.
+        // The burst may have been lowered since the last call.
         self.left = self.left.min(rate.burst.into()).saturating_sub(tokens);
         if self.left >= 0 {
             return None;

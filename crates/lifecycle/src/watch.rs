@@ -1,4 +1,4 @@
-//! Looks at files that may change while the server runs.
+//! Polls files that may change while the server runs.
 
 use std::time::Duration;
 
@@ -7,11 +7,11 @@ use tokio::time::MissedTickBehavior;
 use crate::drain::DrainSignal;
 use crate::scope::{ScopeClosed, TaskScope};
 
-/// How often the files are looked at. By content, because this sees everything: files written in place,
-/// renamed over, and the swap of a Kubernetes volume's `..data` link.
-const PERIOD: Duration = Duration::from_secs(2);
+/// Poll interval. Comparing contents detects every kind of change: writes in place, renames, and the swap of a
+/// Kubernetes volume's `..data` link.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Starts a task that has `look` read files again and again, until the drain starts or the scope ends. It may block.
+/// Starts a task that calls `look` periodically, until the drain starts or the scope ends. `look` may block.
 pub fn watch_files(
     task: &'static str,
     scope: &TaskScope,
@@ -19,7 +19,7 @@ pub fn watch_files(
     look: impl Fn() + Clone + Send + 'static,
 ) -> Result<(), ScopeClosed> {
     scope.spawn(task, async move {
-        let mut ticks = tokio::time::interval(PERIOD);
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !drain.is_draining() {
             tokio::select! {

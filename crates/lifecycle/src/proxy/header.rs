@@ -1,51 +1,50 @@
-//! The PROXY protocol, versions 1 and 2: what a proxy says about the client that it speaks for.
+//! Parser for PROXY protocol headers, versions 1 and 2.
 //!
 //! Sections are those of HAProxy's `proxy-protocol.txt`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// §2.1: the longest line of version 1, with its end.
-const LONGEST_LINE: usize = 107;
-/// The longest header of version 2 that is read. Senders keep within 536 bytes (§2), but for what they tell
-/// of certificates.
-const LONGEST_HEADER: usize = 4096;
+const MAX_V1_BYTES: usize = 107;
+/// Maximum size of a version 2 header. Senders stay within 536 bytes (§2), except for certificate details.
+const MAX_V2_BYTES: usize = 4096;
 /// §2.1
 const V1: &[u8] = b"PROXY ";
 /// §2.2
 const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// §2.2: signature, version and command, family and protocol, length.
 const V2_START: usize = 16;
-/// §2.2: what is told of a checksum (§2.2.3).
+/// §2.2: the TLV type of the checksum (§2.2.3).
 const CRC32C: u8 = 0x03;
 
-/// Whose connection it is.
+/// The origin of a proxied connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// That of a client with this address.
+    /// A client with this address.
     Client(SocketAddr),
-    /// The proxy's own, such as for a look whether the server is well, or that of somebody unknown.
+    /// The proxy itself, as for a health check, or an unknown client.
     Proxy,
 }
 
-/// Reads one header, however it is cut into pieces.
+/// Incremental parser for one header.
 #[derive(Debug, Default)]
 pub struct HeaderReader {
     seen: Vec<u8>,
 }
 
-/// What became of a piece.
+/// The result of parsing one chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct ParseProgress {
     /// How many of its bytes belong to the header.
     pub bytes: usize,
-    /// Whose connection it is, once the header is complete.
+    /// The connection's origin, once the header is complete.
     pub source: Option<Source>,
 }
 
 /// Why something is not a header. The connection is to be aborted (§2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// It begins like neither version.
+    /// It starts with neither version's signature.
     #[error("there is no PROXY header")]
     Missing,
     /// It is longer than allowed.
@@ -68,26 +67,26 @@ impl HeaderReader {
         [V1, V2].iter().any(|start| start.first() == Some(&byte))
     }
 
-    /// Takes the next piece of the connection.
+    /// Parses the next chunk of the connection.
     ///
     /// # Errors
-    /// As soon as what came cannot become a header.
-    pub fn read(&mut self, piece: &[u8]) -> Result<Taken, HeaderError> {
+    /// As soon as the input cannot be a valid header.
+    pub fn read(&mut self, piece: &[u8]) -> Result<ParseProgress, HeaderError> {
         for (before, byte) in piece.iter().enumerate() {
             self.seen.push(*byte);
             let source = self.complete()?;
             if source.is_some() {
                 let bytes = before + 1;
-                return Ok(Taken { bytes, source });
+                return Ok(ParseProgress { bytes, source });
             }
         }
-        Ok(Taken {
+        Ok(ParseProgress {
             bytes: piece.len(),
             source: None,
         })
     }
 
-    /// What the header says, if it is complete.
+    /// The parsed origin, if the header is complete.
     fn complete(&self) -> Result<Option<Source>, HeaderError> {
         let begins = |start: &[u8]| start.iter().zip(&self.seen).all(|(a, b)| a == b);
         if begins(V1) {
@@ -103,7 +102,7 @@ impl HeaderReader {
     fn line(&self) -> Result<Option<Source>, HeaderError> {
         match self.seen.strip_suffix(b"\r\n") {
             Some(line) => read_line(line).map(Some).ok_or(HeaderError::Malformed),
-            None if self.seen.len() >= LONGEST_LINE => Err(HeaderError::TooLong),
+            None if self.seen.len() >= MAX_V1_BYTES => Err(HeaderError::TooLong),
             None => Ok(None),
         }
     }
@@ -115,29 +114,29 @@ impl HeaderReader {
         };
         let [.., command, family, high, low] = *start;
         let length = V2_START + usize::from(u16::from_be_bytes([high, low]));
-        // Version 2, LOCAL or PROXY; families and protocols that there are.
+        // Accept version 2 with LOCAL or PROXY, and only defined families and protocols.
         if !matches!(command, 0x20 | 0x21) || family >> 4 > 3 || family & 0xf > 2 {
             return Err(HeaderError::Malformed);
         }
-        if length > LONGEST_HEADER {
+        if length > MAX_V2_BYTES {
             return Err(HeaderError::TooLong);
         }
         if self.seen.len() < length {
             return Ok(None);
         }
         if command == 0x20 {
-            // What it says beyond that is to be left alone.
+            // The rest of a LOCAL header must be ignored.
             return Ok(Some(Source::Proxy));
         }
         let rest = self.seen.get(V2_START..).unwrap_or_default();
-        let (source, told) = read_addresses(family, rest).ok_or(HeaderError::Malformed)?;
-        self.check(told)?;
+        let (source, tlvs) = read_addresses(family, rest).ok_or(HeaderError::Malformed)?;
+        self.check(tlvs)?;
         Ok(Some(source))
     }
 
-    /// Skips what is told beyond addresses; a checksum among it must be right (§2.2.3).
-    fn check(&self, mut told: &[u8]) -> Result<(), HeaderError> {
-        while let Some((&[kind, high, low], rest)) = told.split_first_chunk() {
+    /// Skips the TLVs after the addresses, and verifies a checksum if there is one (§2.2.3).
+    fn check(&self, mut tlvs: &[u8]) -> Result<(), HeaderError> {
+        while let Some((&[kind, high, low], rest)) = tlvs.split_first_chunk() {
             let length = usize::from(u16::from_be_bytes([high, low]));
             let (value, rest) = rest
                 .split_at_checked(length)
@@ -151,7 +150,7 @@ impl HeaderReader {
                     return Err(HeaderError::Checksum);
                 }
             }
-            told = rest;
+            tlvs = rest;
         }
         Ok(())
     }
@@ -179,36 +178,36 @@ fn read_line(line: &[u8]) -> Option<Source> {
     Some(Source::Client(SocketAddr::new(address(source)?, port)))
 }
 
-/// A port in digits, without heading zeroes (§2.1).
+/// Parses a decimal port without leading zeros (§2.1).
 fn read_port(text: &str) -> Option<u16> {
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     let is_short = text == "0" || !text.starts_with('0');
     (is_number && is_short).then(|| text.parse().ok())?
 }
 
-/// Reads the addresses of version 2, and gives what follows them. Other families and protocols than TCP
-/// over IP are as good as unknown (§2.2).
+/// Parses the addresses of version 2, and returns the bytes after them. Anything but TCP over IP counts as unknown
+/// (§2.2).
 fn read_addresses(family: u8, rest: &[u8]) -> Option<(Source, &[u8])> {
     match family {
         0x11 => {
-            let (addresses, told) = rest.split_first_chunk::<12>()?;
+            let (addresses, tlvs) = rest.split_first_chunk::<12>()?;
             let [a, b, c, d, _, _, _, _, high, low, _, _] = *addresses;
             let port = u16::from_be_bytes([high, low]);
             let client = SocketAddr::new(Ipv4Addr::new(a, b, c, d).into(), port);
-            Some((Source::Client(client), told))
+            Some((Source::Client(client), tlvs))
         }
         0x21 => {
-            let (addresses, told) = rest.split_first_chunk::<36>()?;
+            let (addresses, tlvs) = rest.split_first_chunk::<36>()?;
             let (source, rest) = addresses.split_first_chunk::<16>()?;
             let (_destination, ports) = rest.split_first_chunk::<16>()?;
             let port = u16::from_be_bytes(*ports.first_chunk()?);
             let client = SocketAddr::new(Ipv6Addr::from(*source).into(), port);
-            Some((Source::Client(client), told))
+            Some((Source::Client(client), tlvs))
         }
         0x12 => Some((Source::Proxy, rest.get(12..)?)),
         0x22 => Some((Source::Proxy, rest.get(36..)?)),
         0x31 | 0x32 => Some((Source::Proxy, rest.get(216..)?)),
-        // Nothing says how long the address is, and so nothing where it ends.
+        // The address length is unknown, so the TLVs cannot be found.
         _ => Some((Source::Proxy, &[])),
     }
 }
@@ -225,7 +224,7 @@ mod tests {
 
     use super::*;
 
-    fn read(bytes: &[u8]) -> Result<Taken, HeaderError> {
+    fn read(bytes: &[u8]) -> Result<ParseProgress, HeaderError> {
         HeaderReader::default().read(bytes)
     }
 
@@ -344,7 +343,7 @@ mod tests {
         ] {
             assert_eq!(source(&header), Err(HeaderError::Malformed), "{header:x?}");
         }
-        let long = block(0x21, 0x11, &[0; LONGEST_HEADER]);
+        let long = block(0x21, 0x11, &[0; MAX_V2_BYTES]);
         assert_eq!(source(&long), Err(HeaderError::TooLong));
     }
 
@@ -403,7 +402,7 @@ mod tests {
             let all = [start, &rest].concat();
             if let Ok(taken) = reader.read(&all) {
                 prop_assert!(taken.bytes <= all.len());
-                prop_assert!(reader.seen.len() <= LONGEST_HEADER);
+                prop_assert!(reader.seen.len() <= MAX_V2_BYTES);
             }
         }
     }

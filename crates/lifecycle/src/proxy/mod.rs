@@ -12,60 +12,60 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use crate::AddressRange;
-pub use header::{HeaderError, HeaderReader, Source, Taken};
+pub use header::{HeaderError, HeaderReader, Source, ParseProgress};
 
-/// How long a proxy may take: it sends the header at once, and at least 3 seconds cover that TCP has to send
-/// it again (`proxy-protocol.txt` §2).
+/// Timeout for the header. A proxy sends it at once, and at least 3 seconds allow for a TCP retransmission
+/// (`proxy-protocol.txt` §2).
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How much is looked at in one go.
+/// Size of the peek buffer.
 const PEEK_BYTES: usize = 512;
 
-/// The most connections of one listening socket whose headers are awaited at a time.
+/// Maximum number of connections per listener that wait for their header.
 pub const MAX_PENDING: usize = 4096;
 
-/// `proxy_protocol`: load balancers that pass connections on, and say with the PROXY protocol (version 1
-/// or 2) from whom they are. Limits, logs and bans then concern the client and not the load balancer.
+/// `proxy_protocol`: load balancers that report the client's address with the PROXY protocol (version 1 or 2). Limits,
+/// logs and bans then apply to the client instead of the load balancer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("x-reload" = true))]
 pub struct ProxyProtocol {
-    /// The addresses of the proxies, such as `10.0.0.0/8` or `2001:db8::7`: whoever connects from there
-    /// is believed. From anywhere else a header is what it looks like, garbage.
+    /// Addresses of the trusted proxies, such as `10.0.0.0/8` or `2001:db8::7`. A header from any other address is
+    /// treated as invalid input.
     #[schemars(with = "Vec<String>")]
     pub trusted: Vec<AddressRange>,
-    /// `required`: connections from there must begin with a header. `optional`: they may, which is for
-    /// the time while a proxy is being set up.
+    /// `required`: connections from these proxies must begin with a header. `optional`: they may omit it, which helps
+    /// while a proxy is being set up.
     pub header: ProxyHeader,
 }
 
-/// Whether a trusted proxy must say whom it speaks for.
+/// Whether a trusted proxy must send a PROXY header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ProxyHeader {
-    /// It must.
+    /// The header is required.
     #[default]
     Required,
-    /// It may; without a header the connection is its own.
+    /// The header is optional; without it, the proxy's address is used.
     Optional,
 }
 
-/// A connection whose header was read, or why it was not.
+/// The result of reading a connection's PROXY header.
 #[derive(Debug)]
 pub struct Proxied {
-    /// Whom the socket is connected with.
+    /// The proxy's address.
     pub proxy: SocketAddr,
-    /// The socket, with nothing of the header in it any more, and the address of the client.
+    /// The socket, positioned after the header, and the client's address.
     pub outcome: Result<(TcpStream, SocketAddr), ProxyError>,
 }
 
 /// Why a proxy's connection was not accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
-    /// What it says is no header.
+    /// The header is invalid.
     #[error(transparent)]
     Header(#[from] HeaderError),
     /// The header did not come in time.
-    #[error("the PROXY header did not come in time")]
+    #[error("timed out waiting for the PROXY header")]
     Late,
     /// The connection broke.
     #[error(transparent)]
@@ -75,7 +75,7 @@ pub enum ProxyError {
 // === impl ProxyProtocol ===
 
 impl ProxyProtocol {
-    /// Whether a connection from this address may say that it is somebody else's.
+    /// Whether `peer` is a trusted proxy.
     pub fn trusts(&self, peer: SocketAddr) -> bool {
         self.trusted.iter().any(|range| range.contains(peer.ip()))
     }
