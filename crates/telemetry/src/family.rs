@@ -1,5 +1,5 @@
-//! Families: one handle for each combination of label values, all made at the start, so that each series
-//! exists, at zero, and finding one costs no look-up by name.
+//! Metric families with one handle per combination of label values. All are created at start-up, so each series exists
+//! at zero and needs no lookup by name.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -11,9 +11,9 @@ use prometheus::proto::{LabelPair, Metric, MetricFamily};
 use crate::labels::{Label, Labels};
 use crate::measure::{Counter, Gauge, Histogram, Measure, Seconds};
 
-/// How many values a label has at most that the configuration gives it.
+/// Maximum number of values of a label that is not an enum.
 pub(crate) const NAMES: usize = 32;
-/// What all further ones are counted as.
+/// The label value for all further values.
 pub(crate) const OTHER: &str = "other";
 
 /// One handle for each combination of label values.
@@ -23,8 +23,7 @@ pub struct Family<M, L> {
     labels: PhantomData<fn(L)>,
 }
 
-/// Families by a label whose values the configuration gives, such as the hosts: at most 32, and `other` for
-/// all that are not among them.
+/// Families by a label with configured values, such as the hosts: at most 32, and `other` for the rest.
 #[derive(Clone, Debug)]
 pub struct ByName<M, L> {
     families: Arc<HashMap<Box<str>, Family<M, L>>>,
@@ -47,11 +46,11 @@ pub type GaugeFamily3<A, B, C> = Family<Gauge, (A, B, C)>;
 pub type HistogramFamily<A> = Family<Histogram, (A,)>;
 /// Histograms by two labels.
 pub type HistogramFamily2<A, B> = Family<Histogram, (A, B)>;
-/// Durations that were measured once, by one label.
+/// Duration gauges by one label.
 pub type SecondsFamily<A> = Family<Seconds, (A,)>;
 
-/// What the registry reads a family from.
-pub(crate) struct Exposed<M> {
+/// The Prometheus collector of a family.
+pub(crate) struct FamilyCollector<M> {
     desc: Desc,
     series: Vec<(Vec<LabelPair>, M)>,
 }
@@ -161,9 +160,9 @@ impl<M: Measure, L: Labels> ByName<M, L> {
     }
 }
 
-// === impl Exposed ===
+// === impl FamilyCollector ===
 
-impl<M: Measure> Exposed<M> {
+impl<M: Measure> FamilyCollector<M> {
     pub(crate) fn of(desc: Desc, series: Vec<Series<M>>) -> Self {
         let pair = |(name, value)| {
             let mut pair = LabelPair::default();
@@ -182,7 +181,7 @@ impl<M: Measure> Exposed<M> {
     }
 }
 
-impl<M: Measure> Collector for Exposed<M> {
+impl<M: Measure> Collector for FamilyCollector<M> {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.desc]
     }

@@ -1,4 +1,4 @@
-//! Families by a label whose values come with time: the other nodes of a cluster.
+//! Families by a label whose values appear at run time, such as the peers of a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,36 +7,36 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
-use crate::family::{Exposed, Family, NAMES, OTHER};
+use crate::family::{FamilyCollector, Family, NAMES, OTHER};
 use crate::labels::Labels;
 use crate::measure::{Gauge, Measure};
 
-/// Families by a label whose values come with time. There are at most 32, and `other` for all that come later; none goes,
-/// unless [`set_all`](Self::set_all) says so.
+/// Families by a label whose values appear at run time: at most 32, and `other` for later ones. Only
+/// [`set_all`](Self::set_all) removes values.
 #[derive(Clone, Debug)]
-pub struct Growing<M, L> {
+pub struct DynamicFamily<M, L> {
     families: Arc<Mutex<ByValue<M, L>>>,
 }
 
 type ByValue<M, L> = BTreeMap<Box<str>, Family<M, L>>;
 
-/// What the registry reads them from.
-pub(crate) struct ExposedGrowing<M, L> {
-    growing: Growing<M, L>,
+/// The Prometheus collector of these families.
+pub(crate) struct DynamicCollector<M, L> {
+    growing: DynamicFamily<M, L>,
     label: &'static str,
     desc: Desc,
 }
 
-// === impl Growing ===
+// === impl DynamicFamily ===
 
-impl<M: Measure, L: Labels> Growing<M, L> {
+impl<M: Measure, L: Labels> DynamicFamily<M, L> {
     pub(crate) fn new() -> Self {
         Self {
             families: Arc::default(),
         }
     }
 
-    /// The family of one value, which begins at zero. To be kept by who counts: finding it takes a lock.
+    /// The family of one value, created at zero on first use. This takes a lock, so keep the handle.
     pub fn of(&self, value: &str) -> Family<M, L> {
         let mut families = self.families.lock();
         let is_new = !families.contains_key(value);
@@ -55,8 +55,8 @@ impl<M: Measure, L: Labels> Growing<M, L> {
         &self,
         label: &'static str,
         desc: prometheus::Result<Desc>,
-    ) -> prometheus::Result<ExposedGrowing<M, L>> {
-        Ok(ExposedGrowing {
+    ) -> prometheus::Result<DynamicCollector<M, L>> {
+        Ok(DynamicCollector {
             growing: self.clone(),
             label,
             desc: desc?,
@@ -64,8 +64,8 @@ impl<M: Measure, L: Labels> Growing<M, L> {
     }
 }
 
-impl Growing<Gauge, ()> {
-    /// There are these values from now on, and no others. `other` has the least of all that come after the first 32.
+impl DynamicFamily<Gauge, ()> {
+    /// Replaces all series with these values. `other` gets the minimum of those after the first 32.
     pub fn set_all(&self, values: &[(&str, i64)]) {
         let mut least = BTreeMap::new();
         for &(value, measured) in values {
@@ -82,9 +82,9 @@ impl Growing<Gauge, ()> {
     }
 }
 
-// === impl ExposedGrowing ===
+// === impl DynamicCollector ===
 
-impl<M: Measure, L: Labels> Collector for ExposedGrowing<M, L> {
+impl<M: Measure, L: Labels> Collector for DynamicCollector<M, L> {
     fn desc(&self) -> Vec<&Desc> {
         vec![&self.desc]
     }
@@ -94,6 +94,6 @@ impl<M: Measure, L: Labels> Collector for ExposedGrowing<M, L> {
         let series = families
             .iter()
             .flat_map(|(value, family)| family.series(&[(self.label, value)]));
-        Exposed::of(self.desc.clone(), series.collect()).collect()
+        FamilyCollector::of(self.desc.clone(), series.collect()).collect()
     }
 }

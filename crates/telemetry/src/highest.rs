@@ -1,4 +1,4 @@
-//! The largest of many values that rise and fall, without looking at all of them.
+//! A gauge that tracks the maximum of many changing values without scanning them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -7,17 +7,17 @@ use prometheus::proto;
 
 use crate::measure::Measure;
 
-/// How many classes of values there are: up to 2^30.
+/// Number of power-of-two buckets, for values up to 2^30.
 const CLASSES: usize = 32;
 
-/// The largest of many values, rounded up to a power of two. It costs nothing as long as a value stays below the next one.
+/// The maximum of many values, rounded up to a power of two. An update is free unless it crosses a power of two.
 #[derive(Clone, Debug)]
-pub struct Highest(Arc<[AtomicI64; CLASSES]>);
+pub struct MaxGauge(Arc<[AtomicI64; CLASSES]>);
 
-// === impl Highest ===
+// === impl MaxGauge ===
 
-impl Highest {
-    /// One of the values was `from` and is `to` now; 0 when it is not there.
+impl MaxGauge {
+    /// Records that one value changed from `from` to `to`. Use 0 for an absent value.
     pub fn change(&self, from: usize, to: usize) {
         let (from, to) = (class(from), class(to));
         if from != to {
@@ -29,7 +29,7 @@ impl Highest {
         }
     }
 
-    /// The largest now.
+    /// The current maximum.
     pub fn get(&self) -> u64 {
         let mut counts = self.0.iter().skip(1);
         let highest = counts.rposition(|count| count.load(Ordering::Relaxed) > 0);
@@ -48,7 +48,7 @@ fn class(value: usize) -> usize {
     class.min(CLASSES - 1)
 }
 
-impl Measure for Highest {
+impl Measure for MaxGauge {
     const TYPE: proto::MetricType = proto::MetricType::GAUGE;
 
     fn zero() -> Self {
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn the_largest_is_known_while_values_rise_and_fall() {
-        let highest = Highest::zero();
+        let highest = MaxGauge::zero();
         assert_eq!(highest.get(), 0);
         highest.change(0, 1);
         assert_eq!(highest.get(), 1);

@@ -1,4 +1,4 @@
-//! Labels as enums: a closed set of values, known when the program is built.
+//! Labels as enums: closed sets of values that are known at compile time.
 
 /// A label with a closed set of values; implemented by [`label!`](crate::label).
 pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
@@ -14,8 +14,8 @@ pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
     fn index(self) -> usize;
 }
 
-/// The labels of a family together: a tuple of labels has every combination of their values. A type of its
-/// own has those that there can be, where not all go together.
+/// The label set of a family. A tuple of labels has every combination of their values; a custom type lists only the
+/// valid combinations.
 pub trait Labels: Copy + 'static {
     /// The names.
     const NAMES: &'static [&'static str];

@@ -1,12 +1,12 @@
-//! Seeing inside: the metric registry with typed labels, the set-up of structured logs, and traces.
+//! Observability: the metric registry with typed labels, structured logging, and tracing.
 //!
-//! Every crate declares its metrics in its own `metrics.rs` as a struct of handles that is made from a
-//! [`Registry`]. A label is an enum ([`label!`]) or a name from the configuration ([`ByName`]), never a
-//! string from outside, so that the number of series is known at the start and each series exists, at zero. Only the
-//! other nodes of a cluster come with time ([`Growing`]), up to a bound.
+//! Every crate declares its metrics in its own `metrics.rs`, as a struct of handles created from a [`Registry`]. A
+//! label is an enum ([`label!`]) or a configured name ([`ByName`]), never an untrusted string. So the number of series
+//! is known at start-up, and each series exists at zero. Only the peers of a cluster are added at run time
+//! ([`DynamicFamily`]), up to a limit.
 //!
-//! A trace follows one login, or one read of stanzas, through all nodes: [`Tracer`] decides whether there is one, and a
-//! [`Span`] is a stretch of it. Who exports them is not known here.
+//! A trace follows one login, or one read of stanzas, through all nodes. [`Tracer`] makes the sampling decision, and a
+//! [`Span`] is one operation in the trace. Exporting spans is outside this crate.
 //!
 //! This crate does not know what is measured.
 
@@ -29,14 +29,14 @@ pub use family::{
     ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, Family, GaugeFamily,
     GaugeFamily3, HistogramFamily, HistogramFamily2, SecondsFamily,
 };
-pub use growing::Growing;
-pub use highest::Highest;
+pub use growing::DynamicFamily;
+pub use highest::MaxGauge;
 pub use labels::{Label, Labels};
 pub use log::{
     Config as LogConfig, Format as LogFormat, LogError, change_level, init as init_log,
     reset_rate_limit as reset_log_rate_limit,
 };
-pub use measure::{Counter, Gauge, Histogram, Measure, Numbers, Seconds, Sizes};
+pub use measure::{Counter, Gauge, Histogram, Measure, CountHistogram, Seconds, SizeHistogram};
 pub use registry::{Description, Kind, Registry};
 pub use reloads::{FileKind, Reloads};
 pub use span::Span;

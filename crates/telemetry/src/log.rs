@@ -15,29 +15,29 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, fmt, reload};
 
 use crate::log_writer::{LogWriter, RateLimit};
 
-/// What is written. There is one log of the process.
+/// The level filter of the process-wide log.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// The rate limit of that log.
 static RATE_LIMIT: OnceLock<RateLimit> = OnceLock::new();
 
-/// `[log]`: what is written to standard error, and how.
+/// `[log]`: level and format of the log on standard error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The least important level that is written: `error`, `warn`, `info`, `debug` or `trace`; or a
-    /// comma-separated list of `target=level` for single parts, such as `info,rookery_c2s=debug`.
+    /// The minimum level to log: `error`, `warn`, `info`, `debug` or `trace`. Also accepts a comma-separated list of
+    /// `target=level`, such as `info,rookery_c2s=debug`.
     #[schemars(extend("x-reload" = true))]
     pub level: String,
-    /// `text` for people, `json` for machines.
+    /// `text` for human-readable lines, or `json` for one JSON object per line.
     pub format: Format,
 }
 
-/// How a log line looks.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
-    /// One line of text for people.
+    /// Human-readable text.
     Text,
     /// One JSON object a line.
     Json,
@@ -46,17 +46,17 @@ pub enum Format {
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// The level is not one that we know.
+    /// The level is unknown.
     #[error("log.level: \"{level}\" is not a level: use error, warn, info, debug or trace")]
     Level {
-        /// What was configured.
+        /// The configured value.
         level: String,
     },
-    /// The log has ended.
+    /// The log subscriber no longer exists.
     #[error("log.level: cannot be changed: {0}")]
     Ended(#[from] reload::Error),
     /// Logging was set up before.
-    #[error("logging is set up already")]
+    #[error("logging is already set up")]
     Twice(#[from] TryInitError),
 }
 
@@ -93,9 +93,8 @@ impl Config {
         if !valid {
             return Err(unknown());
         }
-        // These libraries tell of their work at the levels at which an operator hears of events; what openraft has to say,
-        // the cluster says.
-        // actix_http logs every malformed request as an error; the HTTP listener counts them instead.
+        // Silence libraries that log routine work at `info` or above. The cluster logs the relevant openraft events
+        // itself. actix_http logs every malformed request as an error; the HTTP listener counts them instead.
         let quiet = "actix_server=warn,actix_http=off,openraft=off";
         let quiet = format!("{quiet},{}", self.level);
         EnvFilter::try_new(quiet).map_err(|_| unknown())
@@ -114,7 +113,7 @@ pub fn init(config: &Config) -> Result<(), LogError> {
     let lines = layer(config.format, writer);
     let log = tracing_subscriber::registry().with(filter).with(lines);
     log.try_init()?;
-    // Nobody was here before, or this would have failed.
+    // `try_init` succeeded, so this is the first call.
     FILTER.get_or_init(|| handle);
     Ok(())
 }
@@ -143,10 +142,10 @@ pub fn reset_rate_limit() -> u64 {
     RATE_LIMIT.get().map_or(0, RateLimit::reset)
 }
 
-/// From now on this level is written, if there is a log. The format stays.
+/// Changes the log level, if logging is set up. The format stays.
 ///
 /// # Errors
-/// When the level is not one that we know.
+/// When the level is unknown.
 pub fn change_level(config: &Config) -> Result<(), LogError> {
     let filter = config.filter()?;
     match FILTER.get() {

@@ -1,4 +1,4 @@
-//! Handles to what is measured. Using one is one or two atomic operations.
+//! Metric handles. An update costs one or two atomic operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use prometheus::proto;
 
-/// A kind of thing that is measured.
+/// A metric type.
 pub trait Measure: Clone + Send + Sync + 'static {
-    /// How its series are called in the text format.
+    /// The Prometheus type of its series.
     #[doc(hidden)]
     const TYPE: proto::MetricType;
 
-    /// One that has measured nothing yet.
+    /// Creates a metric at zero.
     #[doc(hidden)]
     fn zero() -> Self;
 
-    /// Writes down what it has measured.
+    /// Writes the current value into a Prometheus metric.
     #[doc(hidden)]
     fn read(&self, into: &mut proto::Metric);
 }
@@ -29,23 +29,23 @@ pub struct Counter(Arc<AtomicU64>);
 #[derive(Clone, Debug)]
 pub struct Gauge(Arc<AtomicI64>);
 
-/// A duration that was measured once, such as that of a part of the start.
+/// A gauge that holds a duration, such as that of a start-up step.
 #[derive(Clone, Debug)]
 pub struct Seconds(Arc<AtomicU64>);
 
-/// Observations of durations in buckets.
+/// A histogram of durations.
 #[derive(Clone, Debug)]
 pub struct Histogram(Arc<Buckets>);
 
-/// Observations of sizes in bytes in buckets.
+/// A histogram of sizes in bytes.
 #[derive(Clone, Debug)]
-pub struct Sizes(Arc<Buckets>);
+pub struct SizeHistogram(Arc<Buckets>);
 
-/// Observations of how many there were of something, in buckets.
+/// A histogram of counts.
 #[derive(Clone, Debug)]
-pub struct Numbers(Arc<Buckets>);
+pub struct CountHistogram(Arc<Buckets>);
 
-/// Boundaries in nanoseconds of every histogram of durations; 0.25 and 2 seconds are objectives.
+/// Bucket bounds of every duration histogram, in nanoseconds. 0.25 and 2 seconds are service-level objectives.
 const NANOSECONDS: [u64; 12] = [
     500_000,
     1_000_000,
@@ -69,7 +69,7 @@ const BYTES: [u64; 12] = [
 /// Boundaries of every histogram of numbers.
 const NUMBERS: [u64; 12] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000, 20_000];
 
-/// How often a value was at most each of the boundaries, and beyond the one before, and beyond all of them.
+/// Non-cumulative counts per bucket, with a last one for values above all bounds.
 #[derive(Debug)]
 struct Buckets {
     bounds: &'static [u64],
@@ -176,7 +176,7 @@ impl Histogram {
         self.observe_times(duration, 1);
     }
 
-    /// Records a duration that `times` things had.
+    /// Records the same duration `times` times.
     pub fn observe_times(&self, duration: Duration, times: u64) {
         let nanoseconds = nanoseconds(duration);
         self.0.add(nanoseconds, times);
@@ -203,10 +203,10 @@ impl Measure for Histogram {
     }
 }
 
-// === impl Sizes ===
+// === impl SizeHistogram ===
 
-impl Sizes {
-    /// Records sizes in bytes: for each of them one atomic addition, and one for all.
+impl SizeHistogram {
+    /// Records sizes in bytes, with one atomic addition each and one for their sum.
     pub fn observe(&self, sizes: impl IntoIterator<Item = usize>) {
         let mut sum = 0_u64;
         for size in sizes {
@@ -223,7 +223,7 @@ impl Sizes {
     }
 }
 
-impl Measure for Sizes {
+impl Measure for SizeHistogram {
     const TYPE: proto::MetricType = proto::MetricType::HISTOGRAM;
 
     fn zero() -> Self {
@@ -235,10 +235,10 @@ impl Measure for Sizes {
     }
 }
 
-// === impl Numbers ===
+// === impl CountHistogram ===
 
-impl Numbers {
-    /// Records that there were so many.
+impl CountHistogram {
+    /// Records a count.
     pub fn observe(&self, number: usize) {
         let number = u64::try_from(number).unwrap_or(u64::MAX);
         self.0.add(number, 1);
@@ -246,7 +246,7 @@ impl Numbers {
     }
 }
 
-impl Measure for Numbers {
+impl Measure for CountHistogram {
     const TYPE: proto::MetricType = proto::MetricType::HISTOGRAM;
 
     fn zero() -> Self {
@@ -281,7 +281,7 @@ impl Buckets {
         counts.map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// Writes the counts down, added up; `unit` turns a value into the unit that is exposed.
+    /// Writes the cumulative counts. `unit` converts a value to the exposed unit.
     fn read(&self, into: &mut proto::Metric, unit: impl Fn(u64) -> f64) {
         let mut total = 0;
         let mut buckets = Vec::with_capacity(self.bounds.len());
@@ -296,7 +296,7 @@ impl Buckets {
             bucket.set_upper_bound(unit(*bound));
             buckets.push(bucket);
         }
-        // What is beyond all boundaries is in the total, from which the encoder makes the last bucket.
+        // Values above all bounds count only in the total, from which the encoder derives the `+Inf` bucket.
         total += counts.sum::<u64>();
         let mut histogram = proto::Histogram::default();
         histogram.set_sample_count(total);
@@ -344,11 +344,11 @@ mod tests {
         }
         assert_eq!(buckets(&histogram), [1, 2, 2, 2, 2, 2, 2, 2, 3, 3, 3, 3]);
         assert_eq!(histogram.count(), 4);
-        let sizes = Sizes::zero();
+        let sizes = SizeHistogram::zero();
         sizes.observe([0, 64, 65, usize::MAX]);
         assert_eq!(buckets(&sizes)[..3], [2, 3, 3]);
         assert_eq!(sizes.count(), 4);
-        let numbers = Numbers::zero();
+        let numbers = CountHistogram::zero();
         for number in [0, 1, 2, 20_000] {
             numbers.observe(number);
         }

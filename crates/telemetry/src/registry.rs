@@ -10,10 +10,10 @@ use prometheus::proto::MetricType;
 use prometheus::{Encoder, TextEncoder};
 
 use crate::family::{
-    ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, Exposed, Family,
+    ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, FamilyCollector, Family,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, SecondsFamily, Series,
 };
-use crate::growing::Growing;
+use crate::growing::DynamicFamily;
 use crate::labels::{Label, Labels};
 use crate::measure::{Counter, Gauge, Histogram, Measure};
 
@@ -35,16 +35,16 @@ pub struct Description {
     pub name: String,
     /// Counter, gauge or histogram.
     pub kind: Kind,
-    /// The label names with their possible values; none where the configuration or the build gives them.
+    /// The label names with their possible values, which are empty if they depend on the configuration or the build.
     pub labels: Vec<(&'static str, Vec<&'static str>)>,
-    /// What question it answers.
+    /// The help text.
     pub help: &'static str,
 }
 
 /// The registry of one node. Cheap to clone; all clones are the same registry.
 ///
-/// A family that is registered twice under one name is a mistake in the program: the second handle
-/// works, is not exposed, and the mistake is logged (and fails the test that builds all metrics).
+/// Registering a name twice is a bug: the second handle works but is not exposed, and an error is logged (which fails
+/// the test that builds all metrics).
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
     inner: Arc<Inner>,
@@ -121,7 +121,7 @@ impl Registry {
         self.family(name, help)
     }
 
-    /// Durations that are measured once, as gauges by one label.
+    /// Duration gauges by one label.
     pub fn seconds<A: Label>(&self, name: &'static str, help: &'static str) -> SecondsFamily<A> {
         self.family(name, help)
     }
@@ -149,7 +149,7 @@ impl Registry {
         self.family(name, help)
     }
 
-    /// One handle for each combination of labels. The functions above are this with names for the usual ones.
+    /// Registers a family with one handle per combination of labels. The functions above are shorthands for this.
     pub fn family<M: Measure, L: Labels>(
         &self,
         name: &'static str,
@@ -183,7 +183,7 @@ impl Registry {
         self.add(name, help, described, family.series(labels));
     }
 
-    /// Handles that several crates use: `make` makes them for whoever asks first.
+    /// Returns handles that several crates share. `make` creates them on the first call.
     pub fn shared<T: Clone + Send + 'static>(&self, make: impl FnOnce(&Self) -> T) -> T {
         let known = |shared: &HashMap<TypeId, Box<dyn Any + Send>>| {
             let handles = shared.get(&TypeId::of::<T>())?;
@@ -197,11 +197,11 @@ impl Registry {
         })
     }
 
-    /// Everything, in the Prometheus text format 0.0.4.
+    /// Renders all metrics in the Prometheus text format 0.0.4.
     pub fn render(&self) -> String {
         let mut text = Vec::new();
         if let Err(error) = TextEncoder::new().encode(&self.inner.prometheus.gather(), &mut text) {
-            tracing::error!(%error, "metrics could not be written");
+            tracing::error!(%error, "cannot encode the metrics");
         }
         String::from_utf8(text).unwrap_or_default()
     }
@@ -213,14 +213,14 @@ impl Registry {
         list
     }
 
-    /// Families by a label whose values come with time: the other nodes of a cluster.
+    /// Families by a label whose values appear at run time, such as the peers of a cluster.
     pub fn growing<M: Measure, L: Labels>(
         &self,
         name: &'static str,
         help: &'static str,
         label: &'static str,
-    ) -> Growing<M, L> {
-        let growing = Growing::new();
+    ) -> DynamicFamily<M, L> {
+        let growing = DynamicFamily::new();
         let mut labels = vec![(label, Vec::new())];
         labels.extend(described::<L>());
         let exposed = growing.exposed(label, desc(name, help, &labels));
@@ -235,7 +235,7 @@ impl Registry {
         labels: Vec<(&'static str, Vec<&'static str>)>,
         series: Vec<Series<M>>,
     ) {
-        let exposed = desc(name, help, &labels).map(|desc| Exposed::of(desc, series));
+        let exposed = desc(name, help, &labels).map(|desc| FamilyCollector::of(desc, series));
         self.expose(name, help, labels, M::TYPE, exposed);
     }
 
@@ -250,7 +250,7 @@ impl Registry {
         let registered =
             exposed.and_then(|exposed| self.inner.prometheus.register(Box::new(exposed)));
         if let Err(error) = registered {
-            tracing::error!(name, %error, "a metric is not exposed");
+            tracing::error!(name, %error, "cannot register a metric; it is not exposed");
             return;
         }
         self.inner.descriptions.lock().push(Description {
@@ -267,7 +267,7 @@ fn full_name(name: &str) -> String {
 }
 
 /// # Errors
-/// When the name or a label is not one by the rules of Prometheus, or the help is empty.
+/// When Prometheus rejects the name or a label, or the help is empty.
 fn desc(
     name: &str,
     help: &str,

@@ -1,22 +1,22 @@
-//! Whether the files that were found last are in use.
+//! Metrics of file reloads.
 
 use crate::family::GaugeFamily;
 use crate::label;
 use crate::registry::Registry;
 
 label! {
-    /// Which files.
+    /// The kind of reloaded files.
     pub enum FileKind("files") {
         /// The configuration.
         Settings = "settings",
-        /// The certificates that it names.
+        /// The configured certificates.
         Certificates = "certificates",
-        /// Whose stanzas are refused.
+        /// The block lists.
         BlockLists = "block_lists",
     }
 }
 
-/// Says whether what was found last is in use, and since when.
+/// Gauges for the result of the last reload and the time of the last successful one.
 #[derive(Clone, Debug)]
 pub struct Reloads {
     successful: GaugeFamily<FileKind>,
@@ -26,27 +26,27 @@ pub struct Reloads {
 // === impl Reloads ===
 
 impl Reloads {
-    /// The ones of this registry.
+    /// Returns the registry's shared reload metrics.
     pub fn of(registry: &Registry) -> Self {
         registry.shared(|registry| Self {
             successful: registry.gauges(
                 "config_last_reload_successful",
-                "Are the files in use that were found last?",
+                "1 if the last reload of these files succeeded.",
             ),
             success_at: registry.gauges(
                 "config_last_reload_success_timestamp_seconds",
-                "When were changed files last taken into use?",
+                "Unix time of the last successful reload of these files.",
             ),
         })
     }
 
-    /// Everything that was found is in use, since `now`, in Unix seconds.
+    /// Records a successful reload at `now`, in Unix seconds.
     pub fn all_good(&self, files: FileKind, now: i64) {
         self.successful.of(files).set(1);
         self.success_at.of(files).set(now);
     }
 
-    /// Something that was found is not in use.
+    /// Records a failed reload.
     pub fn something_bad(&self, files: FileKind) {
         self.successful.of(files).set(0);
     }

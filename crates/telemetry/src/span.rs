@@ -1,4 +1,4 @@
-//! One stretch of a trace, and how what is called within it finds it.
+//! Trace spans, and propagation of the current span.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,45 +8,45 @@ use opentelemetry::trace::{FutureExt, SpanBuilder, TraceContextExt, Tracer, With
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 
-use crate::tracer::Active;
+use crate::tracer::TracerState;
 
-/// The name of the header and of the metadata that say which span a call belongs to (W3C Trace Context §3.2).
+/// Name of the header and gRPC metadata that carry the parent span (W3C Trace Context §3.2).
 pub const TRACEPARENT: &str = "traceparent";
 
-/// A stretch of a trace. It ends when the last clone is dropped. Cheap to clone.
+/// One operation in a trace. It ends when the last clone is dropped. Cheap to clone.
 ///
-/// It takes numbers and accounts, which it hashes, and no text: so nothing that users write gets into a trace.
+/// Its attributes are only numbers and hashed accounts, so no user text can get into a trace.
 #[derive(Clone)]
-pub struct Span(Arc<Live>);
+pub struct Span(Arc<SpanState>);
 
-struct Live {
-    /// Has the span in it, and nothing else.
+struct SpanState {
+    /// A context that holds only the span.
     context: Context,
-    active: Arc<Active>,
+    active: Arc<TracerState>,
 }
 
-/// The header as it is written.
+/// Collects the outgoing `traceparent` header.
 #[derive(Default)]
-struct Written(String);
+struct HeaderInjector(String);
 
 // === impl Span ===
 
 impl Span {
-    pub(crate) fn start(active: &Arc<Active>, name: &'static str, parent: &Context) -> Self {
+    pub(crate) fn start(active: &Arc<TracerState>, name: &'static str, parent: &Context) -> Self {
         let builder = SpanBuilder::from_name(name);
         let span = active.tracer.build_with_context(builder, parent);
-        Self(Arc::new(Live {
+        Self(Arc::new(SpanState {
             context: Context::new().with_span(span),
             active: Arc::clone(active),
         }))
     }
 
-    /// A part of this one begins.
+    /// Starts a child span.
     pub fn child(&self, name: &'static str) -> Self {
         Self::start(&self.0.active, name, &self.0.context)
     }
 
-    /// Notes a number.
+    /// Adds a numeric attribute.
     #[must_use]
     pub fn with(self, key: &'static str, number: usize) -> Self {
         let number = i64::try_from(number).unwrap_or(i64::MAX);
@@ -55,7 +55,7 @@ impl Span {
         self
     }
 
-    /// Notes the account that it is about, as a hash.
+    /// Adds the account as a hashed attribute.
     pub fn of_account(&self, account: &str) {
         if let Some(hash) = self.0.active.hash(account) {
             let span = self.0.context.span();
@@ -63,9 +63,9 @@ impl Span {
         }
     }
 
-    /// What another node is told, so that it goes on with the trace.
+    /// The `traceparent` value with which another node continues the trace.
     pub fn traceparent(&self) -> String {
-        let mut written = Written::default();
+        let mut written = HeaderInjector::default();
         TraceContextPropagator::new().inject_context(&self.0.context, &mut written);
         written.0
     }
@@ -76,18 +76,18 @@ pub fn current() -> Option<Span> {
     Context::map_current(|context| context.get::<Span>().cloned())
 }
 
-/// A part of the span that the caller runs under begins.
+/// Starts a child of the current span.
 pub fn child(name: &'static str) -> Option<Span> {
     Some(current()?.child(name))
 }
 
-/// Calls something that finds this span as the [current] one.
+/// Runs `call` with this span as the [current] one.
 pub fn under<T>(span: Option<&Span>, call: impl FnOnce() -> T) -> T {
     let _attached = span.map(|span| context_with(span).attach());
     call()
 }
 
-/// A future that finds this span as the [current] one whenever it runs.
+/// Wraps a future so that this span is the [current] one whenever it is polled.
 pub fn running_under<F: Future>(span: Option<&Span>, future: F) -> WithContext<F> {
     let context = span.map_or_else(Context::new, context_with);
     future.with_context(context)
@@ -104,7 +104,7 @@ impl fmt::Debug for Span {
     }
 }
 
-impl Injector for Written {
+impl Injector for HeaderInjector {
     fn set(&mut self, key: &str, value: String) {
         if key == TRACEPARENT {
             self.0 = value;

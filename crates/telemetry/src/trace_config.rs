@@ -1,32 +1,32 @@
-//! What is traced, and where it is sent.
+//! The `[tracing]` settings.
 
 use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// `[tracing]`: traces of logins and stanzas through all nodes, for a collector that takes OTLP over gRPC, such as the
-/// OpenTelemetry Collector, Tempo or Jaeger. They hold neither messages nor addresses of users.
+/// `[tracing]`: exports traces of logins and stanzas across all nodes over OTLP/gRPC, for example to the OpenTelemetry
+/// Collector, Tempo or Jaeger. Traces contain no messages and no user addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TracingConfig {
-    /// Whether traces are made. Set it on all nodes of a cluster.
+    /// Whether tracing is on. Set it on all nodes of a cluster.
     pub enabled: bool,
     /// Where the collector listens: `http://host:4317`, or `https://` with a certificate that the system trusts.
     pub endpoint: String,
-    /// One of so many logins and reads of stanzas is traced: 100 is a ratio of 0.01, 1 is all of them.
+    /// Sampling rate: one in this many logins and stanza reads is traced. 100 is a ratio of 0.01, and 1 traces all.
     pub one_in: u64,
-    /// A file with headers that the collector wants to see, one `name: value` a line, such as a token.
+    /// A file with extra headers for the collector, such as a token. One `name: value` per line.
     pub headers_file: Option<PathBuf>,
 }
 
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TracingConfigError {
-    /// The address of the collector.
-    #[error("tracing.endpoint \"{0}\" is not one; write it like http://collector:4317")]
+    /// The endpoint is not a valid URL.
+    #[error("tracing.endpoint \"{0}\" is not a valid URL; use a form like http://collector:4317")]
     Endpoint(String),
-    /// None of none.
+    /// The sampling rate is 0.
     #[error("tracing.one_in must be at least 1; set tracing.enabled to false to trace nothing")]
     OneIn,
 }
@@ -45,7 +45,7 @@ impl Default for TracingConfig {
 }
 
 impl TracingConfig {
-    /// Checks what can be checked without asking anybody.
+    /// Checks the settings without contacting the collector.
     ///
     /// # Errors
     /// With the first setting that cannot be used.

@@ -1,7 +1,6 @@
-//! Traces: what one login, or one read of stanzas, causes on all nodes.
+//! Starts traces, each of which follows one login or one read of stanzas across all nodes.
 //!
-//! Whether something is traced is decided where it begins. What is not traced has no [`Span`], and costs nothing from there
-//! on.
+//! Sampling is decided where a trace begins. Unsampled work has no [`Span`] and no further cost.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -17,30 +16,30 @@ use sha2::Sha256;
 use crate::registry::Registry;
 use crate::span::{Span, TRACEPARENT};
 
-/// Begins traces, or does not. Cheap to clone.
+/// Samples and starts traces. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Tracer(Option<Arc<Active>>);
+pub struct Tracer(Option<Arc<TracerState>>);
 
-/// What all spans of a node share.
+/// The state of an enabled tracer, shared by all spans of a node.
 #[derive(Debug)]
-pub(crate) struct Active {
+pub(crate) struct TracerState {
     pub(crate) tracer: SdkTracer,
-    /// One of so many is traced.
+    /// One in this many operations is traced.
     one_in: u64,
     begun: AtomicU64,
-    /// What accounts are hashed with. Before it is known, no span names one.
+    /// The key for hashing accounts. Until it is set, spans omit the account.
     secret: OnceLock<[u8; 32]>,
 }
 
-/// The header of a call that says which span it belongs to.
-struct Received<'a>(&'a str);
+/// An incoming `traceparent` header.
+struct HeaderExtractor<'a>(&'a str);
 
 // === impl Tracer ===
 
 impl Tracer {
-    /// Traces one of so many logins and reads of stanzas; the spans go to the processors of this provider.
+    /// Traces one in `one_in` logins and stanza reads, and sends the spans to `provider`.
     pub fn new(provider: &SdkTracerProvider, one_in: u64) -> Self {
-        Self(Some(Arc::new(Active {
+        Self(Some(Arc::new(TracerState {
             tracer: provider.tracer("rookery"),
             one_in: one_in.max(1),
             begun: AtomicU64::new(0),
@@ -58,14 +57,14 @@ impl Tracer {
         registry.shared(|_| self);
     }
 
-    /// Accounts are hashed with this secret, which all nodes have in common.
+    /// Sets the cluster-wide secret that accounts are hashed with.
     pub fn hash_with(&self, secret: [u8; 32]) {
         if let Some(active) = &self.0 {
             active.secret.get_or_init(|| secret);
         }
     }
 
-    /// Something begins that comes from outside; here is decided whether it is traced.
+    /// Starts a trace for an external event, if it is sampled.
     pub fn begin(&self, name: &'static str) -> Option<Span> {
         let active = self.0.as_ref()?;
         let number = active.begun.fetch_add(1, Ordering::Relaxed);
@@ -74,11 +73,11 @@ impl Tracer {
             .then(|| Span::start(active, name, &Context::new()))
     }
 
-    /// Something begins that another node has caused, which says so by this `traceparent` (W3C Trace Context); nothing if
-    /// that one does not trace it.
+    /// Continues another node's trace from its `traceparent` (W3C Trace Context); `None` if that node did not sample
+    /// it.
     pub fn follow(&self, traceparent: &str, name: &'static str) -> Option<Span> {
         let active = self.0.as_ref().filter(|_| !traceparent.is_empty())?;
-        let received = Received(traceparent);
+        let received = HeaderExtractor(traceparent);
         let context =
             TraceContextPropagator::new().extract_with_context(&Context::new(), &received);
         let is_sampled = context.span().span_context().is_sampled();
@@ -86,10 +85,11 @@ impl Tracer {
     }
 }
 
-// === impl Active ===
+// === impl TracerState ===
 
-impl Active {
-    /// What stands for an account in all traces of a cluster: nobody finds the account by it who does not know the secret.
+impl TracerState {
+    /// An account's pseudonym, the same in all traces of a cluster. It cannot be linked to the account without the
+    /// secret.
     pub(crate) fn hash(&self, account: &str) -> Option<String> {
         let mut mac = Hmac::<Sha256>::new_from_slice(self.secret.get()?).ok()?;
         mac.update(b"rookery trace ");
@@ -100,7 +100,7 @@ impl Active {
     }
 }
 
-impl Extractor for Received<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         (key == TRACEPARENT).then_some(self.0)
     }
