@@ -9,11 +9,11 @@ use rookery_storage::message_log::{Header, LogReads as _, LogWriter, MessageLog,
 use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
 use tokio::sync::RwLock;
 
-use crate::account::{Account, Answers, Change, DIRECTED, Debt, PAGE, PendingSteps, Survey};
+use crate::account::{Account, JobResults, Change, DIRECTED, OwedSummary, PAGE_ROWS, PendingSteps, LogSummary};
 use crate::tombstones::Retraction;
 
 /// Maximum bytes of an append that may share a batch with those of other accounts without delaying them.
-const SMALL_APPEND: usize = 32 * 1024;
+const SMALL_APPEND_BYTES: usize = 32 * 1024;
 
 /// A batch of store operations for one account.
 pub struct Job {
@@ -22,7 +22,7 @@ pub struct Job {
     roster: Option<RosterUpdate>,
     append: Vec<NewRow>,
     retractions: Vec<Retraction>,
-    read: Option<Reading>,
+    read: Option<PageRead>,
     survey: bool,
     awaits_confirmations: bool,
     data: Vec<DataUpdate>,
@@ -30,7 +30,7 @@ pub struct Job {
 }
 
 /// A request to read a page of owed rows.
-struct Reading {
+struct PageRead {
     /// The page starts after this row.
     after: Option<RowId>,
 }
@@ -72,7 +72,7 @@ impl Job {
                     .push(writer.row(self.account.clone(), append.to_message()));
                 self.retractions.extend(Retraction::in_append(append));
             }
-            Change::Read(after) => self.read = Some(Reading { after: *after }),
+            Change::Read(after) => self.read = Some(PageRead { after: *after }),
             Change::AwaitConfirmations => self.awaits_confirmations = true,
             Change::Survey(_) | Change::Offline(_) => self.survey = true,
             Change::Data(update) => self.data.push(update.clone()),
@@ -88,7 +88,7 @@ impl Job {
             && self.data.is_empty()
             && self.ask.is_none();
         let bytes: usize = self.append.iter().map(|it| it.message.payload.len()).sum();
-        let is_small = !self.append.is_empty() && bytes <= SMALL_APPEND;
+        let is_small = !self.append.is_empty() && bytes <= SMALL_APPEND_BYTES;
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }
 
@@ -98,17 +98,17 @@ impl Job {
     }
 
     /// Runs the writes, waits for the confirmations that hold `confirming`, then runs the reads.
-    pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> Answers {
+    pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> JobResults {
         let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
         let roster = match self.roster {
             Some(update) => Some(store.update_roster(update, fence).await),
             None => None,
         };
         let mut answers = if self.append.is_empty() {
-            Answers::default()
+            JobResults::default()
         } else {
             let appended = log.append(self.append).await;
-            appended.map_or_else(|_| Answers::none(), Answers::appended)
+            appended.map_or_else(|_| JobResults::none(), JobResults::appended)
         };
         answers.uncertain |= roster.as_ref().is_some_and(|it| *it != Ok(true));
         answers.roster = roster;
@@ -128,11 +128,11 @@ impl Job {
             drop(confirming.write().await);
         }
         if self.survey {
-            let survey = Survey::read(log, &self.account).await;
+            let survey = LogSummary::read(log, &self.account).await;
             answers.survey = Some(survey.map(Box::new));
         }
-        if let Some(Reading { after }) = self.read {
-            answers.page = Some(log.read_owed(&self.account, after, PAGE).await);
+        if let Some(PageRead { after }) = self.read {
+            answers.page = Some(log.read_owed(&self.account, after, PAGE_ROWS).await);
         }
         answers
     }
@@ -140,15 +140,15 @@ impl Job {
 
 // === impl Survey ===
 
-impl Survey {
+impl LogSummary {
     /// Reads the range of an account's archive and the headers of all owed rows.
     pub(crate) async fn read(log: &dyn MessageLog, account: &BareJid) -> Result<Self, StoreError> {
         let span = log.span(account).await?;
         let mut owed = Vec::new();
         loop {
             let after = owed.last().map(|row: &Header| row.id);
-            let page = log.list_owed(account, after, PAGE).await?;
-            let is_last = page.len() < PAGE;
+            let page = log.list_owed(account, after, PAGE_ROWS).await?;
+            let is_last = page.len() < PAGE_ROWS;
             owed.extend(page);
             if is_last {
                 return Ok(Self { span, owed });
@@ -163,27 +163,27 @@ pub async fn open_account(
     account: &BareJid,
     fence: Fence,
     kinds: &[&'static str],
-) -> Result<(Opening, Debt), StoreError> {
+) -> Result<(Opening, OwedSummary), StoreError> {
     let kinds = [kinds, &[removal::REMOVED, DIRECTED]].concat();
     let opening = entities.open(account, fence, &kinds).await?;
-    let debt = match &opening {
+    let owed_summary = match &opening {
         Opening::Found(_, tail) if tail.owed > 0 => {
-            read_debt(&*entities.log, account, tail.owed).await?
+            read_owed_summary(&*entities.log, account, tail.owed).await?
         }
-        _ => Debt::default(),
+        _ => OwedSummary::default(),
     };
-    Ok((opening, debt))
+    Ok((opening, owed_summary))
 }
 
 /// Reads the size of the owed rows and, if they fit one page, which have readable content.
-async fn read_debt(log: &dyn MessageLog, account: &BareJid, owed: u64) -> Result<Debt, StoreError> {
-    if owed <= PAGE as u64
-        && let Ok(rows) = log.read_owed(account, None, PAGE).await
+async fn read_owed_summary(log: &dyn MessageLog, account: &BareJid, owed: u64) -> Result<OwedSummary, StoreError> {
+    if owed <= PAGE_ROWS as u64
+        && let Ok(rows) = log.read_owed(account, None, PAGE_ROWS).await
         && rows.len() as u64 == owed
     {
-        return Ok(Debt::of_rows(rows));
+        return Ok(OwedSummary::of_rows(rows));
     }
-    Ok(Debt::of_bytes(log.owed_bytes(account).await?))
+    Ok(OwedSummary::of_bytes(log.owed_bytes(account).await?))
 }
 
 impl fmt::Debug for Job {

@@ -16,9 +16,9 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, Answered, Answers, Bind, Broken, Cause, Context, Debt, Done, Effect, Effects, Fallen,
-    Home, Ingress, Input, Inputs, Next, PendingSteps, Rules, Step, Then, Turn, Unconfirmed,
-    Waiting, Write, messages, notice, written_by_earlier_versions,
+    Account, IqResult, JobResults, Bind, AccountPanic, Cause, Context, OwedSummary, FinishedJob, Effect, Effects, LostSession,
+    Home, IngressIds, Input, InputQueue, Continuation, PendingSteps, AccountEnv, Step, NextAction, Turn, UnconfirmedRows,
+    QueuedInput, Write, messages, notice, written_by_earlier_versions,
 };
 pub use config::{Config, Conflict, StrangersRequests};
 pub use decide::{Destination, decide};

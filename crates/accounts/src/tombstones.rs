@@ -11,10 +11,10 @@ use crate::account::Append;
 
 /// How many messages with the same id are examined. The target is among the latest, unless a sender keeps reusing
 /// ids.
-const CANDIDATES: usize = 16;
+const MAX_CANDIDATES: usize = 16;
 
 /// How many later messages are searched for corrections of the retracted one.
-const LATER: usize = 100;
+const MAX_LATER_MESSAGES: usize = 100;
 
 /// A retraction that is being appended to the log of an account.
 pub(super) struct Retraction {
@@ -42,24 +42,24 @@ impl Retraction {
 
     /// Replaces the retracted message in the log of `account` with a tombstone. On failure the message stays.
     pub(super) async fn carry_out(self, log: &dyn MessageLog, account: &BareJid) {
-        if let Err(error) = self.try_to(log, account).await {
+        if let Err(error) = self.try_apply(log, account).await {
             tracing::warn!(%account, %error, "retracted message is still in the archive: cannot replace it with a tombstone");
         }
     }
 
-    async fn try_to(&self, log: &dyn MessageLog, account: &BareJid) -> Result<(), StoreError> {
+    async fn try_apply(&self, log: &dyn MessageLog, account: &BareJid) -> Result<(), StoreError> {
         let with = self.with.bare();
-        for row in log.by_origin(account, &with, self.of, CANDIDATES).await? {
+        for row in log.by_origin(account, &with, self.of, MAX_CANDIDATES).await? {
             let id = row.id;
             if self.replace(row, log, account).await? {
-                self.take_corrections_back(id, log, account).await?;
+                self.retract_corrections(id, log, account).await?;
             }
         }
         Ok(())
     }
 
     /// Also replaces the corrections (XEP-0308) of the retracted message, which would reveal its text.
-    async fn take_corrections_back(
+    async fn retract_corrections(
         &self,
         of: RowId,
         log: &dyn MessageLog,
@@ -71,7 +71,7 @@ impl Retraction {
                 ..Filter::default()
             },
             after: Some(of),
-            limit: LATER,
+            limit: MAX_LATER_MESSAGES,
             ..PageQuery::default()
         };
         if let Paged::Page(page) = log.page(account, later).await? {

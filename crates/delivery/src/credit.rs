@@ -35,9 +35,9 @@ pub struct Load {
 /// or answered.
 #[derive(Clone, Debug)]
 pub struct Permit {
-    held: Arc<Taken>,
+    held: Arc<CreditGuard>,
     /// Further observers to notify on settlement.
-    told: Option<Arc<Told>>,
+    observers: Option<Arc<ObserverList>>,
 }
 
 /// Counts the stanzas in flight on one route. A sender waits until none is left before it switches routes.
@@ -46,19 +46,19 @@ pub struct InFlight(Arc<()>);
 
 /// A weak [`InFlight`], which observes a route without keeping it in use. The default value observes no route.
 #[derive(Clone, Debug, Default)]
-pub struct Settling(Weak<()>);
+pub struct WeakInFlight(Weak<()>);
 
 /// An entry in the linked list of a permit's observers.
 #[derive(Debug)]
-struct Told {
-    who: Who,
+struct ObserverList {
+    observer: Observer,
     next: Option<Arc<Self>>,
 }
 
 #[derive(Debug)]
-enum Who {
+enum Observer {
     /// The session or peer queue that numbered the stanzas.
-    Numbered(Numbered),
+    Numbered(SettlementGuard),
     /// The in-flight counter of a route.
     InFlight { _counted: InFlight },
     /// Other permits that were merged into this one.
@@ -69,14 +69,14 @@ enum Who {
 
 /// Sequence numbers that are reported as settled on drop.
 #[derive(Debug)]
-struct Numbered {
+struct SettlementGuard {
     settlements: Arc<Settlements>,
     numbers: Range<u64>,
     is_awaited: bool,
 }
 
 #[derive(Debug)]
-struct Taken {
+struct CreditGuard {
     credit: Arc<Credit>,
     load: Load,
     since: Instant,
@@ -109,12 +109,12 @@ impl Credit {
         self.stanzas.fetch_add(load.stanzas, Ordering::AcqRel);
         self.bytes.fetch_add(load.bytes, Ordering::AcqRel);
         Permit {
-            held: Arc::new(Taken {
+            held: Arc::new(CreditGuard {
                 credit: Arc::clone(self),
                 load,
                 since,
             }),
-            told: None,
+            observers: None,
         }
     }
 
@@ -143,29 +143,29 @@ impl Permit {
 
     /// Whether a session waits for the stanzas to settle, in order to acknowledge them to its client.
     pub fn is_awaited(&self) -> bool {
-        let mut told = self.told.as_deref();
-        while let Some(Told { who, next }) = told {
-            let is_awaited = match who {
-                Who::Numbered(numbered) => numbered.is_awaited,
-                Who::InFlight { .. } | Who::Traced(_) => false,
-                Who::Others(permits) => permits.iter().any(Self::is_awaited),
+        let mut observers = self.observers.as_deref();
+        while let Some(ObserverList { observer, next }) = observers {
+            let is_awaited = match observer {
+                Observer::Numbered(numbered) => numbered.is_awaited,
+                Observer::InFlight { .. } | Observer::Traced(_) => false,
+                Observer::Others(permits) => permits.iter().any(Self::is_awaited),
             };
             if is_awaited {
                 return true;
             }
-            told = next.as_deref();
+            observers = next.as_deref();
         }
         false
     }
 
     /// The span of the stanzas, if they are traced.
     pub fn span(&self) -> Option<&Span> {
-        let mut told = self.told.as_deref();
-        while let Some(Told { who, next }) = told {
-            if let Who::Traced(span) = who {
+        let mut observers = self.observers.as_deref();
+        while let Some(ObserverList { observer, next }) = observers {
+            if let Observer::Traced(span) = observer {
                 return Some(span);
             }
-            told = next.as_deref();
+            observers = next.as_deref();
         }
         None
     }
@@ -174,7 +174,7 @@ impl Permit {
     #[must_use]
     pub fn traced(self, span: Option<Span>) -> Self {
         match span {
-            Some(span) => self.tell(Who::Traced(span)),
+            Some(span) => self.observed_by(Observer::Traced(span)),
             None => self,
         }
     }
@@ -204,7 +204,7 @@ impl Permit {
     /// Counts the stanzas as in flight on a route.
     #[must_use]
     pub fn by(self, way: &InFlight) -> Self {
-        self.tell(Who::InFlight {
+        self.observed_by(Observer::InFlight {
             _counted: way.clone(),
         })
     }
@@ -212,12 +212,12 @@ impl Permit {
     /// Stops counting the stanzas on their last route, because they were returned.
     #[must_use]
     pub fn back(self) -> Self {
-        match self.told.as_deref() {
-            Some(Told {
-                who: Who::InFlight { .. },
+        match self.observers.as_deref() {
+            Some(ObserverList {
+                observer: Observer::InFlight { .. },
                 next,
             }) => Self {
-                told: next.clone(),
+                observers: next.clone(),
                 held: self.held,
             },
             _ => self,
@@ -230,7 +230,7 @@ impl Permit {
         if permits.is_empty() {
             return Some(last);
         }
-        Some(last.tell(Who::Others(permits)))
+        Some(last.observed_by(Observer::Others(permits)))
     }
 
     fn numbered(
@@ -240,18 +240,18 @@ impl Permit {
         is_awaited: bool,
     ) -> Self {
         let settlements = Arc::clone(settlements);
-        self.tell(Who::Numbered(Numbered {
+        self.observed_by(Observer::Numbered(SettlementGuard {
             settlements,
             numbers,
             is_awaited,
         }))
     }
 
-    fn tell(self, who: Who) -> Self {
-        let next = self.told;
+    fn observed_by(self, observer: Observer) -> Self {
+        let next = self.observers;
         Self {
             held: self.held,
-            told: Some(Arc::new(Told { who, next })),
+            observers: Some(Arc::new(ObserverList { observer, next })),
         }
     }
 }
@@ -265,27 +265,27 @@ impl InFlight {
     }
 
     /// Returns a weak handle.
-    pub fn settling(&self) -> Settling {
-        Settling(Arc::downgrade(&self.0))
+    pub fn settling(&self) -> WeakInFlight {
+        WeakInFlight(Arc::downgrade(&self.0))
     }
 }
 
 // === impl Settling ===
 
-impl Settling {
+impl WeakInFlight {
     /// Whether the route is unused and all its stanzas are settled.
     pub fn is_over(&self) -> bool {
         self.0.strong_count() == 0
     }
 }
 
-impl Drop for Numbered {
+impl Drop for SettlementGuard {
     fn drop(&mut self) {
         self.settlements.settle(self.numbers.clone());
     }
 }
 
-impl Drop for Taken {
+impl Drop for CreditGuard {
     fn drop(&mut self) {
         let (credit, load) = (&self.credit, self.load);
         let stanzas = credit.stanzas.fetch_sub(load.stanzas, Ordering::AcqRel);

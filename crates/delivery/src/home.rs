@@ -26,12 +26,12 @@ pub struct BindRequest {
     /// Receives the session's deliveries.
     pub port: Arc<dyn SessionPort>,
     /// Options of the bind request.
-    pub terms: BindTerms,
+    pub terms: BindParams,
 }
 
 /// Options of a Bind 2 request (XEP-0386 §"Performing the bind"). A plain RFC 6120 bind enables none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BindTerms {
+pub struct BindParams {
     /// When the client connected, in unix milliseconds, if known. A login from before an account removal or password
     /// change is rejected.
     pub connected: Option<u64>,

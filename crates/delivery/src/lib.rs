@@ -28,23 +28,23 @@ mod session_transfer;
 mod settlement;
 
 pub use budget::Budget;
-pub use credit::{Credit, InFlight, Load, Permit, Settling};
-pub use home::{BindRefused, BindRequest, BindTerms, BoundResource, Homes, Overloaded};
+pub use credit::{Credit, InFlight, Load, Permit, WeakInFlight};
+pub use home::{BindRefused, BindRequest, BindParams, BoundResource, Homes, Overloaded};
 pub use metrics::{ErrorCondition, Limit, Lost, Metrics, Path, StanzaKind};
 pub use notice::Notice;
 pub use peer_message::{
-    ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, Returned,
-    Sent, Source, ToSession, Unprocessed,
+    ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, ReturnedMessages,
+    ClientStanza, Source, ToSession, UnprocessedItems,
 };
 pub use remote_occupants::RemoteOccupants;
 pub use room_positions::RoomPositions;
 pub use routed::{Routed, Stanzas};
 pub use service::{
-    Bound, ForService, NotTaken, Placement, Service, ServiceDirectory, ServiceInlet, Services,
+    BindStatus, ServiceStanza, RejectedStanza, Placement, Service, ServiceDirectory, ServiceInlet, Services,
     Unreachable,
 };
-pub use session::{Close, Custody, Delivery, Refusal, Refused, SessionId, SessionKey, SessionPort};
+pub use session::{Close, Custody, Delivery, RejectReason, RejectedBatch, SessionId, SessionKey, SessionPort};
 pub use session_transfer::{
-    HttpSessions, LocalSessions, MoveReason, NotMoved, Peers, ReceivedSession, SessionTransfer,
+    HttpSessions, LocalSessions, MoveReason, MoveError, Peers, ReceivedSession, SessionTransfer,
 };
 pub use settlement::Settlements;

@@ -3,7 +3,7 @@
 use rookery_stanza::{IqType, Jid, Kind, Stanza};
 
 /// The id that marks [`Notice::Suspended`] in the form of a stanza.
-const SUSPEND: &str = "suspend";
+const SUSPEND_ID: &str = "suspend";
 
 /// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ impl Notice {
     /// Encodes the notice as a stanza from a remote domain to itself, which nodes of the previous version understand.
     pub fn to_stanza(&self) -> Stanza {
         let mut stanza = match self {
-            Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND).with_from(name.clone()),
+            Self::Suspended(name) => Stanza::iq(IqType::Set, SUSPEND_ID).with_from(name.clone()),
             Self::BlockList(stanza) => stanza.clone(),
         };
         let from = stanza.from.as_ref();
@@ -31,7 +31,7 @@ impl Notice {
     /// Decodes the result of [`Self::to_stanza`].
     pub fn from_stanza(stanza: Stanza) -> Self {
         let is_suspension =
-            stanza.kind == Kind::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND);
+            stanza.kind == Kind::Iq(IqType::Set) && stanza.id.as_deref() == Some(SUSPEND_ID);
         match &stanza.from {
             Some(name) if is_suspension => Self::Suspended(name.clone()),
             _ => Self::BlockList(stanza),

@@ -4,7 +4,7 @@
 //! forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
 //!
 //! The sender keeps a peer message until the receiver has settled it. A node that is not the account's home returns
-//! the unprocessed messages ([`Returned`]). The sender resends them to the next home, ahead of newer ones.
+//! the unprocessed messages ([`ReturnedMessages`]). The sender resends them to the next home, ahead of newer ones.
 
 use std::fmt;
 
@@ -14,10 +14,10 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, IngressId, Jid, RowId, Stanza, StanzaError};
 
 use crate::credit::Permit;
-use crate::home::{BindTerms, BoundResource};
+use crate::home::{BindParams, BoundResource};
 use crate::notice::Notice;
 use crate::routed::Stanzas;
-use crate::session::{Close, Delivery, Refusal, SessionId, SessionKey};
+use crate::session::{Close, Delivery, RejectReason, SessionId, SessionKey};
 
 /// Identifies one run of a node's process. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -91,10 +91,10 @@ pub enum PeerMessage {
     Register(BareJid, Vec<Registration>),
     /// A new home asks the receiver to register its sessions of the account.
     AskToRegister(BareJid),
-    /// Asks the former owner of a key to return its unprocessed messages. Answered by [`Returned`].
+    /// Asks the former owner of a key to return its unprocessed messages. Answered by [`ReturnedMessages`].
     Recall(BareJid),
     /// Unprocessed messages, from a node that is not the owner of their key.
-    Returned(Returned),
+    Returned(ReturnedMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, Close),
     /// From a node that is about to exit. It is settled when nothing is in flight to that node, and reaches no home.
@@ -103,18 +103,18 @@ pub enum PeerMessage {
 
 /// The peer messages for one key that a node has received and not started.
 #[derive(Clone, Debug)]
-pub struct Returned {
+pub struct ReturnedMessages {
     /// The account, room or domain.
     pub key: BareJid,
     /// The peer messages, in order.
-    pub unbegun: Vec<Unprocessed>,
+    pub unbegun: Vec<UnprocessedItems>,
     /// The number of the last peer message that the node has examined.
     pub upto: u64,
 }
 
 /// Identifies a returned peer message, or a part of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unprocessed {
+pub struct UnprocessedItems {
     /// The sequence number of the peer message.
     pub number: u64,
     /// Indices of the returned stanzas or recipients. A message with a single item has index 0.
@@ -138,7 +138,7 @@ pub struct Registration {
 
 /// A client's stanza on its way to the home of its account.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct ClientStanza {
     /// The stanza.
     pub stanza: Stanza,
     /// Deduplicates a message that is resent to another home after a crash.
@@ -150,9 +150,9 @@ pub struct Sent {
 #[derive(Clone, Debug)]
 pub enum FromSession {
     /// Binds the resource in the session's key, which the routing table has granted.
-    Bind(BindTerms),
+    Bind(BindParams),
     /// Stanzas from the client, in order.
-    Submit(Vec<Sent>),
+    Submit(Vec<ClientStanza>),
     /// The session has ended with these stanzas undelivered.
     Unbind(Vec<Delivery>),
     /// The client has received these rows of the account's log.
@@ -162,7 +162,7 @@ pub enum FromSession {
     /// The client is connected and in this state.
     Connected(ClientState),
     /// The session rejected these deliveries.
-    Refused(Refusal, Vec<Delivery>),
+    Refused(RejectReason, Vec<Delivery>),
     /// Bytes queued for the client. Sent when the queue grows long, and when it has drained.
     Queued(usize),
     /// The session is about to move to another node.
@@ -228,7 +228,7 @@ pub trait Nodes: Send + Sync + fmt::Debug {
 
     /// Removes the unprocessed messages from the queue to a node, and returns them in order. That node no longer
     /// settles them.
-    fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope>;
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope>;
 
     /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
     /// session's node.

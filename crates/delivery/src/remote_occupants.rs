@@ -9,7 +9,7 @@ use rookery_stanza::{Jid, Kind, MessageType, PresenceType, Stanza};
 use crate::RoomPositions;
 
 /// Occupants in one generation. Those that get no message during a whole generation are forgotten.
-const GENERATION: usize = 32_768;
+const GENERATION_SIZE: usize = 32_768;
 
 /// The positions of the occupants that were sent a room message lately.
 #[derive(Debug, Default)]
@@ -43,7 +43,7 @@ impl RemoteOccupants {
     }
 
     fn of(&mut self, occupant: &Jid) -> &mut RoomPositions {
-        if self.current.len() >= GENERATION {
+        if self.current.len() >= GENERATION_SIZE {
             self.previous = std::mem::take(&mut self.current);
         }
         let entry = self.current.entry(occupant.clone());
@@ -63,13 +63,13 @@ mod tests {
         let mut occupants = RemoteOccupants::default();
         let position = [("hall@rooms.example".into(), RowId::from_halves(1, 1))];
         *occupants.of(&jid(0)) = position.into_iter().collect();
-        for number in 1..3 * GENERATION {
+        for number in 1..3 * GENERATION_SIZE {
             occupants.of(&jid(number));
-            if number % (GENERATION / 2) == 0 {
+            if number % (GENERATION_SIZE / 2) == 0 {
                 assert_eq!(occupants.of(&jid(0)).iter().count(), 1);
             }
         }
-        assert!(occupants.current.len() + occupants.previous.len() <= 2 * GENERATION);
+        assert!(occupants.current.len() + occupants.previous.len() <= 2 * GENERATION_SIZE);
         occupants.forget(Some(&jid(0)));
         assert_eq!(occupants.of(&jid(0)).iter().count(), 0);
     }

@@ -25,7 +25,7 @@ pub enum Stanzas {
 }
 
 /// Approximate size of a JID in memory, in bytes.
-const ADDRESS: usize = 100;
+const JID_BYTES: usize = 100;
 
 // === impl Stanzas ===
 
@@ -34,8 +34,8 @@ impl Stanzas {
     pub fn size(&self) -> usize {
         match self {
             Self::One(stanza, _) => stanza.size(),
-            Self::Many(stanza, to) => stanza.size() + to.len() * ADDRESS,
-            Self::Probe(_, to) => to.len() * ADDRESS,
+            Self::Many(stanza, to) => stanza.size() + to.len() * JID_BYTES,
+            Self::Probe(_, to) => to.len() * JID_BYTES,
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::session::SessionId;
 
 /// A stanza addressed to a service, with its originator's credit.
 #[derive(Clone, Debug)]
-pub struct ForService {
+pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
     /// The credit, given back when the stanza was written.
@@ -70,16 +70,16 @@ pub enum Unreachable {
 
 /// A stanza that a service has rejected.
 #[derive(Debug)]
-pub struct NotTaken {
+pub struct RejectedStanza {
     /// The stanza.
-    pub outward: ForService,
+    pub outward: ServiceStanza,
     /// The reason.
     pub why: Unreachable,
 }
 
 /// Whether a full JID is bound to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bound {
+pub enum BindStatus {
     /// No session has the JID.
     Nobody,
     /// This session has the JID.
@@ -96,7 +96,7 @@ pub trait Service: Send + Sync + fmt::Debug {
 
     /// Queues a stanza for one of its domains, in order, or rejects it. An accepted stanza is later reported as
     /// [`written`](ServiceInlet::written) or [`returned`](ServiceInlet::returned).
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>>;
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
     fn placement(&self, to: &Jid) -> Placement {
@@ -147,7 +147,7 @@ pub trait Service: Send + Sync + fmt::Debug {
 
     /// Removes the queued stanzas that were read before `before`. A stanza that may be partly written stays, and only
     /// its credit is released.
-    fn take_overdue(&self, before: Instant) -> Vec<ForService> {
+    fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let _ = before;
         Vec::new()
     }
@@ -173,7 +173,7 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     fn pass(&self, batch: Vec<Routed>) -> Option<BoxFuture<'static, ()>>;
 
     /// Looks up the sessions that are bound to these full JIDs.
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>>;
+    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>>;
 
     /// Whether `domain` hosts local rooms.
     fn has_rooms(&self, domain: &str) -> bool {
@@ -185,11 +185,11 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     fn written(&self, kind: Kind);
 
     /// These stanzas were taken and not started, and their home has moved. They go back to the outboxes that sent them.
-    fn not_owner(&self, batch: Vec<ForService>);
+    fn not_owner(&self, batch: Vec<ServiceStanza>);
 
     /// Bounces accepted stanzas that could not be written. The future resolves when all error replies are on their
     /// way.
-    fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()>;
+    fn returned(&self, batch: Vec<ServiceStanza>, why: Unreachable) -> BoxFuture<'static, ()>;
 }
 
 /// All services of a node, by their domains. Cheap to clone.
@@ -205,7 +205,7 @@ pub struct Services {
 
 // === impl ForService ===
 
-impl ForService {
+impl ServiceStanza {
     /// A stanza that has not passed an outbox yet.
     pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<Permit>) -> Self {
         Self {
@@ -335,11 +335,11 @@ impl Services {
     ///
     /// # Errors
     /// With the stanza, if the service does not take it or there is none.
-    pub fn deliver(&self, stanza: ForService) -> Result<(), Box<NotTaken>> {
+    pub fn deliver(&self, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let to = stanza.stanza.to.as_ref();
         match to.and_then(|to| self.of(to.domain())) {
             Some(service) => service.deliver(stanza),
-            None => Err(Box::new(NotTaken {
+            None => Err(Box::new(RejectedStanza {
                 outward: stanza,
                 why: Unreachable::Absent,
             })),
@@ -405,7 +405,7 @@ impl Services {
     }
 
     /// Removes the stanzas read before `before` from the queues of all services.
-    pub fn take_overdue(&self, before: Instant) -> Vec<ForService> {
+    pub fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let all = self.all.iter().chain(&self.others);
         let overdue = all.map(|service| service.take_overdue(before));
         overdue.flatten().collect()

@@ -65,7 +65,7 @@ pub enum Close {
 
 /// Why a session rejected a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RejectReason {
     /// The session's queue is full.
     Busy,
     /// The session has ended.
@@ -74,9 +74,9 @@ pub enum Refusal {
 
 /// A batch that a session has rejected.
 #[derive(Debug)]
-pub struct Refused {
+pub struct RejectedBatch {
     /// The reason.
-    pub why: Refusal,
+    pub why: RejectReason,
     /// The rejected deliveries, in order.
     pub batch: Vec<Delivery>,
 }
@@ -84,7 +84,7 @@ pub struct Refused {
 /// A session, as the home of its account sees it.
 pub trait SessionPort: Send + Sync + fmt::Debug {
     /// Delivers a batch, in order. The session accepts all of it or none.
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused>;
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch>;
 
     /// Asks the session to end. It will unbind by itself; asking again changes nothing.
     fn close(&self, reason: Close);

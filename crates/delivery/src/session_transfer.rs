@@ -34,7 +34,7 @@ pub enum MoveReason {
 
 /// Why a session did not move to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotMoved {
+pub enum MoveError {
     /// There is no such stream of this account.
     #[error("there is no such stream")]
     Unknown,
@@ -49,7 +49,7 @@ pub enum NotMoved {
 /// The other nodes, as the sessions of this one see them.
 pub trait SessionTransfer: Send + Sync + fmt::Debug {
     /// Fetches the session with this stream from the node that has it, if any. Resolves when the transfer has begun.
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>>;
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>>;
 
     /// Whether this node is stopping and saves the resumable sessions of this account.
     fn saves(&self, _account: &BareJid) -> bool {
@@ -60,7 +60,7 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
     ///
     /// # Errors
     /// This node stops and cannot save the session after all, so it must end.
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>>;
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>>;
 
     /// Transfers a serialised session to another node. Resolves when the session belongs to that node.
     ///
@@ -71,7 +71,7 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), NotMoved>>;
+    ) -> BoxFuture<'static, Result<(), MoveError>>;
 }
 
 /// The view of the cluster that a node needs to save or restore its sessions.
@@ -125,7 +125,7 @@ pub trait LocalSessions: Send + Sync + fmt::Debug {
         stream: &str,
         to: NodeId,
         why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), NotMoved>>;
+    ) -> BoxFuture<'static, Result<(), MoveError>>;
 
     /// Restores a session from another node, detached. Called on the arbiter of its account. `None` if `written`
     /// cannot be decoded.

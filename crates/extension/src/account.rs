@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{Datum, Fence, StoreError, Subscription};
 
-use crate::session_data::{SessionData, Writing, WrittenDown};
+use crate::session_data::{SessionData, Serializer, SerializedState};
 use crate::sessions::{SessionView, Sessions};
 
 /// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access
@@ -29,23 +29,23 @@ pub trait AccountData: Any + Send + Sync + fmt::Debug + Sized {
 /// The in-memory state of all features for one account or session.
 #[derive(Clone, Default)]
 pub struct FeatureState {
-    list: Vec<Item>,
+    list: Vec<StateEntry>,
 }
 
 /// The state of one feature.
 #[derive(Clone)]
-struct Item {
+struct StateEntry {
     of: TypeId,
     /// Its serialiser; `None` for state that is built from records.
-    writing: Option<&'static Writing>,
+    writing: Option<&'static Serializer>,
     data: Arc<dyn Any + Send + Sync>,
 }
 
 /// An update of one feature's state for an account or session.
 #[derive(Clone)]
-pub struct Keep {
+pub struct StateUpdate {
     of: TypeId,
-    item: Option<Item>,
+    item: Option<StateEntry>,
 }
 
 /// The roster of an account, as features see it.
@@ -142,7 +142,7 @@ impl FeatureState {
     }
 
     /// Applies an update.
-    pub fn apply(&mut self, Keep { of, item }: Keep) {
+    pub fn apply(&mut self, StateUpdate { of, item }: StateUpdate) {
         self.list.retain(|kept| kept.of != of);
         self.list.extend(item);
         self.list.shrink_to_fit();
@@ -162,8 +162,8 @@ impl FeatureState {
 
     /// Adds the entries of `other` whose types are missing here.
     pub fn add_missing(&mut self, other: Self) {
-        let is_here = |item: &Item| self.list.iter().any(|here| here.of == item.of);
-        let missing: Vec<Item> = (other.list.into_iter())
+        let is_here = |item: &StateEntry| self.list.iter().any(|here| here.of == item.of);
+        let missing: Vec<StateEntry> = (other.list.into_iter())
             .filter(|item| !is_here(item))
             .collect();
         self.list.extend(missing);
@@ -171,15 +171,15 @@ impl FeatureState {
     }
 
     /// Serialises the state that is not built from records.
-    pub fn write_down(&self) -> Vec<WrittenDown> {
-        let written = |item: &Item| Some(item.writing?.write_down(&*item.data));
+    pub fn write_down(&self) -> Vec<SerializedState> {
+        let written = |item: &StateEntry| Some(item.writing?.write_down(&*item.data));
         self.list.iter().filter_map(written).collect()
     }
 }
 
 // === impl Keep ===
 
-impl Keep {
+impl StateUpdate {
     /// Sets or clears a feature's account data.
     pub fn new<T: AccountData>(data: Option<T>) -> Self {
         Self::made(data, None)
@@ -187,12 +187,12 @@ impl Keep {
 
     /// Sets or clears a feature's session data.
     pub fn about_sessions<T: SessionData>(data: Option<T>) -> Self {
-        Self::made(data, Some(Writing::of::<T>()))
+        Self::made(data, Some(Serializer::of::<T>()))
     }
 
-    fn made<T: Any + Send + Sync>(data: Option<T>, writing: Option<&'static Writing>) -> Self {
+    fn made<T: Any + Send + Sync>(data: Option<T>, writing: Option<&'static Serializer>) -> Self {
         let of = TypeId::of::<T>();
-        let item = data.map(|data| Item {
+        let item = data.map(|data| StateEntry {
             of,
             writing,
             data: Arc::new(data),
@@ -203,15 +203,15 @@ impl Keep {
 
 impl fmt::Debug for FeatureState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Kept")
+        f.debug_struct("FeatureState")
             .field("features", &self.list.len())
             .finish_non_exhaustive()
     }
 }
 
-impl fmt::Debug for Keep {
+impl fmt::Debug for StateUpdate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keep")
+        f.debug_struct("StateUpdate")
             .field("anything", &self.item.is_some())
             .finish_non_exhaustive()
     }
@@ -239,10 +239,10 @@ mod tests {
     fn what_is_kept_is_found_by_its_type_and_can_be_dropped() {
         let mut kept = FeatureState::default();
         assert_eq!(kept.get::<Noted>(), None);
-        kept.apply(Keep::new(Some(Noted(1))));
-        kept.apply(Keep::new(Some(Noted(2))));
+        kept.apply(StateUpdate::new(Some(Noted(1))));
+        kept.apply(StateUpdate::new(Some(Noted(2))));
         assert_eq!(kept.get::<Noted>(), Some(&Noted(2)));
-        kept.apply(Keep::new(None::<Noted>));
+        kept.apply(StateUpdate::new(None::<Noted>));
         assert_eq!(kept.get::<Noted>(), None);
     }
 
@@ -272,17 +272,17 @@ mod tests {
     #[test]
     fn what_is_known_of_sessions_stays_when_records_are_read_again() {
         let mut kept = FeatureState::default();
-        kept.apply(Keep::about_sessions(Some(Seen("balcony"))));
-        kept.apply(Keep::new(Some(Noted(1))));
+        kept.apply(StateUpdate::about_sessions(Some(Seen("balcony"))));
+        kept.apply(StateUpdate::new(Some(Noted(1))));
         kept.read_again(FeatureState::default());
         assert_eq!(kept.get::<Noted>(), None);
         assert_eq!(kept.get::<Seen>(), Some(&Seen("balcony")));
         let mut recorded = FeatureState::default();
-        recorded.apply(Keep::new(Some(Noted(2))));
+        recorded.apply(StateUpdate::new(Some(Noted(2))));
         kept.read_again(recorded);
         assert_eq!(kept.get::<Noted>(), Some(&Noted(2)));
         assert_eq!(kept.get::<Seen>(), Some(&Seen("balcony")));
-        kept.apply(Keep::about_sessions(None::<Seen>));
+        kept.apply(StateUpdate::about_sessions(None::<Seen>));
         assert_eq!(kept.get::<Seen>(), None);
     }
 
@@ -305,8 +305,8 @@ mod tests {
         registry.install(Box::new(Watch));
         let (features, none) = (registry.freeze().unwrap(), crate::Features::default());
         let mut kept = FeatureState::default();
-        kept.apply(Keep::new(Some(Noted(1))));
-        kept.apply(Keep::about_sessions(Some(Seen("balcony"))));
+        kept.apply(StateUpdate::new(Some(Noted(1))));
+        kept.apply(StateUpdate::about_sessions(Some(Seen("balcony"))));
         let mut written = kept.write_down();
         assert_eq!(written.len(), 1, "the store has the rest");
         let again = features.keep_again(&written).unwrap();

@@ -11,7 +11,7 @@ use rookery_stanza::{BareJid, Condition, Jid, Stanza, StanzaError};
 use rookery_storage::{Datum, StoreError};
 use rookery_xml::Element;
 
-use crate::account::{AccountView, FeatureState, Keep};
+use crate::account::{AccountView, FeatureState, StateUpdate};
 use crate::account_node::{AccountNode, AccountNodes, HostNodes};
 use crate::archiving::Archiving;
 use crate::before_login::BeforeLogin;
@@ -21,22 +21,22 @@ use crate::host::Host;
 use crate::host_handler::HostHandler;
 use crate::iq::{Answer, ErasedIqHandler, IqContext};
 use crate::order::Order;
-use crate::session_data::WrittenDown;
+use crate::session_data::SerializedState;
 use crate::session_events::{PresenceEvent, SessionEvents};
 use crate::sessions::SessionView;
 use crate::spec::Spec;
 use crate::stream_feature::{Stage, StreamFeature};
-use crate::waiting::{Waiting, WaitingMessage};
+use crate::waiting::{WaitingMessageHandler, WaitingMessage};
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Features {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<InstalledHandlers>,
 }
 
 /// The handlers that features have registered.
 #[derive(Default)]
-pub(crate) struct Inner {
+pub(crate) struct InstalledHandlers {
     pub(crate) specs: Vec<Spec>,
     pub(crate) iq: HashMap<(&'static str, &'static str), Box<dyn ErasedIqHandler>>,
     pub(crate) stream: Vec<Box<dyn StreamFeature>>,
@@ -49,17 +49,17 @@ pub(crate) struct Inner {
     pub(crate) own_nodes: Vec<Box<dyn AccountNodes>>,
     pub(crate) host_nodes: Vec<Box<dyn HostNodes>>,
     pub(crate) commands: Vec<Box<dyn AdHocCommand>>,
-    pub(crate) waiting: Vec<Box<dyn Waiting>>,
+    pub(crate) waiting: Vec<Box<dyn WaitingMessageHandler>>,
     pub(crate) kinds: Vec<&'static str>,
-    pub(crate) readers: Vec<ReadData>,
-    pub(crate) records: HashMap<&'static str, ReadAgain>,
+    pub(crate) readers: Vec<AccountDataReader>,
+    pub(crate) records: HashMap<&'static str, SessionDataReader>,
 }
 
 /// Builds a feature's account data from the records of its kind.
-pub(crate) type ReadData = fn(&[Datum]) -> Result<Keep, StoreError>;
+pub(crate) type AccountDataReader = fn(&[Datum]) -> Result<StateUpdate, StoreError>;
 
 /// Deserialises a feature's session data.
-pub(crate) type ReadAgain = Box<dyn Fn(&[u8]) -> Result<Keep, StoreError> + Send + Sync>;
+pub(crate) type SessionDataReader = Box<dyn Fn(&[u8]) -> Result<StateUpdate, StoreError> + Send + Sync>;
 
 // === impl Features ===
 
@@ -149,7 +149,7 @@ impl Features {
     ///
     /// # Errors
     /// Required data cannot be read. The session must not continue without it.
-    pub fn keep_again(&self, written: &[WrittenDown]) -> Result<FeatureState, StoreError> {
+    pub fn keep_again(&self, written: &[SerializedState]) -> Result<FeatureState, StoreError> {
         let mut kept = FeatureState::default();
         for it in written {
             let corrupt = |why: &str| Err(StoreError::Corrupt(format!("{}: {why}", it.name)));
@@ -334,7 +334,7 @@ impl Features {
     }
 
     /// Collects the orders of all notifiers, and skips those that panic.
-    fn call(&self, ask: impl Fn(&dyn Waiting) -> Vec<Order>) -> Vec<Order> {
+    fn call(&self, ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<Order>) -> Vec<Order> {
         let waiting = self.inner.waiting.iter();
         waiting
             .flat_map(|waiting| {

@@ -12,7 +12,7 @@ use crate::account::AccountView;
 use crate::features::Features;
 use crate::host::Host;
 use crate::order::Outcome;
-use crate::results::Results;
+use crate::results::ResultStream;
 
 /// The type of an IQ request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,17 +81,17 @@ pub enum Answer {
     Ordered(BoxFuture<'static, Outcome>),
     /// Follows result messages to the requesting session, without blocking the account. Only for the account's own
     /// sessions: others get `service-unavailable`.
-    Results(Results),
+    Results(ResultStream),
     /// Depends on the offline messages of the account, which its home lists first. A host has none:
     /// `service-unavailable`.
-    Offline(WithOffline),
+    Offline(OfflineHandler),
 }
 
 /// Makes an answer from the offline messages of an account: the rows that it is owed and that no client has, in their order.
 ///
 /// The log alone cannot tell which these are. It owes a row that a client was handed until that client confirms it, and for a
 /// moment longer.
-pub type WithOffline = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
+pub type OfflineHandler = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
 
 /// The payload of a request that a handler understands.
 pub trait IqRequest: Sized {
@@ -140,10 +140,10 @@ pub(crate) trait ErasedIqHandler: Send + Sync {
 }
 
 /// A function that answers a plain request.
-pub(crate) struct Plain<F>(pub(crate) PlainRequest, pub(crate) F);
+pub(crate) struct PlainHandler<F>(pub(crate) PlainRequest, pub(crate) F);
 
 /// Gives a handler its erased form.
-pub(crate) struct Erase<H>(pub(crate) H);
+pub(crate) struct ErasedHandler<H>(pub(crate) H);
 
 // === impl IqMethod ===
 
@@ -185,7 +185,7 @@ impl Scope {
 
 // === impl Erase ===
 
-impl<H: IqHandler> ErasedIqHandler for Erase<H> {
+impl<H: IqHandler> ErasedIqHandler for ErasedHandler<H> {
     fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {
         if !H::SCOPE.covers(context.addressee) {
             return None;
@@ -200,7 +200,7 @@ impl<H: IqHandler> ErasedIqHandler for Erase<H> {
     }
 }
 
-impl<F> ErasedIqHandler for Plain<F>
+impl<F> ErasedIqHandler for PlainHandler<F>
 where
     F: Fn(IqContext<'_>) -> Answer + Send + Sync,
 {

@@ -8,7 +8,7 @@
 //!
 //! The points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound and outbound
 //! stanzas), [`SessionEvents`] (presence of sessions), [`HostHandler`] (messages to a host), [`AccountData`]
-//! (in-memory state of an account), [`Archiving`] (which conversations are archived), [`Waiting`] (push
+//! (in-memory state of an account), [`Archiving`] (which conversations are archived), [`WaitingMessageHandler`] (push
 //! notifications), [`AccountNode`], [`AccountNodes`] and [`HostNodes`] (service discovery nodes), [`StreamFeature`],
 //! [`AdHocCommand`] and [`BeforeLogin`] (requests before authentication). A feature acts on an account by returning
 //! [`Order`]s. A new kind of point needs a decision record.
@@ -36,7 +36,7 @@ mod spec;
 mod stream_feature;
 mod waiting;
 
-pub use account::{AccountData, AccountView, EmptyRoster, FeatureState, Keep, Roster};
+pub use account::{AccountData, AccountView, EmptyRoster, FeatureState, StateUpdate, Roster};
 pub use account_node::{AccountNode, AccountNodes, HostNodes};
 pub use archiving::Archiving;
 pub use before_login::BeforeLogin;
@@ -47,18 +47,18 @@ pub use host::{ContactKind, Contacts, Host, Hosts, Uploads};
 pub use host_handler::HostHandler;
 pub use iq::{
     Addressee, Answer, IqContext, IqHandler, IqMethod, IqRequest, PlainRequest, Relation, Scope,
-    WithOffline,
+    OfflineHandler,
 };
-pub use order::{Order, Outcome, Question};
+pub use order::{Order, Outcome, ClientQuery};
 pub use privileges::{PRIVILEGE, Privileges};
 pub use registry::{Registry, RegistryError};
-pub use results::{Asker, Results};
-pub use session_data::{SessionData, WrittenDown};
+pub use results::{ResultSink, ResultStream};
+pub use session_data::{SessionData, SerializedState};
 pub use session_events::{PresenceEvent, SessionEvents};
 pub use sessions::{NoSessions, SessionView, Sessions};
 pub use spec::{HostForm, Identity, Spec, Standard, Status};
 pub use stream_feature::{Stage, StreamFeature};
-pub use waiting::{Waiting, WaitingMessage};
+pub use waiting::{WaitingMessageHandler, WaitingMessage};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {

@@ -5,15 +5,15 @@ use rookery_stanza::{ClientId, Jid, RowId, Stanza, StanzaError};
 use rookery_storage::DataUpdate;
 use rookery_xml::Element;
 
-use crate::account::Keep;
+use crate::account::StateUpdate;
 
 /// An action that a feature requests from the home of an account.
 #[derive(Clone, Debug)]
 pub enum Order {
     /// Update the feature's state for the account.
-    Keep(Keep),
+    Keep(StateUpdate),
     /// Update the feature's state for the requesting session, until that ends.
-    KeepForSession(Keep),
+    KeepForSession(StateUpdate),
     /// Write records of the account; nothing waits for it. A failure is logged, and counted with the store's
     /// operations.
     Store(DataUpdate),
@@ -37,7 +37,7 @@ pub enum Order {
     /// Send these addresses the presence of every available resource, as far as they may see it.
     Show(Vec<Jid>),
     /// Query the client of a session. The reply goes to [`SessionEvents::answered`](crate::SessionEvents).
-    Ask(Question),
+    Ask(ClientQuery),
     /// Report the newly discovered features of a session's client.
     Learned(Jid, Vec<Box<str>>),
     /// Send a stanza of the account, with its `from` already set. A request for a subscription is noted in the roster, as if a
@@ -61,7 +61,7 @@ pub enum Order {
 
 /// An IQ get to the client of a session. Nothing waits for the reply, which may never come.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct ClientQuery {
     /// The session's full JID.
     pub session: Jid,
     /// The payload of the IQ get.

@@ -6,21 +6,21 @@ use std::sync::Arc;
 use rookery_storage::StoreError;
 
 use crate::Feature;
-use crate::account::{AccountData, Keep};
+use crate::account::{AccountData, StateUpdate};
 use crate::account_node::{AccountNode, AccountNodes, HostNodes};
 use crate::archiving::Archiving;
 use crate::before_login::BeforeLogin;
 use crate::command::AdHocCommand;
-use crate::features::{Features, Inner, ReadAgain};
+use crate::features::{Features, InstalledHandlers, SessionDataReader};
 use crate::filter::StanzaFilter;
 use crate::host_handler::HostHandler;
 use crate::iq::{
-    Answer, Erase, ErasedIqHandler, IqContext, IqHandler, IqRequest, Plain, PlainRequest,
+    Answer, ErasedHandler, ErasedIqHandler, IqContext, IqHandler, IqRequest, PlainHandler, PlainRequest,
 };
 use crate::session_data::SessionData;
 use crate::session_events::SessionEvents;
 use crate::stream_feature::StreamFeature;
-use crate::waiting::Waiting;
+use crate::waiting::WaitingMessageHandler;
 
 /// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +59,7 @@ pub enum RegistryError {
 /// Collects the handlers that features register.
 #[derive(Default)]
 pub struct Registry {
-    inner: Inner,
+    inner: InstalledHandlers,
     installing: &'static str,
     error: Option<RegistryError>,
 }
@@ -87,7 +87,7 @@ impl Registry {
     /// Attaches a handler of IQ requests.
     pub fn iq<H: IqHandler>(&mut self, handler: H) {
         let name = (H::Request::NAMESPACE, H::Request::NAME);
-        self.handle(name, Box::new(Erase(handler)));
+        self.handle(name, Box::new(ErasedHandler(handler)));
     }
 
     /// Attaches a function that answers a request with an empty payload.
@@ -97,7 +97,7 @@ impl Registry {
         answer: impl Fn(IqContext<'_>) -> Answer + Send + Sync + 'static,
     ) {
         let name = (request.namespace, request.name);
-        self.handle(name, Box::new(Plain(request, answer)));
+        self.handle(name, Box::new(PlainHandler(request, answer)));
     }
 
     fn handle(
@@ -166,7 +166,7 @@ impl Registry {
     }
 
     /// Attaches a handler that notifies clients of pending messages.
-    pub fn waiting(&mut self, waiting: impl Waiting) {
+    pub fn waiting(&mut self, waiting: impl WaitingMessageHandler) {
         self.inner.waiting.push(Box::new(waiting));
     }
 
@@ -179,7 +179,7 @@ impl Registry {
         self.inner.kinds.push(T::KIND);
         self.inner
             .readers
-            .push(|records| T::read(records).map(Keep::new));
+            .push(|records| T::read(records).map(StateUpdate::new));
     }
 
     /// Registers `read` as the deserialiser for session data of type `T`.
@@ -187,8 +187,8 @@ impl Registry {
         &mut self,
         read: impl Fn(&[u8]) -> Result<T, StoreError> + Send + Sync + 'static,
     ) {
-        let read: ReadAgain =
-            Box::new(move |record| read(record).map(Some).map(Keep::about_sessions));
+        let read: SessionDataReader =
+            Box::new(move |record| read(record).map(Some).map(StateUpdate::about_sessions));
         if self.inner.records.insert(T::NAME, read).is_some() {
             let (name, feature) = (T::NAME, self.installing);
             self.refuse(RegistryError::Written { name, feature });

@@ -15,20 +15,20 @@ use crate::order::Order;
 ///
 /// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
 /// answered one at a time, in order.
-pub struct Results {
+pub struct ResultStream {
     /// Orders to run before the first result is sent.
     pub orders: Vec<Order>,
-    answering: Answering,
+    answering: ResultProducer,
 }
 
 /// Sends the results and produces the answer.
-type Answering = Box<dyn FnOnce(Box<dyn Asker>) -> BoxFuture<'static, Answered> + Send>;
+type ResultProducer = Box<dyn FnOnce(Box<dyn ResultSink>) -> BoxFuture<'static, IqResult> + Send>;
 
 /// The payload of the answer, if it has one, or an error.
-type Answered = Result<Option<Element>, StanzaError>;
+type IqResult = Result<Option<Element>, StanzaError>;
 
 /// Sends result messages to the requesting session.
-pub trait Asker: Send {
+pub trait ResultSink: Send {
     /// Sends the stanzas as fast as the client reads them. The iterator advances only when there is room.
     ///
     /// # Errors
@@ -41,11 +41,11 @@ pub trait Asker: Send {
 
 // === impl Results ===
 
-impl Results {
+impl ResultStream {
     /// Wraps a function that sends the results and returns the answer.
-    pub fn new<F>(answering: impl FnOnce(Box<dyn Asker>) -> F + Send + 'static) -> Self
+    pub fn new<F>(answering: impl FnOnce(Box<dyn ResultSink>) -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Answered> + Send + 'static,
+        F: Future<Output = IqResult> + Send + 'static,
     {
         Self {
             orders: Vec::new(),
@@ -54,9 +54,9 @@ impl Results {
     }
 
     /// Replaces a panic with the answer from `failed`.
-    pub(crate) fn contained(self, failed: fn(Box<dyn Any + Send>) -> Answered) -> Self {
+    pub(crate) fn contained(self, failed: fn(Box<dyn Any + Send>) -> IqResult) -> Self {
         let Self { orders, answering } = self;
-        let answering: Answering = Box::new(move |asker| {
+        let answering: ResultProducer = Box::new(move |asker| {
             let answer = AssertUnwindSafe(async move { answering(asker).await });
             let contained = answer.catch_unwind();
             contained
@@ -67,14 +67,14 @@ impl Results {
     }
 
     /// Sends the results and returns the answer.
-    pub fn answer(self, asker: Box<dyn Asker>) -> BoxFuture<'static, Answered> {
+    pub fn answer(self, asker: Box<dyn ResultSink>) -> BoxFuture<'static, IqResult> {
         (self.answering)(asker)
     }
 }
 
-impl fmt::Debug for Results {
+impl fmt::Debug for ResultStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Results")
+        f.debug_struct("ResultStream")
             .field("orders", &self.orders)
             .finish_non_exhaustive()
     }

@@ -19,7 +19,7 @@ pub trait SessionData: Record + Any + Send + Sync + fmt::Debug {
 
 /// The serialised session data of one feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WrittenDown {
+pub struct SerializedState {
     /// Its name.
     pub name: String,
     /// Whether a filter needs it.
@@ -29,33 +29,33 @@ pub struct WrittenDown {
 }
 
 /// The serialiser for one type of session data.
-pub(crate) struct Writing {
+pub(crate) struct Serializer {
     name: &'static str,
     needed: bool,
     write: fn(&(dyn Any + Send + Sync)) -> Option<Vec<u8>>,
 }
 
 /// Provides the static serialiser for `T`.
-struct WritingOf<T>(PhantomData<T>);
+struct SerializerOf<T>(PhantomData<T>);
 
 // === impl WritingOf ===
 
-impl<T: SessionData> WritingOf<T> {
-    const WRITING: &'static Writing = &Writing {
+impl<T: SessionData> SerializerOf<T> {
+    const SERIALIZER: &'static Serializer = &Serializer {
         name: T::NAME,
         needed: T::NEEDED,
         write: |data| data.downcast_ref().map(T::to_record),
     };
 }
 
-impl Writing {
+impl Serializer {
     pub(crate) fn of<T: SessionData>() -> &'static Self {
-        WritingOf::<T>::WRITING
+        SerializerOf::<T>::SERIALIZER
     }
 
     /// Serialises `data`, which must be of this serialiser's type.
-    pub(crate) fn write_down(&self, data: &(dyn Any + Send + Sync)) -> WrittenDown {
-        WrittenDown {
+    pub(crate) fn write_down(&self, data: &(dyn Any + Send + Sync)) -> SerializedState {
+        SerializedState {
             name: self.name.to_owned(),
             needed: self.needed,
             record: (self.write)(data).unwrap_or_default(),

@@ -67,7 +67,7 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The client of a session answered the [`Question`](crate::Question) with this tag, which may be one of
+    /// The client of a session answered the [`ClientQuery`](crate::ClientQuery) with this tag, which may be one of
     /// another feature.
     fn answered(
         &self,

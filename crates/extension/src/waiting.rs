@@ -15,7 +15,7 @@ pub struct WaitingMessage<'a> {
 }
 
 /// Is informed of pending messages, and may send push notifications.
-pub trait Waiting: Send + Sync + 'static {
+pub trait WaitingMessageHandler: Send + Sync + 'static {
     /// Handles messages that no reachable client has, in arrival order. They are in the log or in a detached session.
     ///
     /// An incoming call is reported even if another client has it, because the user may be at another device. The

@@ -20,8 +20,8 @@ mod service_router;
 
 pub use outbox::Outbox;
 pub use returns::Returns;
-pub use scheduler::{Done, Scheduler, Step, Then, Turn};
+pub use scheduler::{FinishedJob, Scheduler, Step, NextAction, Turn};
 pub use service_homes::{
-    Closing, Entity, Environment, Opened, Output, Pending, ServiceHomes, Usage,
+    CloseProgress, Entity, Environment, OpenedEntity, Output, StoreFuture, ServiceHomes, Usage,
 };
-pub use service_router::{Accounting, Parts, ServiceRouter};
+pub use service_router::{Accounting, ServiceRouterDeps, ServiceRouter};

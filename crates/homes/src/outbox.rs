@@ -13,12 +13,12 @@ pub struct Outbox<T> {
     owner: NodeId,
     /// The number of the last peer message to the owner.
     last: u64,
-    moving: Option<Box<Moving<T>>>,
+    moving: Option<Box<MoveState<T>>>,
 }
 
 #[derive(Debug)]
-struct Moving<T> {
-    recall: Recall,
+struct MoveState<T> {
+    recall: RecallState,
     /// In the order in which they came back.
     returned: Vec<(Position, T)>,
     /// New items with their sizes.
@@ -27,7 +27,7 @@ struct Moving<T> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Recall {
+enum RecallState {
     Due,
     Posted,
     Answered,
@@ -73,10 +73,10 @@ impl<T> Outbox<T> {
         !self.is_moving() && self.last <= settled
     }
 
-    fn moving(&mut self) -> &mut Moving<T> {
+    fn moving(&mut self) -> &mut MoveState<T> {
         self.moving.get_or_insert_with(|| {
-            Box::new(Moving {
-                recall: Recall::Due,
+            Box::new(MoveState {
+                recall: RecallState::Due,
                 returned: Vec::new(),
                 held: VecDeque::new(),
                 held_bytes: 0,
@@ -88,9 +88,9 @@ impl<T> Outbox<T> {
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
-        let is_due = moving.recall == Recall::Due;
+        let is_due = moving.recall == RecallState::Due;
         if is_due {
-            moving.recall = Recall::Posted;
+            moving.recall = RecallState::Posted;
         }
         is_due
     }
@@ -98,29 +98,29 @@ impl<T> Outbox<T> {
     /// The former owner has looked at all peer messages up to this number.
     pub fn answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
-            && moving.recall == Recall::Posted
+            && moving.recall == RecallState::Posted
             && self.last <= upto
         {
-            moving.recall = Recall::Answered;
+            moving.recall = RecallState::Answered;
         }
     }
 
     /// Skips the recall, because the former owner is down or is this node.
     pub fn skip_recall(&mut self) {
-        self.moving().recall = Recall::Answered;
+        self.moving().recall = RecallState::Answered;
     }
 
     /// Whether the recall was answered.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
-        moving.is_some_and(|it| it.recall == Recall::Answered)
+        moving.is_some_and(|it| it.recall == RecallState::Answered)
     }
 
     /// The owner returned an item of this peer message. It returns all later ones too, until the next recall.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
-        if moving.recall == Recall::Answered {
-            moving.recall = Recall::Due;
+        if moving.recall == RecallState::Answered {
+            moving.recall = RecallState::Due;
         }
         let was_returned = true;
         let position = Position {

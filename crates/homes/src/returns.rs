@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_delivery::{
-    Envelope, NodeId, Nodes, PeerMessage, Permit, Returned, Source, Unprocessed,
+    Envelope, NodeId, Nodes, PeerMessage, Permit, ReturnedMessages, Source, UnprocessedItems,
 };
 use rookery_stanza::BareJid;
 
@@ -18,7 +18,7 @@ pub struct Returns {
 
 #[derive(Debug, Default)]
 struct Batch {
-    unstarted: Vec<Unprocessed>,
+    unstarted: Vec<UnprocessedItems>,
     /// The number of the last peer message that was examined.
     upto: u64,
     /// The peer messages must not count as settled before their sender has them back.
@@ -44,7 +44,7 @@ impl Returns {
         batch.permits.extend(permit);
         match batch.unstarted.last_mut() {
             Some(last) if last.number == number => last.items.push(item),
-            _ => batch.unstarted.push(Unprocessed {
+            _ => batch.unstarted.push(UnprocessedItems {
                 number,
                 items: vec![item],
             }),
@@ -68,7 +68,7 @@ impl Returns {
     /// Sends the collected batches.
     pub fn post(&mut self, nodes: &dyn Nodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
-            let message = PeerMessage::Returned(Returned {
+            let message = PeerMessage::Returned(ReturnedMessages {
                 key,
                 unbegun: batch.unstarted,
                 upto: batch.upto,

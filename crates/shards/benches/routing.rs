@@ -12,12 +12,12 @@ use actix_rt::{Arbiter, System, SystemRunner};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRequest, BindTerms, Close, Credit, Delivery, Homes, Load, Refused, SessionId, SessionKey,
+    BindRequest, BindParams, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId, SessionKey,
     SessionPort,
 };
 use rookery_extension::{Features, Host, Hosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{Parts, Router};
+use rookery_shards::{RouterDeps, Router};
 use rookery_stanza::{BareJid, Stanza, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryLog;
@@ -37,7 +37,7 @@ struct Port {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.stanzas
             .fetch_add(black_box(batch).len(), Ordering::Relaxed);
         self.changed.notify_one();
@@ -72,7 +72,7 @@ impl Net {
             archive: true,
             ..Host::new(jid)
         };
-        let parts = Parts {
+        let parts = RouterDeps {
             config: Config::default(),
             hosts: Hosts::new([host]),
             services: rookery_delivery::Services::default(),
@@ -110,7 +110,7 @@ impl Net {
             resource: None,
             session: id,
             port: port.clone(),
-            terms: BindTerms::default(),
+            terms: BindParams::default(),
         };
         let bound = self.system.block_on(self.router.bind(request)).unwrap();
         (SessionKey { jid: bound.jid, id }, port)

@@ -9,7 +9,7 @@ use actix::{Actor, Addr, Context, Handler, MailboxError, Message};
 use actix_rt::ArbiterHandle;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use rookery_accounts::{Config, Rules};
+use rookery_accounts::{Config, AccountEnv};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, InFlight, LocalSessions,
     Nodes, Overloaded, Permit, Services, SessionKey,
@@ -25,18 +25,18 @@ use rookery_telemetry::{Gauge, Registry};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot};
 
 use crate::metrics::{Mailbox, Metrics, Queue};
-use crate::removal::Removal;
+use crate::removal::RemovalNotifier;
 use crate::shard::{
     Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, HomeShard,
-    ShardParts, Submit, Suspend, Unbind, WaitsForNodes,
+    ShardDeps, Submit, Suspend, Unbind, WaitsForNodes,
 };
 
 /// The capacity of a shard's mailbox, in actor messages. One message carries a batch.
-const MAILBOX: usize = 16_384;
+const MAILBOX_CAPACITY: usize = 16_384;
 
 /// The dependencies of a [`Router`].
 #[derive(Debug)]
-pub struct Parts {
+pub struct RouterDeps {
     /// Limits and policies.
     pub config: Config,
     /// The hosts that are served.
@@ -94,14 +94,14 @@ pub(crate) struct Shards {
 
 impl Router {
     /// Starts a shard on each of `arbiters`.
-    pub fn start(parts: Parts, arbiters: &[ArbiterHandle]) -> Self {
-        Self::with_mailboxes(MAILBOX, parts, arbiters)
+    pub fn start(parts: RouterDeps, arbiters: &[ArbiterHandle]) -> Self {
+        Self::with_mailboxes(MAILBOX_CAPACITY, parts, arbiters)
     }
 
     /// Starts shards with mailboxes of this capacity.
     pub(crate) fn with_mailboxes(
         capacity: usize,
-        parts: Parts,
+        parts: RouterDeps,
         arbiters: &[ArbiterHandle],
     ) -> Self {
         let metrics = Metrics::new(&parts.registry, &parts.hosts);
@@ -116,9 +116,9 @@ impl Router {
             registering: InFlight::default(),
             local_sessions: OnceLock::new(),
         });
-        let Parts { hosts, clock, .. } = parts;
+        let RouterDeps { hosts, clock, .. } = parts;
         let config = Settings::new(parts.config);
-        let rules = Arc::new(Rules {
+        let rules = Arc::new(AccountEnv {
             config: config.clone(),
             hosts: hosts.clone(),
             features: parts.features,
@@ -129,7 +129,7 @@ impl Router {
             log: parts.log,
         };
         let address = |(index, arbiter): (usize, &ArbiterHandle)| {
-            let parts = ShardParts {
+            let parts = ShardDeps {
                 index,
                 rules: Arc::clone(&rules),
                 entities: entities.clone(),
@@ -192,7 +192,7 @@ impl Router {
         self.shards
             .tell(home, CloseAccount(account.clone(), Close::NotAuthorized))
             .await;
-        let removal = Removal {
+        let removal = RemovalNotifier {
             shards: Arc::clone(&self.shards),
             store: Arc::clone(&self.store),
             hosts: self.hosts.clone(),
@@ -244,8 +244,8 @@ impl Router {
     }
 }
 
-fn service_router(parts: &Parts, metrics: &Metrics) -> Option<Arc<ServiceRouter>> {
-    Some(ServiceRouter::new(rookery_homes::Parts {
+fn service_router(parts: &RouterDeps, metrics: &Metrics) -> Option<Arc<ServiceRouter>> {
+    Some(ServiceRouter::new(rookery_homes::ServiceRouterDeps {
         services: parts.services.clone(),
         nodes: parts.nodes.clone()?,
         scope: parts.scope.clone(),

@@ -14,13 +14,13 @@
 
 mod homes;
 mod metrics;
-mod outside;
 mod peers;
 mod removal;
 mod saved;
 mod saving;
+mod service_inlet;
 mod shard;
 
-pub use homes::{Parts, Router};
+pub use homes::{RouterDeps, Router};
 pub use saved::SavedAccount;
 pub use saving::{SavedSessions, SessionsToSave};

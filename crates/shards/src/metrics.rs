@@ -12,7 +12,7 @@ use rookery_telemetry::{
 
 label! {
     /// How a message was settled.
-    pub(crate) enum Settled("outcome") {
+    pub(crate) enum SettleOutcome("outcome") {
         /// Delivered to a session, or written to a component.
         Delivered = "delivered",
         /// Stored for an offline account.
@@ -56,7 +56,7 @@ label! {
 
 label! {
     /// The actor whose handling time is measured.
-    pub(crate) enum Handles("actor") {
+    pub(crate) enum HandlingActor("actor") {
         /// An account shard.
         Shard = "account_shard",
     }
@@ -92,7 +92,7 @@ label! {
 
 label! {
     /// The action taken for a stanza that was sent to a node which does not have its recipient.
-    pub(crate) enum Stale("action") {
+    pub(crate) enum StaleAction("action") {
         /// The home of the account is elsewhere by now: posted to that node.
         PassedOn = "passed_on",
         /// The session has ended: returned to the home of its account.
@@ -125,11 +125,11 @@ pub(crate) struct Metrics {
     pub(crate) shared: rookery_delivery::Metrics,
     pub(crate) rejected: CounterFamily<Queue>,
     pub(crate) moves: CounterFamily<HomeMove>,
-    pub(crate) stale: CounterFamily<Stale>,
+    pub(crate) stale: CounterFamily<StaleAction>,
     pub(crate) restarts: CounterFamily2<Actor, Fault>,
     /// Messages that were forwarded without a copy in their sender's archive.
     pub(crate) uncopied: Counter,
-    settled: CounterFamily<Settled>,
+    settled: CounterFamily<SettleOutcome>,
     /// Messages in transit between shards or to components, plus those in shards at the last sample.
     pub(crate) in_flight: Gauge,
 }
@@ -161,7 +161,7 @@ impl Metrics {
                     "actor_handle_duration_seconds",
                     "Time that an actor spends on one actor message.",
                 )
-                .of(Handles::Shard)
+                .of(HandlingActor::Shard)
                 .clone(),
             routed: registry.counters2("route_total", "Routed stanzas, by kind and outcome."),
             shared: rookery_delivery::Metrics::of(registry),
@@ -232,7 +232,7 @@ impl Metrics {
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
         use rookery_telemetry::Label;
-        let settled = Settled::VALUES
+        let settled = SettleOutcome::VALUES
             .iter()
             .map(|&outcome| self.settled.of(outcome).get())
             .sum();
@@ -241,7 +241,7 @@ impl Metrics {
     }
 }
 
-impl From<Outcome> for Settled {
+impl From<Outcome> for SettleOutcome {
     fn from(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Local | Outcome::Component => Self::Delivered,

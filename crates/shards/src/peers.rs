@@ -7,7 +7,7 @@ use rookery_delivery::{ClusterHandler, Envelope, NodeId, PeerMessage, SessionKey
 use rookery_stanza::{BareJid, Jid};
 
 use crate::homes::Router;
-use crate::shard::{Arrives, Departed, FromNode, HomeMoved, Leaves, NodeFell, NodesChanged};
+use crate::shard::{SessionArrived, SessionLost, FromNode, HomeMoved, SessionLeft, NodeDown, NodesChanged};
 
 impl Router {
     /// Splits peer messages into those for services, and those for each shard.
@@ -106,7 +106,7 @@ impl ClusterHandler for Router {
                 router.node_down(node, services);
             }
             let shards = shards.into_iter();
-            let tell = |(index, unsettled)| self.shards.tell(index, NodeFell { node, unsettled });
+            let tell = |(index, unsettled)| self.shards.tell(index, NodeDown { node, unsettled });
             join_all(shards.enumerate().map(tell)).await;
         }
         .boxed()
@@ -114,12 +114,12 @@ impl ClusterHandler for Router {
 
     fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(&session.jid);
-        self.shards.tell(home, Arrives { session, written }).boxed()
+        self.shards.tell(home, SessionArrived { session, written }).boxed()
     }
 
     fn left(&self, session: SessionKey) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(&session.jid);
-        self.shards.tell(home, Leaves(session)).boxed()
+        self.shards.tell(home, SessionLeft(session)).boxed()
     }
 
     fn moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
@@ -139,7 +139,7 @@ impl ClusterHandler for Router {
         async move {
             for session in sessions {
                 let home = self.shards.index_of(&session);
-                self.shards.tell(home, Departed(session)).await;
+                self.shards.tell(home, SessionLost(session)).await;
             }
         }
         .boxed()

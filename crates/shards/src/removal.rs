@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_accounts::notice;
-use rookery_delivery::{Credit, ForService, Load, Permit, Routed, Settlements, Stanzas};
+use rookery_delivery::{Credit, ServiceStanza, Load, Permit, Routed, Settlements, Stanzas};
 use rookery_extension::Hosts;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Stanza};
@@ -22,16 +22,16 @@ use crate::metrics::Metrics;
 use crate::shard::Hop;
 
 /// How many contacts are notified at once.
-const CONTACTS: usize = 256;
+const CONTACT_BATCH_SIZE: usize = 256;
 
 /// How many attempts are made to notify the contacts.
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// How long to wait for the homes: the store's timeout plus that of their input queues.
-const PATIENCE: Duration = Duration::from_secs(30);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
-pub(crate) struct Removal {
+pub(crate) struct RemovalNotifier {
     pub(crate) shards: Arc<Shards>,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) hosts: Hosts,
@@ -41,7 +41,7 @@ pub(crate) struct Removal {
 
 // === impl Removal ===
 
-impl Removal {
+impl RemovalNotifier {
     /// Has the account's home reload it. If it was removed, notifies its contacts and waits until the local ones have
     /// ended their subscriptions.
     pub(crate) async fn tell_all(&self, account: &BareJid) {
@@ -61,11 +61,11 @@ impl Removal {
 
     /// Notifies the contacts of a removed account, and waits until they have ended their subscriptions.
     pub(crate) async fn tell_contacts(&self, account: &BareJid) {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             match self.contacts(account).await {
                 Ok(contacts) if contacts.is_empty() => return,
                 Ok(contacts) => {
-                    for some in contacts.chunks(CONTACTS) {
+                    for some in contacts.chunks(CONTACT_BATCH_SIZE) {
                         let notices = some.iter().filter_map(|contact| notice(account, contact));
                         self.send_and_wait(notices).await;
                     }
@@ -108,15 +108,15 @@ impl Removal {
         let permit = Credit::new(load).take(load, self.clock.now().into_std());
         let permit = permit.settling(&settlements, 0..1);
         self.send(stanzas, Some(permit)).await;
-        if timeout(PATIENCE, settlements.next()).await.is_err() {
+        if timeout(SETTLE_TIMEOUT, settlements.next()).await.is_err() {
             tracing::debug!("timed out waiting for homes to process an account removal");
         }
     }
 
     /// Notifies a room. A room that misses the notice finds the record when it loads.
-    fn hand_out(&self, stanza: Stanza, permit: Option<Permit>) {
-        let outward = ForService::new(stanza, None, permit);
-        let handed = self.shards.hand_out(outward, &self.metrics);
+    fn send_to_service(&self, stanza: Stanza, permit: Option<Permit>) {
+        let outward = ServiceStanza::new(stanza, None, permit);
+        let handed = self.shards.send_to_service(outward, &self.metrics);
         if let Err(untaken) = handed {
             tracing::debug!(why = ?untaken.why, "cannot notify a room of an account removal");
         }
@@ -129,7 +129,7 @@ impl Removal {
             if let Some(to) = &stanza.to
                 && self.shards.services.serves(to.domain())
             {
-                self.hand_out(stanza, permit.clone());
+                self.send_to_service(stanza, permit.clone());
                 continue;
             }
             let home = stanza.to.as_ref().map(|to| self.shards.index_of(to));
@@ -145,8 +145,8 @@ impl Removal {
     }
 }
 
-impl fmt::Debug for Removal {
+impl fmt::Debug for RemovalNotifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Removal").finish_non_exhaustive()
+        f.debug_struct("RemovalNotifier").finish_non_exhaustive()
     }
 }

@@ -11,7 +11,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::{Record, RecordError};
 
 use crate::homes::Router;
-use crate::shard::Wake;
+use crate::shard::RestoreSession;
 
 /// The serialised sessions of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +50,12 @@ struct SessionMessage {
 
 impl Router {
     /// Restores an account's sessions. Must be called before any client can bind a resource.
-    pub async fn wake(&self, hibernating: SavedAccount) {
+    pub async fn wake(&self, saved_account: SavedAccount) {
         let SavedAccount {
             account,
             known,
             sessions,
-        } = hibernating;
+        } = saved_account;
         let home = self.shards.index_of(account.as_jid());
         let mut known = if known.is_empty() {
             Vec::new()
@@ -68,7 +68,7 @@ impl Router {
         let wake = sessions.into_iter().map(|(session, written)| {
             let at = known.iter().position(|it| it.key.id == session.id);
             let known = at.map(|at| known.swap_remove(at));
-            let wake = Wake {
+            let wake = RestoreSession {
                 session,
                 written,
                 known,

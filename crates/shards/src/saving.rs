@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, LocalSessions, MoveReason, NodeId, NotMoved, Peers, SessionKey, SessionTransfer,
+    Close, LocalSessions, MoveReason, NodeId, MoveError, Peers, SessionKey, SessionTransfer,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
 use rookery_stanza::BareJid;
@@ -27,17 +27,17 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{Router, SavedAccount};
 
 /// The destination that means "save to disk". No node has this id.
-const NOWHERE: NodeId = NodeId(0);
+const SAVE_TO_DISK: NodeId = NodeId(0);
 
 /// How often to check whether everything is settled.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// When all nodes stop at once, each keeps its homes this long to handle the last stanzas from the other nodes'
 /// clients.
 const LINGER: Duration = Duration::from_secs(1);
 
 /// Accounts that are restored concurrently, so that the cluster can commit many in one round.
-const AT_ONCE: usize = 1024;
+const RESTORE_CONCURRENCY: usize = 1024;
 
 /// For this time after its start, a node does not refuse a resumption while another node may still restore the session. After a
 /// full stop the nodes return seconds apart. Less than the default of `stream.negotiation_timeout_seconds`.
@@ -75,7 +75,7 @@ pub struct SessionsToSave {
     saved: SavedSessions,
     local_sessions: Arc<dyn LocalSessions>,
     /// The pending save requests, by stream id.
-    asked: BTreeMap<Box<str>, BoxFuture<'static, Result<(), NotMoved>>>,
+    asked: BTreeMap<Box<str>, BoxFuture<'static, Result<(), MoveError>>>,
 }
 
 /// Iterates over the length-prefixed account records in the saved data.
@@ -97,13 +97,13 @@ impl SavedSessions {
     /// Disconnects all resumable sessions in order to save them.
     pub fn begin(&self, local_sessions: Arc<dyn LocalSessions>) -> SessionsToSave {
         self.state.has_begun.store(true, Ordering::Release);
-        let mut asleep = SessionsToSave {
+        let mut to_save = SessionsToSave {
             saved: self.clone(),
             local_sessions,
             asked: BTreeMap::new(),
         };
-        asleep.ask();
-        asleep
+        to_save.ask();
+        to_save
     }
 
     /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must end before any client is let in.
@@ -111,7 +111,7 @@ impl SavedSessions {
         let accounts = stream::iter(Records(contents));
         let woken = accounts.map(|account| self.bring_back(account, router));
         let count: usize = woken
-            .buffer_unordered(AT_ONCE)
+            .buffer_unordered(RESTORE_CONCURRENCY)
             .fold(0, async |sum, count| sum + count)
             .await;
         if count == 0 {
@@ -120,7 +120,7 @@ impl SavedSessions {
         // Rooms resume when this node serves. A home on another node that lacks a session would bounce their messages.
         let registered = async {
             while !router.shards.registering.is_over() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(REGISTER_TIMEOUT, registered).await.is_err() {
@@ -166,9 +166,9 @@ impl SavedSessions {
 }
 
 impl SessionTransfer for SavedSessions {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         let Some(others) = self.others.clone() else {
-            return ready(Err(NotMoved::Unknown)).boxed();
+            return ready(Err(MoveError::Unknown)).boxed();
         };
         let (account, stream) = (account.clone(), stream.to_owned());
         let until = self.started + RESTORE_WINDOW;
@@ -176,7 +176,7 @@ impl SessionTransfer for SavedSessions {
             loop {
                 let may_come = Instant::now() < until && others.is_any_returning();
                 match others.fetch(&account, &stream).await {
-                    Err(NotMoved::Unknown) if may_come => sleep(RESTORE_POLL_INTERVAL).await,
+                    Err(MoveError::Unknown) if may_come => sleep(RESTORE_POLL_INTERVAL).await,
                     fetched => return fetched,
                 }
             }
@@ -189,8 +189,8 @@ impl SessionTransfer for SavedSessions {
         self.state.has_begun.load(Ordering::Acquire) && self.others.as_ref().is_none_or(is_home)
     }
 
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
-        if to != NOWHERE {
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
+        if to != SAVE_TO_DISK {
             return ready(Ok(())).boxed();
         }
         let (saved, account) = (self.clone(), account.clone());
@@ -199,7 +199,7 @@ impl SessionTransfer for SavedSessions {
             saved.state.are_homes_final.wait().await;
             // The home moves away when the oldest session of its account ends.
             if !saved.saves(&account) {
-                return Err(NotMoved::Stays);
+                return Err(MoveError::Stays);
             }
             saved.state.is_quiet.wait().await;
             drop(settled);
@@ -213,9 +213,9 @@ impl SessionTransfer for SavedSessions {
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         match &self.others {
-            Some(others) if to != NOWHERE => others.go(session, to, written),
+            Some(others) if to != SAVE_TO_DISK => others.go(session, to, written),
             _ => {
                 self.state.written.lock().push((session.clone(), written));
                 ready(Ok(())).boxed()
@@ -236,7 +236,7 @@ impl SessionsToSave {
             if others.is_some_and(|it| it.is_any_alive()) {
                 sleep(LINGER).await;
                 self.saved.state.are_homes_final.set(()).unwrap_or_default();
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
                 self.until_settled(router).await;
             }
         };
@@ -254,7 +254,7 @@ impl SessionsToSave {
             if !are_coming && sessions < Arc::strong_count(&self.saved.state.settled) {
                 return;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             // Some may still be binding, or come from other nodes that stop as well.
             self.ask();
             router.close_all(Close::SystemShutdown).await;
@@ -269,7 +269,7 @@ impl SessionsToSave {
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
             if !self.asked.contains_key(&stream) && self.saved.saves(&account) {
                 let why = MoveReason::GivenAway;
-                let asked = self.local_sessions.give(&account, &stream, NOWHERE, why);
+                let asked = self.local_sessions.give(&account, &stream, SAVE_TO_DISK, why);
                 self.asked.insert(stream, asked);
             }
         }
@@ -296,12 +296,12 @@ impl SessionsToSave {
         }
         let mut contents = Vec::new();
         for (account, sessions) in sessions {
-            let hibernating = SavedAccount {
+            let saved_account = SavedAccount {
                 account,
                 known: Bytes::new(),
                 sessions,
             };
-            let record = hibernating.to_record();
+            let record = saved_account.to_record();
             contents.extend_from_slice(&(record.len() as u64).to_be_bytes());
             contents.extend_from_slice(&record);
         }

@@ -11,7 +11,7 @@ use super::{Account, Context};
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// The namespaces in which owners add users to a room or a node.
-const MANAGEMENT: [&str; 3] = [
+const MANAGEMENT_NAMESPACES: [&str; 3] = [
     "http://jabber.org/protocol/muc#admin",
     "http://jabber.org/protocol/muc#owner",
     "http://jabber.org/protocol/pubsub#owner",
@@ -91,7 +91,7 @@ fn enrolls_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
     let children = stanza.children().unwrap_or_default();
     let mut elements: Vec<&Element> = children
         .iter()
-        .filter(|it| MANAGEMENT.contains(&it.namespace()))
+        .filter(|it| MANAGEMENT_NAMESPACES.contains(&it.namespace()))
         .collect();
     let names_remote = |text: &str| Jid::parse(text.trim()).is_ok_and(|jid| is_remote(&jid, cx));
     while let Some(element) = elements.pop() {

@@ -6,16 +6,16 @@ use rookery_extension::Outcome;
 use rookery_storage::message_log::{Appended, Row};
 use rookery_storage::{DataWritten, StoreError};
 
-use super::{Change, Stored, Survey};
+use super::{Change, StoreResult, LogSummary};
 
 /// The store's results for one job.
 #[derive(Debug, Default)]
-pub struct Answers {
+pub struct JobResults {
     pub(crate) roster: Option<Result<bool, StoreError>>,
     /// Results of the appends, in order and consumed from the front. Empty if the append failed.
     pub appended: std::vec::IntoIter<Appended>,
     pub(crate) page: Option<Result<Vec<Row>, StoreError>>,
-    pub(crate) survey: Option<Result<Box<Survey>, StoreError>>,
+    pub(crate) survey: Option<Result<Box<LogSummary>, StoreError>>,
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<DataWritten, StoreError>>,
     pub(crate) outcome: Option<Box<Outcome>>,
@@ -25,7 +25,7 @@ pub struct Answers {
     pub(crate) uncertain: bool,
 }
 
-impl Answers {
+impl JobResults {
     /// The result of a job whose outcome is unknown.
     pub fn none() -> Self {
         Self {
@@ -50,37 +50,37 @@ impl Answers {
     }
 
     /// Takes the result for a change. Call it in the order of the changes. A change without a result has failed.
-    pub(crate) fn next(&mut self, change: &Change) -> Stored {
+    pub(crate) fn next(&mut self, change: &Change) -> StoreResult {
         match change {
             Change::Roster(_) => match self.roster.take() {
-                Some(Ok(true)) => Stored::Done,
-                Some(Ok(false)) => Stored::Refused,
-                Some(Err(_)) | None => Stored::Failed,
+                Some(Ok(true)) => StoreResult::Done,
+                Some(Ok(false)) => StoreResult::Refused,
+                Some(Err(_)) | None => StoreResult::Failed,
             },
             Change::Append(_) => match self.appended.next() {
-                Some(Appended::At(row)) => Stored::At(row),
-                Some(Appended::Repeat(row)) => Stored::Again(row),
-                Some(Appended::Fenced { .. }) => Stored::Fenced,
-                Some(Appended::OutOfOrder { .. }) | None => Stored::Failed,
+                Some(Appended::At(row)) => StoreResult::At(row),
+                Some(Appended::Repeat(row)) => StoreResult::Again(row),
+                Some(Appended::Fenced { .. }) => StoreResult::Fenced,
+                Some(Appended::OutOfOrder { .. }) | None => StoreResult::Failed,
             },
             Change::Data(_) => match self.data.pop_front() {
                 // An account that was removed meanwhile needs no records.
-                Some(Ok(DataWritten::Done | DataWritten::NoSuchAccount)) => Stored::Done,
-                Some(Ok(DataWritten::Full)) => Stored::Refused,
-                Some(Err(_)) | None => Stored::Failed,
+                Some(Ok(DataWritten::Done | DataWritten::NoSuchAccount)) => StoreResult::Done,
+                Some(Ok(DataWritten::Full)) => StoreResult::Refused,
+                Some(Err(_)) | None => StoreResult::Failed,
             },
             Change::Ask(_) => match self.outcome.take() {
-                Some(outcome) => Stored::Outcome(outcome),
-                None => Stored::Failed,
+                Some(outcome) => StoreResult::Outcome(outcome),
+                None => StoreResult::Failed,
             },
-            Change::AwaitConfirmations => Stored::Done,
+            Change::AwaitConfirmations => StoreResult::Done,
             Change::Read(_) => match self.page.take() {
-                Some(Ok(page)) => Stored::Page(page),
-                Some(Err(_)) | None => Stored::Failed,
+                Some(Ok(page)) => StoreResult::Page(page),
+                Some(Err(_)) | None => StoreResult::Failed,
             },
             Change::Survey(_) | Change::Offline(_) => match self.survey.take() {
-                Some(Ok(survey)) => Stored::Surveyed(survey),
-                Some(Err(_)) | None => Stored::Failed,
+                Some(Ok(survey)) => StoreResult::Surveyed(survey),
+                Some(Err(_)) | None => StoreResult::Failed,
             },
         }
     }

@@ -17,8 +17,8 @@ use rookery_storage::message_log::{IngressId, NewMessage, Origin, Purpose};
 
 use super::effect::{Change, Effect, Effects, Step, Write};
 use super::session::Session;
-use super::waiting::is_call;
-use super::{Account, Context, Input, Standing, durable};
+use super::notifications::is_call;
+use super::{Account, Context, Input, Existence, durable};
 use crate::labels::Outcome;
 
 /// A message to append to the account's log, with the action that follows.
@@ -33,12 +33,12 @@ pub(crate) struct Append {
     with: Jid,
     purpose: Purpose,
     treatment: Treatment,
-    plan: Plan,
+    plan: AfterAppend,
 }
 
 /// The action to take when the row is durable.
 #[derive(Debug)]
-enum Plan {
+enum AfterAppend {
     /// Forward the message, which this session sent, to its recipient.
     PassOn(SessionId),
     /// Only send carbons: the message was forwarded already.
@@ -49,7 +49,7 @@ enum Plan {
 
 /// Generates the ids of the messages that the account sends (see [`IngressId`]).
 #[derive(Debug)]
-pub struct Ingress {
+pub struct IngressIds {
     session: u64,
     count: u64,
     /// The id of the current message, if it already has one.
@@ -58,7 +58,7 @@ pub struct Ingress {
 
 // === impl Ingress ===
 
-impl Ingress {
+impl IngressIds {
     /// Creates a generator with a globally unique prefix.
     pub fn new(session: u64) -> Self {
         Self {
@@ -115,26 +115,26 @@ impl Append {
     /// The number of messages in flight until the row is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.plan {
-            Plan::Tell => 0,
-            Plan::PassOn(_) | Plan::HandTo(_) => 1,
+            AfterAppend::Tell => 0,
+            AfterAppend::PassOn(_) | AfterAppend::HandTo(_) => 1,
         }
     }
 
     /// Whether the message goes to another account when its row is durable.
     pub(super) fn sends(&self) -> bool {
-        matches!(self.plan, Plan::PassOn(_))
+        matches!(self.plan, AfterAppend::PassOn(_))
     }
 
     /// Handles a fenced append: the message has had no effect here, and the new home redoes it. The ingress id
     /// deduplicates an inbound message that was there before.
     pub(super) fn fenced(self, step: &mut Step) {
-        if let Plan::Tell = self.plan {
+        if let AfterAppend::Tell = self.plan {
             // This is the only node now, and it has just learned the log's epoch, so retry.
             return step.append_row(self);
         }
         let out = step.now();
         let input = match (self.plan, &self.stanza.from) {
-            (Plan::PassOn(id), Some(from)) => {
+            (AfterAppend::PassOn(id), Some(from)) => {
                 // The message will be counted as accepted again.
                 out.settled(self.stanza.kind, Outcome::Node);
                 let jid = from.clone();
@@ -153,8 +153,8 @@ impl Append {
     /// fate, and only the sender's archive copy is lost.
     pub(super) fn failed(self, out: &mut Effects) {
         match self.plan {
-            Plan::Tell => out.push(Effect::Uncopied(self.stanza)),
-            Plan::PassOn(_) | Plan::HandTo(_) => {
+            AfterAppend::Tell => out.push(Effect::Uncopied(self.stanza)),
+            AfterAppend::PassOn(_) | AfterAppend::HandTo(_) => {
                 out.bounce(self.stanza, Condition::ResourceConstraint);
             }
         }
@@ -199,13 +199,13 @@ impl Account {
         let treatment = self.treatment(&stanza, Side::Sender, cx);
         let ingress = self.ingress.mint();
         match &stanza.to {
-            Some(to) if treatment.archived && self.standing == Standing::Stored => {
+            Some(to) if treatment.archived && self.existence == Existence::Stored => {
                 let is_component = cx.rules.hosts.is_component(to.domain());
                 let plan = if cx.is_only_home && !is_component && !self.has_other_readers(session) {
                     step.now().pass_on(stanza.clone(), ingress);
-                    Plan::Tell
+                    AfterAppend::Tell
                 } else {
-                    Plan::PassOn(session)
+                    AfterAppend::PassOn(session)
                 };
                 step.append_row(Append {
                     with: to.clone(),
@@ -240,7 +240,7 @@ impl Account {
         step: &mut Step,
     ) {
         let treatment = self.treatment(&stanza, Side::Recipient, cx);
-        if self.standing != Standing::Stored {
+        if self.existence != Existence::Stored {
             if to.is_empty() && treatment.owed {
                 return step.now().bounce(stanza, Condition::ServiceUnavailable);
             }
@@ -249,7 +249,7 @@ impl Account {
         // Where the conversation is archived, a message that may be delivered later needs a row to keep its order
         // (RFC 6120 §10.1).
         let has_place = || treatment.owed && self.archives(&stanza, Side::Recipient, cx);
-        if !treatment.archived && !self.has_to_keep(&to, cx) && !has_place() {
+        if !treatment.archived && !self.must_persist(&to, cx) && !has_place() {
             return self.hand_over(&to, stanza, treatment, cx, step);
         }
         let is_left = to.is_empty() && treatment.owed;
@@ -276,7 +276,7 @@ impl Account {
             stanza,
             purpose,
             treatment,
-            plan: Plan::HandTo(to),
+            plan: AfterAppend::HandTo(to),
         });
     }
 
@@ -288,10 +288,10 @@ impl Account {
 
     /// Whether an unarchived message must be durable before delivery: its sender may get an acknowledgement, no
     /// recipient is active, or older rows must be delivered first.
-    fn has_to_keep(&self, to: &[SessionId], cx: &Context<'_>) -> bool {
+    fn must_persist(&self, to: &[SessionId], cx: &Context<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
-            session.is_some_and(Session::is_looked_at)
+            session.is_some_and(Session::is_active)
         };
         let is_behind = |id: &SessionId| self.sessions.get(*id).is_some_and(Session::is_behind);
         cx.promised || !to.iter().any(is_there) || to.iter().any(is_behind)
@@ -313,7 +313,7 @@ impl Account {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
         let was_here = row > self.owed.opened && row <= self.owed.handed;
-        matches!(append.plan, Plan::HandTo(_)) && is_from_others && was_here
+        matches!(append.plan, AfterAppend::HandTo(_)) && is_from_others && was_here
     }
 
     /// Appends, under a new id, a distinct message that has the same content as an earlier one.
@@ -353,16 +353,16 @@ impl Account {
             own
         };
         match plan {
-            Plan::PassOn(_) | Plan::Tell => {
+            AfterAppend::PassOn(_) | AfterAppend::Tell => {
                 if self.wants_copies() {
                     let own = own(self);
                     self.copy((&own, copy), treatment, Side::Sender, &[], step.now());
                 }
-                if let Plan::PassOn(_) = plan {
+                if let AfterAppend::PassOn(_) = plan {
                     step.now().pass_on(stanza, ingress);
                 }
             }
-            Plan::HandTo(mut gets_it) => {
+            AfterAppend::HandTo(mut gets_it) => {
                 let own = own(self);
                 self.owed.handed = self.owed.handed.max(Some(row));
                 let outcome = if !purpose.is_owed() {
@@ -376,7 +376,7 @@ impl Account {
                 step.now().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have(row) {
                     // Its recipient sessions have ended meanwhile.
-                    gets_it.extend(self.next_heir());
+                    gets_it.extend(self.next_offline_recipient());
                 }
                 self.copy_received((&own, copy), treatment, &gets_it, cx, step.now());
                 // Also notify for a message that is only archived because the offline limit was reached.

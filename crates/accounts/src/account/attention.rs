@@ -13,13 +13,13 @@ use super::session::Session;
 use super::{Account, Context};
 
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
-const SIGNS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
+const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
 /// The evidence that a user is attending a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attention {
     /// The client has reported `inactive` once, so it is trusted to report every change.
-    pub(super) is_told: bool,
+    pub(super) reports_state: bool,
     /// Until when the client counts as attended, in unix milliseconds.
     until: u64,
 }
@@ -40,10 +40,10 @@ impl Attention {
 impl Session {
     /// Whether the user is attending this session's client.
     pub(super) fn is_attended(&self, cx: &Context<'_>) -> bool {
-        let Attention { is_told, until } = self.attention;
-        let is_believed = is_told && cx.rules.config.get().attention_seconds > 0;
-        let is_seen = is_believed || cx.now < until;
-        is_seen && self.is_looked_at() && !self.is_away()
+        let Attention { reports_state, until } = self.attention;
+        let is_trusted = reports_state && cx.rules.config.get().attention_seconds > 0;
+        let is_seen = is_trusted || cx.now < until;
+        is_seen && self.is_active() && !self.is_away()
     }
 
     /// Whether its presence is `away` or `xa` (RFC 6121 §4.7.2.1).
@@ -60,7 +60,7 @@ impl Account {
     /// Records user activity if a message from the client shows any.
     pub(super) fn written(&mut self, id: SessionId, message: &Stanza, cx: &Context<'_>) {
         let mut children = message.names().iter();
-        if children.any(|child| SIGNS.contains(&child.name()))
+        if children.any(|child| ACTIVITY_ELEMENTS.contains(&child.name()))
             && let Some(session) = self.sessions.get_mut(id)
         {
             session.attention.seen(cx);
@@ -93,7 +93,7 @@ impl Account {
         };
         match state {
             ClientState::Active => session.attention.seen(cx),
-            ClientState::Inactive => session.attention.is_told = true,
+            ClientState::Inactive => session.attention.reports_state = true,
         }
         (session.detached, session.client_state) = (false, state);
         session.suspended = false;

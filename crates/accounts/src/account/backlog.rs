@@ -14,17 +14,17 @@ use rookery_storage::message_log::{self, Row};
 
 use super::effect::{Change, Effect, Step, Write};
 use super::session::Session;
-use super::unlogged::Unlogged;
-use super::{Account, Context, Standing, durable};
+use super::unlogged::UnloggedQueue;
+use super::{Account, Context, Existence, durable};
 
 /// Rows in one page.
-pub(crate) const PAGE: usize = 64;
+pub(crate) const PAGE_ROWS: usize = 64;
 
 /// Bytes delivered at once. A larger page is read in several parts.
 const PAGE_BYTES: usize = 256 * 1024;
 
 /// New rows that may queue for a session while it is behind. Beyond that it is closed as a slow consumer.
-const OWN: usize = 10_000;
+const MAX_BACKLOG_ROWS: usize = 10_000;
 
 /// The position and pending messages of a session that is behind in the log.
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub(super) struct Backlog {
     /// other session, and stay owed until this one has them.
     pub(super) own: BTreeMap<RowId, bool>,
     /// Messages that arrived meanwhile and are not in the log.
-    pub(super) unlogged: Unlogged,
+    pub(super) unlogged: UnloggedQueue,
     /// The session has registered with this home, so unclaimed rows routed to its full JID are for it.
     pub(super) has_registered: bool,
 }
@@ -83,7 +83,7 @@ impl Session {
     }
 
     /// Rescans the owed rows from the start for a session that has registered.
-    pub(super) fn look_through(&mut self) {
+    pub(super) fn restart_scan(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
     }
@@ -94,7 +94,7 @@ impl Session {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
         };
-        let has_room = backlog.own.len() < OWN;
+        let has_room = backlog.own.len() < MAX_BACKLOG_ROWS;
         has_room.then(|| {
             backlog.own.insert(row, false);
             backlog.unlogged.precede(row);
@@ -128,18 +128,18 @@ impl Session {
 
 impl Account {
     /// Reads the next page for a session that is behind. Called after every input; only one page is read at a time.
-    pub(super) fn read_on(&mut self, step: &mut Step) {
+    pub(super) fn read_next_page(&mut self, step: &mut Step) {
         if !self.is_any_behind() {
             return;
         }
-        self.choose_heir();
+        self.choose_offline_recipient();
         if self.owed.reading.is_some() {
             return;
         }
         let waits = self.sessions.iter().any(Session::is_leaving);
         let is_due = |session: &&Session| {
-            let is_heir = self.owed.heir == Some(session.key.id);
-            session.is_ready() && !(is_heir && waits)
+            let is_offline_recipient = self.owed.offline_recipient == Some(session.key.id);
+            session.is_ready() && !(is_offline_recipient && waits)
         };
         if let Some(session) = self.sessions.iter().find(is_due) {
             let after = session.backlog.as_ref().and_then(|backlog| backlog.after);
@@ -150,41 +150,41 @@ impl Account {
 
     /// Whether any backlog or offline message is pending.
     pub(super) fn is_any_behind(&self) -> bool {
-        self.owed.left || self.owed.heir.is_some() || self.sessions.iter().any(Session::is_behind)
+        self.owed.left || self.owed.offline_recipient.is_some() || self.sessions.iter().any(Session::is_behind)
     }
 
     /// Picks the session that receives offline messages. Replaces one that stops accepting messages, or is detached
     /// while another is connected.
-    pub(super) fn choose_heir(&mut self) {
-        let next = self.taker(false).or_else(|| self.taker(true));
-        if let Some(heir) = self.owed.heir {
-            let session = self.sessions.get(heir);
-            let is_there = |session: &Session| !session.is_detached() || next == Some(heir);
+    pub(super) fn choose_offline_recipient(&mut self) {
+        let next = self.first_accepting(false).or_else(|| self.first_accepting(true));
+        if let Some(offline_recipient) = self.owed.offline_recipient {
+            let session = self.sessions.get(offline_recipient);
+            let is_there = |session: &Session| !session.is_detached() || next == Some(offline_recipient);
             if session.is_some_and(|session| takes(session) && is_there(session)) {
                 return;
             }
-            self.disinherit(heir);
+            self.clear_offline_recipient(offline_recipient);
         }
-        if !self.owed.left || self.is_withheld() || self.standing != Standing::Stored {
+        if !self.owed.left || self.is_withheld() || self.existence != Existence::Stored {
             return;
         }
         let Some(session) = next.and_then(|next| self.sessions.get_mut(next)) else {
             return;
         };
         session.backlog.get_or_insert_default().after = None;
-        (self.owed.heir, self.owed.left) = (next, false);
+        (self.owed.offline_recipient, self.owed.left) = (next, false);
         // A page that is being read for it would skip earlier rows.
         self.owed.is_outdated |= self.owed.reading == next;
     }
 
     /// The session that receives, or would receive, offline messages.
-    pub(super) fn next_heir(&self) -> Option<SessionId> {
-        let next = || self.taker(false).or_else(|| self.taker(true));
-        self.owed.heir.or_else(next).filter(|_| !self.is_withheld())
+    pub(super) fn next_offline_recipient(&self) -> Option<SessionId> {
+        let next = || self.first_accepting(false).or_else(|| self.first_accepting(true));
+        self.owed.offline_recipient.or_else(next).filter(|_| !self.is_withheld())
     }
 
     /// The first session that accepts messages, among the detached or the connected ones.
-    fn taker(&self, detached: bool) -> Option<SessionId> {
+    fn first_accepting(&self, detached: bool) -> Option<SessionId> {
         let mut sessions = self.sessions.iter();
         let first = sessions.find(|session| takes(session) && session.is_detached() == detached);
         first.map(|session| session.key.id)
@@ -198,9 +198,9 @@ impl Account {
 
     /// Stops sending offline messages to a session. A suspended session keeps its backlog, as does one that has
     /// registered and may have more rows in the log.
-    fn disinherit(&mut self, heir: SessionId) {
-        (self.owed.heir, self.owed.left) = (None, true);
-        if let Some(session) = self.sessions.get_mut(heir) {
+    fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
+        (self.owed.offline_recipient, self.owed.left) = (None, true);
+        if let Some(session) = self.sessions.get_mut(offline_recipient) {
             let is_suspended = session.suspended;
             let is_over = |backlog: &mut Box<Backlog>| {
                 let is_empty = backlog.own.is_empty() && backlog.unlogged.is_empty();
@@ -217,10 +217,10 @@ impl Account {
         };
         let is_outdated = std::mem::take(&mut self.owed.is_outdated);
         if is_outdated || self.sessions.get(session).is_some_and(|it| it.suspended) {
-            return self.read_on(step);
+            return self.read_next_page(step);
         }
         let size: usize = rows.iter().map(|row| row.payload.len()).sum();
-        let mut is_last = rows.len() < PAGE && size < message_log::PAGE_BYTES;
+        let mut is_last = rows.len() < PAGE_ROWS && size < message_log::PAGE_BYTES;
         let mut bytes = 0;
         for row in rows {
             bytes += row.payload.len();
@@ -233,7 +233,7 @@ impl Account {
         if is_last {
             self.caught_up(session, step);
         }
-        self.read_on(step);
+        self.read_next_page(step);
     }
 
     /// Delivers a row if it was routed to the session, or if it is an offline message that the session receives.
@@ -242,7 +242,7 @@ impl Account {
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
-        session.give_loose_before(row.id, step.now());
+        session.give_unlogged_before(row.id, step.now());
         let Some(backlog) = &mut session.backlog else {
             return;
         };
@@ -251,7 +251,7 @@ impl Account {
         if is_left {
             self.owed.take(row.payload.len());
         }
-        if (own.is_some() || is_left) && !self.owed.is_unnoted(row_id) {
+        if (own.is_some() || is_left) && !self.owed.is_unpersisted(row_id) {
             self.hand_again(id, row, cx, step);
         }
         if own == Some(true) {
@@ -275,7 +275,7 @@ impl Account {
             Some(session) if is_routed(session) => !session.has(row.id),
             _ => {
                 let is_awaited = self.sessions.have(row.id) || self.sessions.iter().any(is_routed);
-                self.owed.heir == Some(id) && !is_awaited
+                self.owed.offline_recipient == Some(id) && !is_awaited
             }
         }
     }
@@ -291,7 +291,7 @@ impl Account {
                 return step.now().push(Effect::Confirm(vec![id]));
             }
         };
-        if !self.is_still_let_in(&stanza, cx) {
+        if !self.still_passes_filters(&stanza, cx) {
             return step.now().push(Effect::Confirm(vec![id]));
         }
         let mut stanza = self.with_id(stanza, id, &row.purpose, cx);
@@ -304,14 +304,14 @@ impl Account {
 
     /// Ends the backlog of a session, so that new messages are delivered immediately.
     fn caught_up(&mut self, id: SessionId, step: &mut Step) {
-        if self.owed.heir == Some(id) {
-            self.owed.heir = None;
+        if self.owed.offline_recipient == Some(id) {
+            self.owed.offline_recipient = None;
             self.owed.settle();
         }
         let Some(session) = self.sessions.get_mut(id) else {
             return;
         };
-        for message in session.take_loose() {
+        for message in session.take_unlogged() {
             session.give(message, step.now());
         }
         if let Some(backlog) = session.backlog.take() {
@@ -354,8 +354,8 @@ impl Account {
 
     /// Drops the backlog of an ended session. Its rows stay owed unless another client has confirmed them.
     pub(super) fn leave_backlog(&mut self, ended: &mut Session, step: &mut Step) {
-        if self.owed.heir == Some(ended.key.id) {
-            self.disinherit(ended.key.id);
+        if self.owed.offline_recipient == Some(ended.key.id) {
+            self.clear_offline_recipient(ended.key.id);
         }
         let Some(mut backlog) = ended.backlog.take() else {
             return;

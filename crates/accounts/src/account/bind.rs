@@ -1,18 +1,18 @@
 //! Binding and unbinding of resources (RFC 6120 §7).
 
-use rookery_delivery::{BindTerms, Close, Delivery, Limit, Refusal, SessionId, SessionKey};
+use rookery_delivery::{BindParams, Close, Delivery, Limit, RejectReason, SessionId, SessionKey};
 use rookery_stanza::{ClientId, Condition, ErrorType, Jid, StanzaError, ns};
 
 use super::effect::{Effect, Effects, Step};
-use super::{Account, Bind, Context, Standing};
+use super::{Account, Bind, Context, Existence};
 use crate::config::Conflict;
 
 /// A bind request that waits for the resource's current session to end.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingBind {
     pub(super) session: SessionId,
     pub(super) jid: Jid,
-    pub(super) terms: BindTerms,
+    pub(super) terms: BindParams,
 }
 
 impl Account {
@@ -29,7 +29,7 @@ impl Account {
             return;
         }
         let out = step.now();
-        match self.allot(bind, cx, out) {
+        match self.choose_resource(bind, cx, out) {
             Ok((jid, None)) => self.admit(session, jid, terms, cx, step),
             Ok((jid, Some(old))) => {
                 self.displace(old, Close::Conflict, out);
@@ -39,7 +39,7 @@ impl Account {
                     let error = Box::new(Condition::Conflict.into());
                     out.push(Effect::Bound(earlier.session, Err(error)));
                 }
-                self.pending.push(Pending {
+                self.pending.push(PendingBind {
                     session,
                     jid,
                     terms,
@@ -50,7 +50,7 @@ impl Account {
     }
 
     /// Chooses the full JID for a client, and returns it with the session that must end first.
-    fn allot(
+    fn choose_resource(
         &mut self,
         bind: Bind,
         cx: &Context<'_>,
@@ -60,7 +60,7 @@ impl Account {
             if !self.host(cx).is_some_and(|host| host.anonymous) {
                 return Err(Condition::NotAllowed.into());
             }
-            self.standing = Standing::Guest;
+            self.existence = Existence::Guest;
         }
         let config = cx.rules.config.get();
         let random = |random: &str| {
@@ -104,7 +104,7 @@ impl Account {
         &mut self,
         session: SessionId,
         jid: Jid,
-        terms: BindTerms,
+        terms: BindParams,
         cx: &Context<'_>,
         step: &mut Step,
     ) {
@@ -195,14 +195,14 @@ impl Account {
         // Also for an unknown session: its home may have crashed, and its resource must be freed.
         step.now().push(Effect::Forget(key.id));
         if let Some(session) = &mut ended {
-            returned.extend(session.take_loose());
+            returned.extend(session.take_unlogged());
             returned.extend(session.take_held());
             self.wake_to_rejoin(session, cx, step);
             self.gone_offline(session, cx, step);
             if self.sessions.is_empty() {
                 step.now().push(Effect::Online(false));
             }
-            self.leave_all(session, step);
+            self.release_rows(session, step);
             self.admit_next(&key.jid, cx, step);
         }
         self.all_returned(returned, ended.as_ref(), cx, step);
@@ -229,7 +229,7 @@ impl Account {
     pub(super) fn refused(
         &mut self,
         id: SessionId,
-        why: Refusal,
+        why: RejectReason,
         batch: Vec<Delivery>,
         cx: &Context<'_>,
         step: &mut Step,
@@ -241,7 +241,7 @@ impl Account {
             step.now().push(Effect::Expire(id));
         }
         session.hold_back(batch, step.now());
-        if why == Refusal::Busy {
+        if why == RejectReason::Busy {
             step.now().push(Effect::Close(id, Close::SlowConsumer));
         }
     }

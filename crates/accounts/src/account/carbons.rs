@@ -14,7 +14,7 @@ use super::session::Session;
 use super::{Account, Context};
 
 /// How many copied messages are remembered, so that errors about them are copied too (§6.1).
-pub(super) const REMEMBERED: usize = 64;
+pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 
 impl Account {
     /// Whether a client has enabled carbons.
@@ -75,7 +75,7 @@ impl Account {
         }
         let copied = self
             .copied
-            .get_or_insert_with(|| Box::new(CopiedMessages::new(REMEMBERED)));
+            .get_or_insert_with(|| Box::new(CopiedMessages::new(MAX_COPIED_MESSAGES)));
         let Kind::Message(kind) = message.kind else {
             return;
         };

@@ -24,7 +24,7 @@ impl Account {
             // The session was unbound, and its rows are offline messages now.
             return;
         };
-        self.owed.tell_again(session);
+        self.owed.allow_renotify(session);
         (session.detached, session.suspended) = (true, false);
         step.now().push(Effect::State(id, session.state()));
         let messages = waiting.into_iter().filter_map(|delivery| {
@@ -50,7 +50,7 @@ impl Account {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
         if ended.is_detached() && !is_replaced && ended.shared.iter().any(Jid::is_full) {
             let orders = cx.rules.features.expired(&ended.key.jid, self.view(cx));
-            self.obey(orders, None, cx, step);
+            self.run_orders(orders, None, cx, step);
         }
     }
 

@@ -10,18 +10,18 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{DataUpdate, DataWrite, Datum};
 
 use super::effect::{Change, Step, Write};
-use super::{Account, Context, Fallen};
+use super::{Account, Context, LostSession};
 
 /// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between them.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
 /// Pairs of a session's full JID and a recipient of its directed presence. A pair may be out of date.
 #[derive(Debug, Default)]
-pub(super) struct Directed(BTreeSet<(Jid, Jid)>);
+pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 
 // === impl Directed ===
 
-impl Directed {
+impl DirectedPresence {
     /// Builds the set from the records of an account.
     pub(super) fn read(account: &BareJid, records: &[Datum]) -> Self {
         let records = records.iter().filter(|record| record.kind == DIRECTED);
@@ -85,7 +85,7 @@ impl Account {
         let lost: BTreeSet<&Jid> = sessions
             .filter(|it| self.sessions.at(it).is_none())
             .collect();
-        let fallen = lost.into_iter().map(|jid| Fallen {
+        let fallen = lost.into_iter().map(|jid| LostSession {
             jid: jid.clone(),
             was_available: false,
             shared: BTreeSet::new(),

@@ -6,12 +6,12 @@ use rookery_stanza::{ParseError, RowId, Stanza};
 use rookery_storage::message_log::Row;
 
 use super::effect::{Change, Effects, Step, Write};
-use super::survey::Survey;
+use super::log_summary::LogSummary;
 use super::{Account, Context};
 
 /// The store's result for one change.
 #[derive(Debug)]
-pub(crate) enum Stored {
+pub(crate) enum StoreResult {
     /// It is durable.
     Done,
     /// The message is durable, and this is the id of its row.
@@ -27,7 +27,7 @@ pub(crate) enum Stored {
     /// The rows that were asked for.
     Page(Vec<Row>),
     /// A summary of the log.
-    Surveyed(Box<Survey>),
+    Surveyed(Box<LogSummary>),
     /// The outcome of a feature's own store access.
     Outcome(Box<Outcome>),
 }
@@ -37,7 +37,7 @@ impl Account {
     pub(crate) fn stored(
         &mut self,
         write: Write,
-        answer: Stored,
+        answer: StoreResult,
         cx: &Context<'_>,
         step: &mut Step,
     ) {
@@ -48,42 +48,42 @@ impl Account {
             failed,
         } = write;
         match (change, answer) {
-            (Change::Read(_), Stored::Page(page)) => self.page(page, cx, step),
+            (Change::Read(_), StoreResult::Page(page)) => self.page(page, cx, step),
             (Change::Read(_), _) => self.page_failed(),
-            (Change::Survey(session), Stored::Surveyed(survey)) => {
-                self.surveyed(session, *survey, step);
+            (Change::Survey(session), StoreResult::Surveyed(survey)) => {
+                self.finish_bind(session, *survey, step);
             }
-            (Change::Offline(request), Stored::Surveyed(survey)) => {
+            (Change::Offline(request), StoreResult::Surveyed(survey)) => {
                 self.answer_offline(request, survey.owed, cx, step);
             }
-            (Change::Append(append), Stored::Again(row)) if append.is_new_beside(row) => {
+            (Change::Append(append), StoreResult::Again(row)) if append.is_new_beside(row) => {
                 self.append_anew(*append, step);
             }
-            (Change::Append(append), Stored::Again(row)) if self.has_handed(&append, row) => {
+            (Change::Append(append), StoreResult::Again(row)) if self.has_handed(&append, row) => {
                 step.now()
                     .settled(append.parts().0.kind, crate::labels::Outcome::Dropped);
             }
-            (Change::Append(append), Stored::At(row)) => {
+            (Change::Append(append), StoreResult::At(row)) => {
                 self.appended(*append, (row, false), cx, step);
             }
-            (Change::Append(append), Stored::Again(row)) => {
+            (Change::Append(append), StoreResult::Again(row)) => {
                 self.appended(*append, (row, true), cx, step);
             }
-            (Change::Append(append), Stored::Fenced) => append.fenced(step),
+            (Change::Append(append), StoreResult::Fenced) => append.fenced(step),
             (Change::Append(append), _) => append.failed(step.now()),
-            (Change::Roster(update), Stored::Done) => {
+            (Change::Roster(update), StoreResult::Done) => {
                 self.push_to_components(&update, cx, step.now());
                 self.roster.apply(update);
                 step.append(then);
             }
-            (Change::Ask(asking), Stored::Outcome(outcome)) => {
-                self.concluded(*asking.request, *outcome, cx, step);
+            (Change::Ask(asking), StoreResult::Outcome(outcome)) => {
+                self.finish_request(*asking.request, *outcome, cx, step);
             }
-            (Change::Data(update), Stored::Refused | Stored::Failed) => {
+            (Change::Data(update), StoreResult::Refused | StoreResult::Failed) => {
                 tracing::warn!(account = %update.account, "feature data not saved: the store refused or failed the write");
             }
-            (_, Stored::Refused) => step.append(refused),
-            (_, Stored::Done) => step.append(then),
+            (_, StoreResult::Refused) => step.append(refused),
+            (_, StoreResult::Done) => step.append(then),
             (_, _) => step.append(failed),
         }
     }
@@ -98,7 +98,7 @@ impl Account {
             redo: None,
         };
         for (write, after) in asked.writes {
-            self.stored(write, Stored::Failed, cx, &mut step);
+            self.stored(write, StoreResult::Failed, cx, &mut step);
             step.append(after);
         }
         // Failure handlers do not write again.

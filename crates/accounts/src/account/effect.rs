@@ -4,7 +4,7 @@ use std::fmt;
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{BoundResource, Close, Delivery, Limit, SessionId, SessionKey};
-use rookery_extension::{Outcome, Results};
+use rookery_extension::{Outcome, ResultStream};
 use rookery_stanza::payload::archive::Metadata;
 use rookery_stanza::{Condition, Jid, Kind, RowId, Stanza, StanzaError};
 use rookery_storage::message_log::IngressId;
@@ -17,7 +17,7 @@ use super::offline::OfflineRequest;
 use crate::labels::{Outcome as Counted, SessionState};
 
 /// The result of an IQ request: the payload of the answer, if it has one, or an error.
-pub type Answered = Result<Option<Element>, StanzaError>;
+pub type IqResult = Result<Option<Element>, StanzaError>;
 
 /// An action that an account requests from its shard.
 pub enum Effect {
@@ -50,9 +50,9 @@ pub enum Effect {
     /// Bounce a stanza to the session that sent it, bypassing the inbound filters.
     Return(SessionId, Stanza, Box<StanzaError>),
     /// Answer this request when the future is ready.
-    Later(Box<Stanza>, BoxFuture<'static, Answered>),
+    Later(Box<Stanza>, BoxFuture<'static, IqResult>),
     /// Send results to the session that sent this request, then answer it.
-    Results(Box<Stanza>, Results),
+    Results(Box<Stanza>, ResultStream),
     /// Count a message as accepted.
     Accepted,
     /// Count a stanza of this kind as settled.
@@ -112,7 +112,7 @@ pub(crate) enum Change {
     /// Change records of features.
     Data(DataUpdate),
     /// Run a feature's store access for a request.
-    Ask(Asking),
+    Ask(FeatureRequest),
     /// Append a message to the account's log.
     Append(Box<Append>),
     /// Read rows that are owed, those after this one.
@@ -126,7 +126,7 @@ pub(crate) enum Change {
 }
 
 /// An IQ request whose handler needs the store.
-pub(crate) struct Asking {
+pub(crate) struct FeatureRequest {
     /// The request.
     pub(crate) request: Box<Stanza>,
     /// The handler's future; taken when the job starts.
@@ -191,7 +191,7 @@ impl Effects {
     }
 
     /// Answers a request with a result or an error.
-    pub fn answer(&mut self, request: Stanza, answer: Answered) {
+    pub fn answer(&mut self, request: Stanza, answer: IqResult) {
         match answer {
             Ok(payload) => {
                 self.settled(request.kind, Counted::Local);
@@ -217,7 +217,7 @@ impl Write {
 
     /// A write that runs a feature's store access before the request is answered.
     pub(crate) fn asking(request: Stanza, outcome: BoxFuture<'static, Outcome>) -> Self {
-        let write = Self::new(Change::Ask(Asking {
+        let write = Self::new(Change::Ask(FeatureRequest {
             request: Box::new(request.clone()),
             outcome: Some(outcome),
         }));
@@ -358,9 +358,9 @@ pub fn messages(kind: Kind) -> i64 {
     }
 }
 
-impl fmt::Debug for Asking {
+impl fmt::Debug for FeatureRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Asking").field(&self.request).finish()
+        f.debug_tuple("FeatureRequest").field(&self.request).finish()
     }
 }
 

@@ -9,7 +9,7 @@ use rookery_storage::message_log::Tail;
 
 use super::effect::{Effect, Effects, Step};
 use super::subscription::removed_contacts;
-use super::{Account, Answers, Cause, Context, Debt, Input, Inputs, Waiting};
+use super::{Account, JobResults, Cause, Context, OwedSummary, Input, InputQueue, QueuedInput};
 
 /// Steps that wait for the store, with their causes.
 pub type PendingSteps = Vec<(Step, Cause)>;
@@ -17,9 +17,9 @@ pub type PendingSteps = Vec<(Step, Cause)>;
 /// A turn of an account.
 pub type Turn = rookery_homes::Turn<(Step, Cause)>;
 /// The shard's next action after a turn.
-pub type Then = rookery_homes::Then<(Step, Cause)>;
+pub type NextAction = rookery_homes::NextAction<(Step, Cause)>;
 /// A finished store job of an account.
-pub type Done = rookery_homes::Done<(Step, Cause), Answers>;
+pub type FinishedJob = rookery_homes::FinishedJob<(Step, Cause), JobResults>;
 
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
@@ -27,18 +27,18 @@ pub struct Home {
     /// The state machine.
     pub account: Account,
     /// The inputs that it has not handled yet.
-    pub waiting: Inputs,
+    pub waiting: InputQueue,
     /// Its lifecycle and pending writes.
-    pub scheduler: Scheduler<(Step, Cause), Answers>,
+    pub scheduler: Scheduler<(Step, Cause), JobResults>,
 }
 
 /// The account's state machine has panicked.
 #[derive(Debug)]
-pub struct Broken;
+pub struct AccountPanic;
 
 /// The work that follows a finished store job.
 #[derive(Debug)]
-pub struct Next {
+pub struct Continuation {
     /// The steps that follow from the answer.
     pub steps: PendingSteps,
     /// A turn with the steps that need the store again. The writes of `steps` go after them.
@@ -60,21 +60,21 @@ impl Home {
         scheduler.is_stale = !is_host;
         Self {
             account,
-            waiting: Inputs::default(),
+            waiting: InputQueue::default(),
             scheduler,
         }
     }
 
     /// Initialises the account from the store.
-    pub fn loaded(&mut self, stored: Option<(AccountState, FeatureState, Tail)>, debt: Debt) {
+    pub fn loaded(&mut self, stored: Option<(AccountState, FeatureState, Tail)>, owed_summary: OwedSummary) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
                 self.waiting.push_front((removed, Cause::default()));
             }
         }
         self.account.load(stored);
-        self.account.owes(debt);
-        if self.account.is_reloaded_with_debt() {
+        self.account.set_owed(owed_summary);
+        if self.account.needs_offline_scan() {
             // Sessions catch up first. Otherwise the next message would reach them through the log, marked as delayed.
             let nobody_new = Input::Registered(Vec::new());
             self.waiting.push_front((nobody_new, Cause::default()));
@@ -84,9 +84,9 @@ impl Home {
 
     /// Handles a failed load. Returns the refused inputs, and the effects of the others, handled with the state in
     /// memory. The next input retries the load.
-    pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<Waiting>, Vec<(Effects, Cause)>) {
+    pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<QueuedInput>, Vec<(Effects, Cause)>) {
         let waiting = self.waiting.take().into_iter();
-        let is_refused = |(input, _): &Waiting| {
+        let is_refused = |(input, _): &QueuedInput| {
             input.may_be_refused() || matches!(input, Input::Recall) && self.account.is_loaded()
         };
         let (refused, left): (Vec<_>, Vec<_>) = waiting.partition(is_refused);
@@ -98,7 +98,7 @@ impl Home {
                 continue;
             }
             let mut step = Step::default();
-            if contained(|| self.account.handle(input, cx, &mut step)) {
+            if catch_panic(|| self.account.handle(input, cx, &mut step)) {
                 handled.push((self.account.not_stored(step, cx), cause));
             }
         }
@@ -107,7 +107,7 @@ impl Home {
 
     /// Takes the next input that may be handled now: `first`, and then the queue.
     #[inline]
-    pub fn next(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
+    pub fn next(&mut self, turn: &Turn, first: &mut Option<QueuedInput>) -> Option<QueuedInput> {
         if !self.scheduler.admits(turn) {
             return None;
         }
@@ -138,7 +138,7 @@ impl Home {
 
     /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted inputs can go back
     /// to their senders in order. What sessions report about themselves is still handled.
-    fn next_while_paused(&mut self, turn: &Turn, first: &mut Option<Waiting>) -> Option<Waiting> {
+    fn next_while_paused(&mut self, turn: &Turn, first: &mut Option<QueuedInput>) -> Option<QueuedInput> {
         if let Some(first) = first.take() {
             self.waiting.push_front(first);
         }
@@ -167,11 +167,11 @@ impl Home {
         (input, cause): (Input, &Cause),
         cx: &Context<'_>,
         step: &mut Step,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), AccountPanic> {
         let may_be_fenced = !cx.is_only_home && turn.is_waiting();
         let redo = may_be_fenced.then(|| input.answerable()).flatten();
-        if !contained(|| self.account.handle(input, cx, step)) {
-            return Err(Broken);
+        if !catch_panic(|| self.account.handle(input, cx, step)) {
+            return Err(AccountPanic);
         }
         step.redo = redo.filter(|_| step.writes.is_empty()).map(Box::new);
         self.hold(turn, step, cause);
@@ -205,7 +205,7 @@ impl Home {
 
     /// Ends the turn, and requeues `first` if it was not handled.
     #[inline]
-    pub fn end(&mut self, turn: Turn, first: Option<Waiting>) -> Then {
+    pub fn end(&mut self, turn: Turn, first: Option<QueuedInput>) -> NextAction {
         if let Some(first) = first {
             self.waiting.push_front(first);
         }
@@ -213,8 +213,8 @@ impl Home {
     }
 
     /// Continues the steps of a finished store job.
-    pub fn go_on(&mut self, done: Done, cx: &Context<'_>) -> Next {
-        let Done {
+    pub fn go_on(&mut self, done: FinishedJob, cx: &Context<'_>) -> Continuation {
+        let FinishedJob {
             steps,
             answer: mut answers,
             retries,
@@ -234,7 +234,7 @@ impl Home {
             then.redo = step.redo;
             for (write, after) in step.writes {
                 let answer = answers.next(&write.change);
-                is_broken |= !contained(|| self.account.stored(write, answer, cx, &mut then));
+                is_broken |= !catch_panic(|| self.account.stored(write, answer, cx, &mut then));
                 then.append(after);
             }
             next.push((then, cause));
@@ -247,7 +247,7 @@ impl Home {
                 }
             }
         }
-        Next {
+        Continuation {
             steps: next,
             turn: Turn::closed(retries),
             is_broken,
@@ -276,7 +276,7 @@ fn take_unordered(step: &mut Step, mut sends: bool) -> Vec<Effect> {
 }
 
 /// Runs a state machine, and returns `false` if it panicked. The panic hook has logged the location.
-pub(crate) fn contained(run: impl FnOnce()) -> bool {
+pub(crate) fn catch_panic(run: impl FnOnce()) -> bool {
     catch_unwind(AssertUnwindSafe(run)).is_ok()
 }
 

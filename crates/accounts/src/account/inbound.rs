@@ -11,7 +11,7 @@ use super::{Account, Context};
 
 impl Account {
     /// Whether the filters still pass an earlier stanza, whose sender may have been blocked since (XEP-0191 §3.3).
-    pub(super) fn is_still_let_in(&self, stanza: &Stanza, cx: &Context<'_>) -> bool {
+    pub(super) fn still_passes_filters(&self, stanza: &Stanza, cx: &Context<'_>) -> bool {
         let mut again = stanza.clone();
         let verdict = cx.rules.features.inbound(&mut again, self.view(cx));
         verdict == Verdict::Pass
@@ -31,7 +31,7 @@ impl Account {
             && stanza.from.as_ref().is_some_and(is_contact)
         {
             let orders = cx.rules.features.heard_from_contact(stanza, self.view(cx));
-            self.obey(orders, None, cx, step);
+            self.run_orders(orders, None, cx, step);
         }
     }
 

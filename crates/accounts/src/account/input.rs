@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use rookery_delivery::{BindTerms, Delivery, Permit, Refusal, Registration, SessionId, SessionKey};
+use rookery_delivery::{BindParams, Delivery, Permit, RejectReason, Registration, SessionId, SessionKey};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{IqType, Jid, Kind, MessageType, PresenceType, RowId, Stanza, ns};
 use rookery_storage::message_log::IngressId;
@@ -61,7 +61,7 @@ pub enum Input {
         /// The session.
         session: SessionId,
         /// The reason.
-        why: Refusal,
+        why: RejectReason,
         /// The rejected deliveries, in order.
         batch: Vec<Delivery>,
     },
@@ -72,12 +72,12 @@ pub enum Input {
     /// Another node waits until all its earlier inputs have been started or returned.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
-    Fallen(Vec<Fallen>),
+    Fallen(Vec<LostSession>),
 }
 
 /// A session that was lost in a crash, with the recipients of its presence.
 #[derive(Debug)]
-pub struct Fallen {
+pub struct LostSession {
     /// Its full JID.
     pub jid: Jid,
     /// Whether it was available, so that subscribers must be notified.
@@ -96,7 +96,7 @@ pub struct Bind {
     /// An unguessable resource, for when the server chooses (§7.6).
     pub random: String,
     /// Options of the bind request.
-    pub terms: BindTerms,
+    pub terms: BindParams,
 }
 
 // === impl Input ===

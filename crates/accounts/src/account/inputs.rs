@@ -19,12 +19,12 @@ pub struct Cause {
 }
 
 /// An input with its cause.
-pub type Waiting = (Input, Cause);
+pub type QueuedInput = (Input, Cause);
 
 /// The input queue of an account, with the size of its stanzas.
 #[derive(Debug, Default)]
-pub struct Inputs {
-    list: VecDeque<Waiting>,
+pub struct InputQueue {
+    list: VecDeque<QueuedInput>,
     bytes: usize,
     /// How many inputs at the front are being redone.
     again: usize,
@@ -48,7 +48,7 @@ impl From<Option<Permit>> for Cause {
 
 // === impl Inputs ===
 
-impl Inputs {
+impl InputQueue {
     /// Whether one more input fits within these limits. An oversized input fits into an empty queue.
     pub fn has_room(&self, input: &Input, inputs: usize, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(input.size()) <= bytes || self.list.is_empty();
@@ -56,13 +56,13 @@ impl Inputs {
     }
 
     /// Adds an input at the end.
-    pub fn push_back(&mut self, waiting: Waiting) {
+    pub fn push_back(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
         self.list.push_back(waiting);
     }
 
     /// Adds an input at the front.
-    pub fn push_front(&mut self, waiting: Waiting) {
+    pub fn push_front(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
         self.list.push_front(waiting);
     }
@@ -86,7 +86,7 @@ impl Inputs {
     }
 
     /// Requeues an input at the front, behind those requeued before it.
-    pub(crate) fn push_again(&mut self, waiting: Waiting) {
+    pub(crate) fn push_again(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
         self.list.insert(self.again, waiting);
         self.again += 1;
@@ -94,13 +94,13 @@ impl Inputs {
 
     /// The next input.
     #[inline]
-    pub fn front(&self) -> Option<&Waiting> {
+    pub fn front(&self) -> Option<&QueuedInput> {
         self.list.front()
     }
 
     /// Takes the next input.
     #[inline]
-    pub fn pop_front(&mut self) -> Option<Waiting> {
+    pub fn pop_front(&mut self) -> Option<QueuedInput> {
         let waiting = self.list.pop_front()?;
         self.again = self.again.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
@@ -114,7 +114,7 @@ impl Inputs {
     }
 
     /// Takes the input at this index.
-    pub fn remove(&mut self, at: usize) -> Option<Waiting> {
+    pub fn remove(&mut self, at: usize) -> Option<QueuedInput> {
         let waiting = self.list.remove(at)?;
         self.again -= usize::from(at < self.again);
         self.bytes = self.bytes.saturating_sub(waiting.0.size());
@@ -144,13 +144,13 @@ impl Inputs {
     }
 
     /// Takes all of them.
-    pub fn take(&mut self) -> VecDeque<Waiting> {
+    pub fn take(&mut self) -> VecDeque<QueuedInput> {
         std::mem::take(self).list
     }
 
     /// Takes out the stanzas that were read before the moment that applies to their source.
-    pub fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<Waiting> {
-        let is_overdue = |(input, cause): &Waiting| {
+    pub fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<QueuedInput> {
+        let is_overdue = |(input, cause): &QueuedInput| {
             let permit = cause.permit.as_ref();
             input.is_overdue(permit, before(cause.source))
         };
@@ -165,7 +165,7 @@ impl Inputs {
     }
 
     /// Takes out the inputs with such a cause.
-    pub fn take_if(&mut self, is_such: impl Fn(&Cause) -> bool) -> Vec<Waiting> {
+    pub fn take_if(&mut self, is_such: impl Fn(&Cause) -> bool) -> Vec<QueuedInput> {
         let inputs = self.take().into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));
         for waiting in left {
@@ -176,7 +176,7 @@ impl Inputs {
 
     /// Removes and returns the deliveries that this session has rejected.
     pub(crate) fn take_refused(&mut self, by: SessionId) -> Vec<Delivery> {
-        let is_by = |(input, _): &Waiting| matches!(input, Input::Refused { session, .. } if *session == by);
+        let is_by = |(input, _): &QueuedInput| matches!(input, Input::Refused { session, .. } if *session == by);
         let mut refused = Vec::new();
         if !self.list.iter().any(is_by) {
             return refused;
@@ -200,7 +200,7 @@ impl Inputs {
 mod tests {
     use std::time::Duration;
 
-    use rookery_delivery::{Credit, Load, Refusal};
+    use rookery_delivery::{Credit, Load, RejectReason};
     use rookery_stanza::{MessageType, Stanza};
 
     use super::*;
@@ -222,7 +222,7 @@ mod tests {
             stanzas: 1,
             bytes: 1,
         };
-        let mut inputs = Inputs::default();
+        let mut inputs = InputQueue::default();
         for second in [0, 10, 20] {
             inputs.push_back((message(), Some(credit.take(load, at(second))).into()));
         }
@@ -245,10 +245,10 @@ mod tests {
     fn what_a_session_has_refused_is_taken_out_and_nothing_else_is() {
         let refused = |session| Input::Refused {
             session: SessionId(session),
-            why: Refusal::Gone,
+            why: RejectReason::Gone,
             batch: vec![Stanza::message(MessageType::Chat).into()],
         };
-        let mut inputs = Inputs::default();
+        let mut inputs = InputQueue::default();
         for input in [refused(1), refused(2), refused(1)] {
             inputs.push_back((input, Cause::default()));
         }
@@ -274,7 +274,7 @@ mod tests {
         );
         let permit = Credit::new(load).take(load, now);
         let returned = Stanza::message(MessageType::Error);
-        let mut inputs = Inputs::default();
+        let mut inputs = InputQueue::default();
         inputs.push_back((Input::Received(returned, None), Some(permit).into()));
         let late = now + Duration::from_secs(60);
         assert_eq!((inputs.take_overdue(|_| late).len(), inputs.len()), (0, 1));

@@ -73,7 +73,7 @@ impl Account {
         match answer {
             Answer::Results(mut results) => {
                 let orders = std::mem::take(&mut results.orders);
-                self.obey(orders, request.from.as_ref(), cx, step);
+                self.run_orders(orders, request.from.as_ref(), cx, step);
                 step.now().push(Effect::Results(Box::new(request), results));
             }
             Answer::Offline(answer) => step.list_offline(request, answer),

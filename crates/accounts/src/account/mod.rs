@@ -27,7 +27,7 @@ mod detached;
 mod directed;
 mod durable;
 mod effect;
-mod handing;
+mod deliver;
 mod home;
 mod host;
 mod inbound;
@@ -47,12 +47,12 @@ mod roster;
 mod session;
 mod sessions;
 mod subscription;
-mod survey;
+mod log_summary;
 #[cfg(test)]
 mod tests;
 mod undelivered;
 mod unlogged;
-mod waiting;
+mod notifications;
 
 use rookery_archive::copied::CopiedMessages;
 use rookery_delivery::SessionId;
@@ -62,32 +62,32 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::AccountState;
 use rookery_storage::message_log::{LogWriter, Tail};
 
-pub use answers::Answers;
+pub use answers::JobResults;
 pub(crate) use appending::Append;
-pub use appending::Ingress;
-pub(crate) use backlog::PAGE;
+pub use appending::IngressIds;
+pub(crate) use backlog::PAGE_ROWS;
 pub(crate) use directed::DIRECTED;
-pub(crate) use durable::Stored;
+pub(crate) use durable::StoreResult;
 pub(crate) use effect::Change;
-pub use effect::{Answered, Effect, Effects, Step, Write, messages};
-pub use home::{Broken, Done, Home, Next, PendingSteps, Then, Turn};
-pub use input::{Bind, Fallen, Input};
-pub use inputs::{Cause, Inputs, Waiting};
-pub use owed::{Debt, Unconfirmed};
+pub use effect::{IqResult, Effect, Effects, Step, Write, messages};
+pub use home::{AccountPanic, FinishedJob, Home, Continuation, PendingSteps, NextAction, Turn};
+pub use input::{Bind, LostSession, Input};
+pub use inputs::{Cause, InputQueue, QueuedInput};
+pub use owed::{OwedSummary, UnconfirmedRows};
 pub use registration::written_by_earlier_versions;
 
 pub use subscription::notice;
-pub(crate) use survey::Survey;
+pub(crate) use log_summary::LogSummary;
 
 use crate::config::Config;
-use bind::Pending;
-use owed::Owed;
+use bind::PendingBind;
+use owed::OwedRows;
 use roster::Roster;
 use sessions::Sessions;
 
 /// The settings, hosts, features and services that all accounts share.
 #[derive(Debug)]
-pub struct Rules {
+pub struct AccountEnv {
     /// The `[router]` settings.
     pub config: Settings<Config>,
     /// The hosts of this server.
@@ -102,7 +102,7 @@ pub struct Rules {
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The shared settings, hosts, features and services.
-    pub rules: &'a Rules,
+    pub rules: &'a AccountEnv,
     /// Wall time in unix milliseconds.
     pub now: u64,
     /// The sender may get an acknowledgement for the current stanza, which must be durable by then.
@@ -113,7 +113,7 @@ pub struct Context<'a> {
 
 /// Whether and how the account exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum Existence {
     /// Not known: the store was not asked, or failed.
     Unknown,
     /// It is in the store.
@@ -128,15 +128,15 @@ enum Standing {
 #[derive(Debug)]
 pub struct Account {
     jid: BareJid,
-    standing: Standing,
+    existence: Existence,
     roster: Roster,
     sessions: Sessions,
-    pending: Vec<Pending>,
-    owed: Owed,
-    directed: directed::Directed,
+    pending: Vec<PendingBind>,
+    owed: OwedRows,
+    directed: directed::DirectedPresence,
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<CopiedMessages>>,
-    ingress: Ingress,
+    ingress: IngressIds,
     /// The epoch and the ids of its rows.
     pub(crate) writer: LogWriter,
     /// The features' state for the account.
@@ -155,14 +155,14 @@ impl Account {
     pub fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             jid,
-            standing: Standing::Unknown,
+            existence: Existence::Unknown,
             roster: Roster::default(),
             sessions: Sessions::default(),
             pending: Vec::new(),
-            owed: Owed::default(),
-            directed: directed::Directed::default(),
+            owed: OwedRows::default(),
+            directed: directed::DirectedPresence::default(),
             copied: None,
-            ingress: Ingress::new(ingress),
+            ingress: IngressIds::new(ingress),
             writer: LogWriter::default(),
             kept: FeatureState::default(),
             pushes: 0,
@@ -177,17 +177,17 @@ impl Account {
 
     /// Loads the account's stored state; `None` if there is no such account.
     pub fn load(&mut self, stored: Option<(AccountState, FeatureState, Tail)>) {
-        let is_removed = stored.is_none() && self.standing == Standing::Stored;
-        self.standing = match (&stored, self.standing) {
-            (Some(_), _) => Standing::Stored,
-            (None, Standing::Guest) => Standing::Guest,
-            (None, _) => Standing::Missing,
+        let is_removed = stored.is_none() && self.existence == Existence::Stored;
+        self.existence = match (&stored, self.existence) {
+            (Some(_), _) => Existence::Stored,
+            (None, Existence::Guest) => Existence::Guest,
+            (None, _) => Existence::Missing,
         };
         // Keep the roster of a removed account, whose contacts must still be notified.
         if stored.is_some() || (self.is_idle() && !is_removed) {
             let (state, kept, tail) = stored.unwrap_or_default();
             self.roster = Roster::from(state.roster);
-            self.directed = directed::Directed::read(&self.jid, &state.data);
+            self.directed = directed::DirectedPresence::read(&self.jid, &state.data);
             self.owed.found(tail);
             self.writer.continue_after(tail.last);
             self.kept.read_again(kept);
@@ -211,7 +211,7 @@ impl Account {
 
     /// Whether its data have been read.
     pub fn is_loaded(&self) -> bool {
-        self.standing != Standing::Unknown
+        self.existence != Existence::Unknown
     }
 
     /// Whether it can be unloaded without loss: it has no session and no pending bind.
@@ -221,7 +221,7 @@ impl Account {
 
     /// Whether it is worth keeping while it is idle.
     pub fn is_stored(&self) -> bool {
-        self.standing == Standing::Stored
+        self.existence == Existence::Stored
     }
 
     /// The sessions that it has, and those that wait for a resource.
@@ -284,12 +284,12 @@ impl Account {
             Input::Recall => {}
             Input::Fallen(sessions) => self.fallen(sessions, cx, step),
         }
-        self.read_on(step);
+        self.read_next_page(step);
     }
 
     /// Whether there is an account, stored or anonymous.
     fn exists(&self) -> bool {
-        matches!(self.standing, Standing::Stored | Standing::Guest)
+        matches!(self.existence, Existence::Stored | Existence::Guest)
     }
 
     /// The host of the account.

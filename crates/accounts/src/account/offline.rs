@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use rookery_extension::WithOffline;
+use rookery_extension::OfflineHandler;
 use rookery_stanza::{Condition, Stanza};
 use rookery_storage::message_log::Header;
 
@@ -15,14 +15,14 @@ use super::{Account, Context};
 /// A request about offline messages, with the function that answers it from their list.
 pub(crate) struct OfflineRequest {
     request: Box<Stanza>,
-    answer: WithOffline,
+    answer: OfflineHandler,
 }
 
 // === impl Step ===
 
 impl Step {
     /// Lists the owed rows before a request is answered.
-    pub(super) fn list_offline(&mut self, request: Stanza, answer: WithOffline) {
+    pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineHandler) {
         let write = Write::new(Change::Offline(OfflineRequest {
             request: Box::new(request.clone()),
             answer,
@@ -42,7 +42,7 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
-        owed.retain(|row| !self.sessions.have(row.id) && !self.owed.is_unnoted(row.id));
+        owed.retain(|row| !self.sessions.have(row.id) && !self.owed.is_unpersisted(row.id));
         self.carry_out(*request, answer(owed), cx, step);
     }
 }

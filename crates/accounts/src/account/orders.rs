@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{AccountView, Order, Outcome, Question, Verdict};
+use rookery_extension::{AccountView, Order, Outcome, ClientQuery, Verdict};
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_storage::Fence;
 use rookery_xml::Element;
@@ -49,7 +49,7 @@ impl Account {
     }
 
     /// Sends the answer, and runs the orders, of a request that needed the store.
-    pub(super) fn concluded(
+    pub(super) fn finish_request(
         &mut self,
         request: Stanza,
         outcome: Outcome,
@@ -62,18 +62,18 @@ impl Account {
             before,
             after,
         } = outcome;
-        self.obey(before, from.as_ref(), cx, step);
+        self.run_orders(before, from.as_ref(), cx, step);
         match answer {
             Ok(payload) if from.as_ref().is_some_and(|from| self.is_own(from)) => {
                 self.respond(&request, payload, step.now());
             }
             answer => step.now().answer(request, answer),
         }
-        self.obey(after, from.as_ref(), cx, step);
+        self.run_orders(after, from.as_ref(), cx, step);
     }
 
     /// Executes orders in sequence. `asker` is the sender of the request that caused them.
-    pub(super) fn obey(
+    pub(super) fn run_orders(
         &mut self,
         orders: Vec<Order>,
         asker: Option<&Jid>,
@@ -121,7 +121,7 @@ impl Account {
                         .rules
                         .features
                         .learned(&session, &features, self.view(cx));
-                    self.obey(features, Some(&session), cx, step);
+                    self.run_orders(features, Some(&session), cx, step);
                 }
                 Order::Displayed(chat, row) => self.owed.displayed(&chat, row),
                 Order::Removed(rows, bytes) => self.removed(&rows, bytes),
@@ -155,8 +155,8 @@ impl Account {
 
     /// Queries the client of a session, unless the same query is still unanswered. The reply is addressed to the
     /// account.
-    fn ask_client(&mut self, question: Question, out: &mut Effects) {
-        let Question {
+    fn ask_client(&mut self, question: ClientQuery, out: &mut Effects) {
+        let ClientQuery {
             session,
             payload,
             tag,
@@ -200,7 +200,7 @@ impl Account {
         };
         let view = self.view(cx);
         let orders = cx.rules.features.answered(from, &tag, &answer, view);
-        self.obey(orders, Some(from), cx, step);
+        self.run_orders(orders, Some(from), cx, step);
     }
 
     /// Sends unavailable presence for every available resource to the presence recipients that match `items`.

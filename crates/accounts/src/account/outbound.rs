@@ -67,18 +67,18 @@ impl Account {
         step: &mut Step,
     ) {
         let Some(to) = stanza.to.clone() else {
-            return self.sent_to_nobody(session, stanza, cx, step);
+            return self.sent_without_to(session, stanza, cx, step);
         };
         match decide(&to, &cx.rules.hosts) {
             Destination::Account => self.sent_to_account(session, stanza, &to, cx, step),
             Destination::Host(host) => self.sent_to_host(session, stanza, &host, cx, step),
             Destination::Component => self.sent_to_component(session, stanza, &to, cx, step),
-            Destination::Remote => self.sent_abroad(stanza, &to, cx, step),
+            Destination::Remote => self.sent_without_federation(stanza, &to, cx, step),
         }
     }
 
     /// Handles a stanza without `to` (RFC 6120 §10.3).
-    fn sent_to_nobody(
+    fn sent_without_to(
         &mut self,
         session: &SessionKey,
         mut stanza: Stanza,
@@ -168,7 +168,7 @@ impl Account {
                 .rules
                 .features
                 .sent_to_other_server(&stanza, self.view(cx));
-            self.obey(orders, Some(&session.jid), cx, step);
+            self.run_orders(orders, Some(&session.jid), cx, step);
         }
         match stanza.kind {
             Kind::Iq(_) => step.now().route(stanza),
@@ -233,7 +233,7 @@ impl Account {
 
     /// Handles a remote stanza while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of
     /// subscriptions (RFC 6121 §3.4) still change the roster; errors and results are dropped.
-    fn sent_abroad(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
+    fn sent_without_federation(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
         if let Kind::Presence(
             kind @ (PresenceType::Subscribed
             | PresenceType::Unsubscribe

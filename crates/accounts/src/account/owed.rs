@@ -12,27 +12,27 @@ use rookery_storage::message_log::{Row, Tail};
 use super::effect::{Effect, Step};
 use super::session::Session;
 use super::sessions::Sessions;
-use super::{Account, durable, waiting};
+use super::{Account, durable, notifications};
 use crate::config::OfflineLimit;
 use crate::labels::SessionState;
 
 /// How many rows are remembered as having no readable content.
-const QUIET: usize = 200;
+const MAX_QUIET_ROWS: usize = 200;
 
 /// How many notified rows are remembered, even after delivery, because an ending session may return them. Older ones
 /// may be notified again.
-const TOLD: usize = 200;
+const MAX_NOTIFIED_ROWS: usize = 200;
 
 /// How many unpersisted confirmations are remembered, so that their rows are not delivered again.
-const UNNOTED: usize = 1000;
+const MAX_UNPERSISTED_ROWS: usize = 1000;
 
 /// Rows that were delivered to a session and not confirmed, in log order.
 #[derive(Debug, Default)]
-pub struct Unconfirmed(VecDeque<RowId>);
+pub struct UnconfirmedRows(VecDeque<RowId>);
 
 /// The state of the account's offline messages: owed rows that no session has.
 #[derive(Debug, Default)]
-pub(super) struct Owed {
+pub(super) struct OwedRows {
     /// The last row of the log.
     pub(super) last: Option<RowId>,
     /// The last row when the home opened, and the last row that it delivered live.
@@ -41,7 +41,7 @@ pub(super) struct Owed {
     /// There may be offline messages that no session is about to get.
     pub(super) left: bool,
     /// The session that receives offline messages.
-    pub(super) heir: Option<SessionId>,
+    pub(super) offline_recipient: Option<SessionId>,
     /// The session for which a page is being read.
     pub(super) reading: Option<SessionId>,
     /// That page is stale and must be discarded.
@@ -67,7 +67,7 @@ pub(super) struct Owed {
 
 /// A summary of the rows that an account is owed when it is loaded.
 #[derive(Debug, Default)]
-pub struct Debt {
+pub struct OwedSummary {
     /// Their size in bytes.
     bytes: u64,
     /// The rows known to have no readable content.
@@ -76,7 +76,7 @@ pub struct Debt {
 
 // === impl Debt ===
 
-impl Debt {
+impl OwedSummary {
     /// A summary with only the total size.
     pub(crate) fn of_bytes(bytes: u64) -> Self {
         Self {
@@ -90,7 +90,7 @@ impl Debt {
         let bytes = rows.iter().map(|row| row.payload.len() as u64).sum();
         let quiet = rows.into_iter().filter_map(|row| {
             let stanza = durable::read(row.payload).ok()?;
-            waiting::is_quiet(&stanza).then_some(row.id)
+            notifications::is_quiet(&stanza).then_some(row.id)
         });
         Self {
             bytes,
@@ -101,7 +101,7 @@ impl Debt {
 
 // === impl Unconfirmed ===
 
-impl Unconfirmed {
+impl UnconfirmedRows {
     /// The rows, in order.
     pub fn iter(&self) -> impl Iterator<Item = RowId> {
         self.0.iter().copied()
@@ -147,7 +147,7 @@ impl Unconfirmed {
 
 // === impl Owed ===
 
-impl Owed {
+impl OwedRows {
     /// Updates the counts from the tail of the log.
     pub(super) fn found(&mut self, tail: Tail) {
         if self.last.is_none() {
@@ -163,7 +163,7 @@ impl Owed {
 
     /// Schedules a scan for offline messages after sessions have registered. The count is approximate, because some
     /// of their confirmations may be persisted already.
-    pub(super) fn look_again(&mut self, is_first: bool, sessions: &Sessions, confirmed: &[RowId]) {
+    pub(super) fn rescan(&mut self, is_first: bool, sessions: &Sessions, confirmed: &[RowId]) {
         if !is_first {
             self.left = true;
             return;
@@ -207,7 +207,7 @@ impl Owed {
     /// Records the sender of a row with readable content.
     pub(super) fn note_sender(&mut self, row: RowId, sender: BareJid) {
         self.senders.insert(row, sender);
-        while self.senders.len() > QUIET {
+        while self.senders.len() > MAX_QUIET_ROWS {
             self.senders.pop_first();
         }
     }
@@ -224,7 +224,7 @@ impl Owed {
     /// Records rows without readable content.
     pub(super) fn note_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.quiet.extend(rows);
-        while self.quiet.len() > QUIET {
+        while self.quiet.len() > MAX_QUIET_ROWS {
             self.quiet.pop_first();
         }
     }
@@ -232,27 +232,27 @@ impl Owed {
     /// Records rows that caused no push notification.
     pub(super) fn leave_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.unseen.extend(rows);
-        while self.unseen.len() > TOLD {
+        while self.unseen.len() > MAX_NOTIFIED_ROWS {
             self.unseen.pop_first();
         }
     }
 
     /// Whether this row has caused a push notification.
-    pub(super) fn is_told(&self, row: RowId) -> bool {
+    pub(super) fn is_notified(&self, row: RowId) -> bool {
         self.told.contains(&row)
     }
 
     /// Records rows that caused a push notification.
     pub(super) fn tell(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.told.extend(rows);
-        while self.told.len() > TOLD {
+        while self.told.len() > MAX_NOTIFIED_ROWS {
             self.told.pop_first();
         }
     }
 
     /// Allows new notifications for the rows of an inactive client that disconnects. It got none while it was
     /// connected.
-    pub(super) fn tell_again(&mut self, gone: &Session) {
+    pub(super) fn allow_renotify(&mut self, gone: &Session) {
         if gone.state() == SessionState::Inactive {
             for row in gone.unconfirmed.iter() {
                 self.told.remove(&row);
@@ -261,7 +261,7 @@ impl Owed {
     }
 
     /// Whether this row is confirmed, but the confirmation is not persisted.
-    pub(super) fn is_unnoted(&self, row: RowId) -> bool {
+    pub(super) fn is_unpersisted(&self, row: RowId) -> bool {
         self.unnoted.contains(&row)
     }
 }
@@ -270,8 +270,8 @@ impl Account {
     /// Makes a row an offline message. The receiving session gets it if it has not read past it; otherwise a new scan
     /// starts.
     pub(super) fn leave(&mut self, row: RowId) {
-        let heir = self.owed.heir.and_then(|heir| self.sessions.get(heir));
-        let backlog = heir.and_then(|heir| heir.backlog.as_ref());
+        let offline_recipient = self.owed.offline_recipient.and_then(|offline_recipient| self.sessions.get(offline_recipient));
+        let backlog = offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_ref());
         self.owed.left |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
     }
 
@@ -283,7 +283,7 @@ impl Account {
     }
 
     /// Releases the unconfirmed rows and the backlog of an ended session.
-    pub(super) fn leave_all(&mut self, ended: &mut Session, step: &mut Step) {
+    pub(super) fn release_rows(&mut self, ended: &mut Session, step: &mut Step) {
         self.leave_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
             if !self.sessions.have(row) {
@@ -294,18 +294,18 @@ impl Account {
     }
 
     /// Sets the summary of the owed rows, as read from the log.
-    pub(crate) fn owes(&mut self, debt: Debt) {
-        self.weigh(debt.bytes);
-        self.owed.quiet = debt.quiet;
+    pub(crate) fn set_owed(&mut self, owed_summary: OwedSummary) {
+        self.set_owed_bytes(owed_summary.bytes);
+        self.owed.quiet = owed_summary.quiet;
     }
 
     /// Whether sessions are there, and the log must be searched for rows that none of them has.
-    pub(crate) fn is_reloaded_with_debt(&self) -> bool {
+    pub(crate) fn needs_offline_scan(&self) -> bool {
         self.owed.left && !self.sessions.is_empty()
     }
 
     /// Sets the size of the owed rows, as read from the log.
-    pub(super) fn weigh(&mut self, bytes: u64) {
+    pub(super) fn set_owed_bytes(&mut self, bytes: u64) {
         self.owed.bytes = bytes;
     }
 
@@ -345,7 +345,7 @@ impl Account {
     pub fn not_noted(&mut self, rows: Vec<RowId>) {
         let unnoted = &mut self.owed.unnoted;
         unnoted.extend(rows);
-        while unnoted.len() > UNNOTED {
+        while unnoted.len() > MAX_UNPERSISTED_ROWS {
             unnoted.pop_first();
         }
     }

@@ -9,11 +9,11 @@ use rookery_stanza::{Condition, Jid, Kind, PresenceType, Stanza, ns};
 
 use super::effect::{Effect, Effects, Step};
 use super::session::Session;
-use super::{Account, Context, Fallen};
+use super::{Account, Context, LostSession};
 use crate::labels::Outcome;
 
 /// The presence state of a session that has become unavailable.
-struct Ended {
+struct EndedPresence {
     was_available: bool,
     /// The recipients of its directed presence.
     shared: BTreeSet<Jid>,
@@ -23,7 +23,7 @@ struct Ended {
 
 // === impl Ended ===
 
-impl Ended {
+impl EndedPresence {
     fn of(session: &mut Session) -> Self {
         let kept = session.view().kept.clone();
         let (was_available, shared) = session.end_presence();
@@ -66,16 +66,16 @@ impl Account {
             .sessions
             .set_available(key.id, stanza.clone(), priority);
         let kept = self.kept_for(key);
-        self.tell_subscribers(stanza.clone(), &kept, cx, step.now());
+        self.broadcast_to_subscribers(stanza.clone(), &kept, cx, step.now());
         if initial {
-            self.welcome(key, cx, step.now());
+            self.send_initial_presence(key, cx, step.now());
         }
         self.follow_presence(&key.jid, &stanza, initial, cx, step);
     }
 
     /// Sends a newly available resource the presence of the account's other resources and the pending subscription
     /// requests (§3.1.3), and probes its contacts (§4.3.1).
-    fn welcome(&mut self, key: &SessionKey, cx: &Context<'_>, out: &mut Effects) {
+    fn send_initial_presence(&mut self, key: &SessionKey, cx: &Context<'_>, out: &mut Effects) {
         let others: Vec<Stanza> = self
             .sessions
             .available()
@@ -110,11 +110,11 @@ impl Account {
         let Some(session) = self.sessions.get_mut(key.id) else {
             return;
         };
-        let ended = Ended::of(session);
+        let ended = EndedPresence::of(session);
         if ended.was_available {
             session.give(stanza.clone().with_to(self.jid.to_jid()), step.now());
         }
-        self.tell_end(&key.jid, stanza, ended, cx, step);
+        self.send_unavailable(&key.jid, stanza, ended, cx, step);
     }
 
     /// Sends unavailable presence on behalf of a session that ended without it (§4.5.2).
@@ -125,7 +125,7 @@ impl Account {
         step: &mut Step,
     ) {
         let stanza = Stanza::presence(PresenceType::Unavailable);
-        let mut ended = Ended::of(session);
+        let mut ended = EndedPresence::of(session);
         let jid = &session.key.jid;
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
@@ -133,16 +133,16 @@ impl Account {
             next.shared.append(&mut ended.shared);
             return;
         }
-        self.tell_end(jid, stanza.with_from(jid.clone()), ended, cx, step);
+        self.send_unavailable(jid, stanza.with_from(jid.clone()), ended, cx, step);
         self.forget_directed(jid, step);
     }
 
     /// Consumes an account that has panicked, and returns its sessions that have sent presence.
-    pub fn fall(mut self) -> Vec<Fallen> {
+    pub fn fall(mut self) -> Vec<LostSession> {
         let fallen = |session: &mut Session| {
             let (was_available, shared) = session.end_presence();
             let jid = session.key.jid.clone();
-            (was_available || !shared.is_empty()).then_some(Fallen {
+            (was_available || !shared.is_empty()).then_some(LostSession {
                 jid,
                 was_available,
                 shared,
@@ -152,8 +152,8 @@ impl Account {
     }
 
     /// Sends unavailable presence for sessions that were lost in a crash (§4.5.2).
-    pub(super) fn fallen(&mut self, sessions: Vec<Fallen>, cx: &Context<'_>, step: &mut Step) {
-        for Fallen {
+    pub(super) fn fallen(&mut self, sessions: Vec<LostSession>, cx: &Context<'_>, step: &mut Step) {
+        for LostSession {
             jid,
             was_available,
             mut shared,
@@ -169,19 +169,19 @@ impl Account {
                 continue;
             }
             let stanza = Stanza::presence(PresenceType::Unavailable).with_from(jid.clone());
-            let ended = Ended {
+            let ended = EndedPresence {
                 was_available,
                 shared,
                 kept: FeatureState::default(),
             };
-            self.tell_end(&jid, stanza, ended, cx, step);
+            self.send_unavailable(&jid, stanza, ended, cx, step);
             self.forget_directed(&jid, step);
         }
     }
 
     /// Notifies contacts that a resource crashed with its home, unless a newer session is available at that JID.
     pub(super) fn departed(&mut self, jid: Jid, cx: &Context<'_>, step: &mut Step) {
-        let fallen = Fallen {
+        let fallen = LostSession {
             jid,
             was_available: true,
             shared: BTreeSet::new(),
@@ -191,11 +191,11 @@ impl Account {
 
     /// Sends unavailable presence to subscribers, if the resource was available, and to the recipients of its
     /// directed presence (§4.6.3).
-    fn tell_end(
+    fn send_unavailable(
         &mut self,
         session: &Jid,
         stanza: Stanza,
-        ended: Ended,
+        ended: EndedPresence,
         cx: &Context<'_>,
         step: &mut Step,
     ) {
@@ -203,7 +203,7 @@ impl Account {
         if ended.was_available {
             self.last_unavailable = Some(cx.now);
             shared.retain(|jid| !self.may_see(jid));
-            self.tell_subscribers(stanza.clone(), &ended.kept, cx, step.now());
+            self.broadcast_to_subscribers(stanza.clone(), &ended.kept, cx, step.now());
             self.follow_presence(session, &stanza, false, cx, step);
         }
         if !shared.is_empty() {
@@ -214,7 +214,7 @@ impl Account {
 
     /// Broadcasts a session's presence to subscribers and to the account's available resources. `kept` is the
     /// session's feature state.
-    fn tell_subscribers(
+    fn broadcast_to_subscribers(
         &mut self,
         stanza: Stanza,
         kept: &FeatureState,
@@ -275,7 +275,7 @@ impl Account {
             initial,
         };
         let orders = cx.rules.features.presence(event, self.view(cx));
-        self.obey(orders, Some(session), cx, step);
+        self.run_orders(orders, Some(session), cx, step);
     }
 
     /// Sends a new subscriber the account's presence and any messages from features.

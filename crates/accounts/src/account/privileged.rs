@@ -11,7 +11,7 @@ use super::roster::item;
 use super::{Account, Context};
 
 /// The namespace of component streams (XEP-0114).
-const COMPONENT: &str = "jabber:component:accept";
+const COMPONENT_NS: &str = "jabber:component:accept";
 
 impl Account {
     /// Whether a component may make this request about the roster (§3).
@@ -82,7 +82,7 @@ impl Account {
     ) -> Option<Result<(), Condition>> {
         let wrapped = stanza.child("privilege", PRIVILEGE).ok()??;
         // COMPAT: components write the message in the namespace of their streams.
-        let wrapped = wrapped.with_namespace_replaced(COMPONENT, ns::CLIENT);
+        let wrapped = wrapped.with_namespace_replaced(COMPONENT_NS, ns::CLIENT);
         let host = self.host(cx)?;
         let privileges = stanza.from.as_ref().and_then(|from| host.privileges(from));
         if !privileges.is_some_and(|it| it.sends_messages) {

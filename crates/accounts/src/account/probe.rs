@@ -22,12 +22,12 @@ impl Account {
 
     /// Handles a probe stanza. One with a payload is offered to the features first.
     pub(super) fn probe(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
-        let is_mere = stanza.names().is_empty() || !self.exists();
+        let is_plain = stanza.names().is_empty() || !self.exists();
         let asked = || cx.rules.features.probed(stanza, self.view(cx));
-        match (!is_mere).then(asked).flatten() {
+        match (!is_plain).then(asked).flatten() {
             Some(orders) => {
                 step.now().settled(stanza.kind, Outcome::Local);
-                self.obey(orders, None, cx, step);
+                self.run_orders(orders, None, cx, step);
             }
             None => self.probe_received(stanza, cx, step.now()),
         }
@@ -50,7 +50,7 @@ impl Account {
                 .at(to)
                 .is_some_and(|session| session.shares_with(from));
             let answer = if shared {
-                mere(PresenceType::Available, to, from)
+                empty_presence(PresenceType::Available, to, from)
             } else {
                 self.unsubscribed(from)
             };
@@ -67,7 +67,7 @@ impl Account {
             } else {
                 PresenceType::Unavailable
             };
-            let answer = mere(kind, to, from);
+            let answer = empty_presence(kind, to, from);
             return out.route(if available {
                 answer
             } else {
@@ -77,7 +77,7 @@ impl Account {
         if self.sessions.available().next().is_some() {
             return self.show_presence(from, cx, out);
         }
-        let mut answer = mere(PresenceType::Unavailable, to, from);
+        let mut answer = empty_presence(PresenceType::Unavailable, to, from);
         if let Some(since) = self.last_unavailable {
             answer.append(self.delay(since.min(cx.now)).to_element());
         }
@@ -98,7 +98,7 @@ impl Account {
 }
 
 /// Builds presence without children.
-fn mere(kind: PresenceType, from: &Jid, to: &Jid) -> Stanza {
+fn empty_presence(kind: PresenceType, from: &Jid, to: &Jid) -> Stanza {
     Stanza::presence(kind)
         .with_from(from.clone())
         .with_to(to.clone())

@@ -5,28 +5,28 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rookery_delivery::{Custody, Delivery, SessionKey};
-use rookery_extension::{FeatureState, Keep, SessionView};
+use rookery_extension::{FeatureState, StateUpdate, SessionView};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Kind, RowId, Stanza};
 
 use super::attention::Attention;
 use super::backlog::Backlog;
 use super::effect::{Effect, Effects};
-use super::owed::Unconfirmed;
+use super::owed::UnconfirmedRows;
 use crate::labels::{Outcome, SessionState};
 
 /// Maximum recipients of one session's directed presence. Further presence bounces, because its recipient could not
 /// be notified when the session ends.
-const SHARED_LIMIT: usize = 1000;
+const MAX_DIRECTED_RECIPIENTS: usize = 1000;
 
 /// Maximum deliveries held until a session unbinds. Further ones bounce.
-const HELD_LIMIT: usize = 1000;
+const MAX_HELD_DELIVERIES: usize = 1000;
 
 /// Maximum bytes held until a session unbinds.
-const HELD_BYTES: usize = 1024 * 1024;
+const MAX_HELD_BYTES: usize = 1024 * 1024;
 
 /// Maximum unanswered queries to one client.
-const QUESTIONS: usize = 4;
+const MAX_PENDING_QUERIES: usize = 4;
 
 /// A bound resource: a connected resource (RFC 6120 §7.1).
 #[derive(Debug)]
@@ -56,11 +56,11 @@ pub(crate) struct Session {
     /// It is moving to another node. Its messages wait in the log until it has registered there, or stays.
     pub(super) suspended: bool,
     /// Its feature state, which few sessions have.
-    pub(super) dialogue: Option<Box<Dialogue>>,
+    pub(super) dialogue: Option<Box<SessionFeatures>>,
     /// The last row of the log when it was bound: older ones were not for it.
     pub(super) after: Option<RowId>,
     /// Delivered rows that its client has not confirmed.
-    pub(super) unconfirmed: Unconfirmed,
+    pub(super) unconfirmed: UnconfirmedRows,
     /// Rows that it has yet to receive from the log.
     pub(super) backlog: Option<Box<Backlog>>,
 }
@@ -74,7 +74,7 @@ pub(super) struct HeldDeliveries {
 
 /// A session's push topics, pending queries and feature state.
 #[derive(Debug, Default)]
-pub(crate) struct Dialogue {
+pub(crate) struct SessionFeatures {
     /// The topics that it gets pushes about.
     pub(super) topics: Vec<Cow<'static, str>>,
     /// Questions that its client has not answered: their ids and tags.
@@ -113,7 +113,7 @@ impl Session {
             suspended: false,
             dialogue: None,
             after: None,
-            unconfirmed: Unconfirmed::default(),
+            unconfirmed: UnconfirmedRows::default(),
             backlog: None,
         }
     }
@@ -164,7 +164,7 @@ impl Session {
     }
 
     /// Whether its client is connected and active.
-    pub(crate) fn is_looked_at(&self) -> bool {
+    pub(crate) fn is_active(&self) -> bool {
         self.state() == SessionState::Active
     }
 
@@ -208,7 +208,7 @@ impl Session {
 
     /// Remembers that `to` gets directed presence, unless there are too many (RFC 6121 §4.6.1).
     pub(crate) fn share_with(&mut self, to: &Jid) -> bool {
-        let fits = self.shared.len() < SHARED_LIMIT || self.shared.contains(to);
+        let fits = self.shared.len() < MAX_DIRECTED_RECIPIENTS || self.shared.contains(to);
         if fits {
             self.shared.insert(to.clone());
         }
@@ -246,7 +246,7 @@ impl Session {
     }
 
     /// Its feature state, created on first use.
-    pub(crate) fn dialogue(&mut self) -> &mut Dialogue {
+    pub(crate) fn dialogue(&mut self) -> &mut SessionFeatures {
         self.dialogue.get_or_insert_default()
     }
 
@@ -295,7 +295,7 @@ impl Session {
 impl HeldDeliveries {
     fn has_room(&self, delivery: &Delivery) -> bool {
         let bytes = self.bytes.saturating_add(delivery.stanza.size());
-        self.deliveries.len() < HELD_LIMIT && bytes <= HELD_BYTES
+        self.deliveries.len() < MAX_HELD_DELIVERIES && bytes <= MAX_HELD_BYTES
     }
 
     pub(super) fn push(&mut self, delivery: Delivery) {
@@ -306,7 +306,7 @@ impl HeldDeliveries {
 
 // === impl Dialogue ===
 
-impl Dialogue {
+impl SessionFeatures {
     /// Subscribes the session to pushes about a topic.
     pub(crate) fn follow(&mut self, topic: impl Into<Cow<'static, str>>) {
         let topic = topic.into();
@@ -317,7 +317,7 @@ impl Dialogue {
     }
 
     /// Applies an update of the feature state.
-    pub(crate) fn keep(&mut self, keep: Keep) {
+    pub(crate) fn keep(&mut self, keep: StateUpdate) {
         self.kept.apply(keep);
     }
 
@@ -328,7 +328,7 @@ impl Dialogue {
 
     /// Records a query. At the limit, forgets the oldest unanswered one.
     pub(crate) fn asked(&mut self, id: Arc<str>, tag: String) {
-        if self.questions.len() >= QUESTIONS {
+        if self.questions.len() >= MAX_PENDING_QUERIES {
             self.questions.pop_front();
         }
         self.questions.push_back((id, tag));

@@ -29,7 +29,7 @@ impl Account {
             self.returned(delivery, ended, cx, step);
         }
         if let Some(ended) = ended {
-            self.owed.tell_again(ended);
+            self.owed.allow_renotify(ended);
         }
         self.wait(&rows, cx, step);
     }

@@ -12,12 +12,12 @@ use super::session::Session;
 
 /// Limits of the queue, in messages and bytes. Beyond them all messages are delivered at once, early rather than
 /// never.
-const LIMIT: usize = 1000;
-const BYTES: usize = 1024 * 1024;
+const MAX_MESSAGES: usize = 1000;
+const MAX_BYTES: usize = 1024 * 1024;
 
 /// Messages outside the log that queue behind a session's backlog, in order.
 #[derive(Debug, Default)]
-pub(super) struct Unlogged {
+pub(super) struct UnloggedQueue {
     /// Each with the first row for the session that came after it, once there is one.
     messages: VecDeque<(Option<RowId>, Stanza)>,
     bytes: usize,
@@ -25,7 +25,7 @@ pub(super) struct Unlogged {
 
 // === impl Unlogged ===
 
-impl Unlogged {
+impl UnloggedQueue {
     /// Restores a saved queue.
     pub(super) fn of(messages: impl Iterator<Item = (Option<RowId>, Stanza)>) -> Self {
         let messages: VecDeque<_> = messages.collect();
@@ -44,7 +44,7 @@ impl Unlogged {
     }
 
     fn has_room(&self, message: &Stanza) -> bool {
-        self.messages.len() < LIMIT && self.bytes.saturating_add(message.size()) <= BYTES
+        self.messages.len() < MAX_MESSAGES && self.bytes.saturating_add(message.size()) <= MAX_BYTES
     }
 
     fn push(&mut self, message: Stanza) {
@@ -87,7 +87,7 @@ impl Session {
                 return backlog.unlogged.push(message);
             }
             // The queue is full: flush it in order.
-            for earlier in self.take_loose() {
+            for earlier in self.take_unlogged() {
                 self.give(earlier, out);
             }
         }
@@ -95,7 +95,7 @@ impl Session {
     }
 
     /// Delivers the queued messages that precede this row.
-    pub(super) fn give_loose_before(&mut self, row: RowId, out: &mut Effects) {
+    pub(super) fn give_unlogged_before(&mut self, row: RowId, out: &mut Effects) {
         while let Some(message) = self
             .backlog
             .as_mut()
@@ -106,7 +106,7 @@ impl Session {
     }
 
     /// Takes all queued messages.
-    pub(super) fn take_loose(&mut self) -> impl Iterator<Item = Delivery> + use<> {
+    pub(super) fn take_unlogged(&mut self) -> impl Iterator<Item = Delivery> + use<> {
         let unlogged = self
             .backlog
             .as_mut()
@@ -121,8 +121,8 @@ impl Session {
 impl Account {
     /// Keeps messages that a session returned before this row ahead of it for the next session too.
     pub(super) fn returned_before(&mut self, row: RowId) {
-        let heir = self.owed.heir.and_then(|heir| self.sessions.get_mut(heir));
-        if let Some(backlog) = heir.and_then(|heir| heir.backlog.as_mut()) {
+        let offline_recipient = self.owed.offline_recipient.and_then(|offline_recipient| self.sessions.get_mut(offline_recipient));
+        if let Some(backlog) = offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_mut()) {
             backlog.unlogged.precede(row);
         }
     }

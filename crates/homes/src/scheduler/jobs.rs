@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Done, Step};
+use super::{FinishedJob, Step};
 
 /// Jobs of one home that may run at once. Later inputs wait, and then form one job together.
 const MAX_JOBS: usize = 4;
@@ -91,7 +91,7 @@ impl<S: Step, A> Jobs<S, A> {
     }
 
     /// Removes the oldest job if it is done.
-    pub(super) fn take_done(&mut self) -> Option<Done<S, A>> {
+    pub(super) fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
         let answer = self.running.front_mut()?.answer.take()?;
         let steps = self.running.pop_front()?.steps;
         let unblocked = if self.is_empty() {
@@ -99,7 +99,7 @@ impl<S: Step, A> Jobs<S, A> {
         } else {
             Vec::new()
         };
-        Some(Done {
+        Some(FinishedJob {
             steps,
             answer,
             retries: std::mem::take(&mut self.retries),

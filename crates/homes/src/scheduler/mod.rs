@@ -5,7 +5,7 @@
 //! 1. [`Scheduler::begin`] a turn.
 //! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the step at once if it
 //!    has no writes and nothing [waits](Turn::is_waiting) before it. Otherwise [`Turn::hold`] it.
-//! 3. [`Scheduler::end`] the turn, and do what [`Then`] says.
+//! 3. [`Scheduler::end`] the turn, and do what [`NextAction`] says.
 //! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`Scheduler::take_done`], and begin the next turn.
 
 mod jobs;
@@ -66,7 +66,7 @@ pub struct Turn<S> {
 
 /// The shell's next action after a turn.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Then<S> {
+pub enum NextAction<S> {
     /// Start a store job for these steps, and pass them to [`Scheduler::start_job`].
     Write(Vec<S>),
     /// Wait for the store.
@@ -81,7 +81,7 @@ pub enum Then<S> {
 
 /// A job that the store has finished.
 #[derive(Debug)]
-pub struct Done<S, A> {
+pub struct FinishedJob<S, A> {
     /// Its steps.
     pub steps: Vec<S>,
     /// The store's answer.
@@ -164,22 +164,22 @@ impl<S: Step, A> Scheduler<S, A> {
     }
 
     /// Ends a turn.
-    pub fn end(&mut self, turn: Turn<S>) -> Then<S> {
+    pub fn end(&mut self, turn: Turn<S>) -> NextAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
                 Phase::Writing(jobs) => jobs.join(turn.steps),
                 Phase::Idle | Phase::Opening => Some(turn.steps),
             };
-            return steps.map_or(Then::Wait, Then::Write);
+            return steps.map_or(NextAction::Wait, NextAction::Write);
         }
         if turn.is_writing {
-            Then::Wait
+            NextAction::Wait
         } else if self.is_fenced || self.is_leaving {
-            Then::Leave
+            NextAction::Leave
         } else if self.is_stale {
-            Then::Open
+            NextAction::Open
         } else {
-            Then::Rest
+            NextAction::Rest
         }
     }
 
@@ -201,7 +201,7 @@ impl<S: Step, A> Scheduler<S, A> {
     }
 
     /// Removes the oldest job if it is done.
-    pub fn take_done(&mut self) -> Option<Done<S, A>> {
+    pub fn take_done(&mut self) -> Option<FinishedJob<S, A>> {
         let Phase::Writing(jobs) = &mut self.phase else {
             return None;
         };

@@ -50,13 +50,13 @@ impl Shell {
         shell
     }
 
-    fn arrive(&mut self, need: Need, number: usize) -> Option<Then<(Need, usize)>> {
+    fn arrive(&mut self, need: Need, number: usize) -> Option<NextAction<(Need, usize)>> {
         self.queue.push_back((need, number));
         self.work(Vec::new())
     }
 
     /// Runs a turn, and returns its result unless that starts a job.
-    fn work(&mut self, steps: Vec<(Need, usize)>) -> Option<Then<(Need, usize)>> {
+    fn work(&mut self, steps: Vec<(Need, usize)>) -> Option<NextAction<(Need, usize)>> {
         let mut turn = self.scheduler.begin(steps, false)?;
         while self.scheduler.admits(&turn)
             && let Some(step) = self.queue.pop_front()
@@ -64,7 +64,7 @@ impl Shell {
             self.take(&mut turn, step);
         }
         let steps = match self.scheduler.end(turn) {
-            Then::Write(steps) => steps,
+            NextAction::Write(steps) => steps,
             then => return Some(then),
         };
         self.started += 1;
@@ -82,7 +82,7 @@ impl Shell {
         }
     }
 
-    fn answer(&mut self, nth: usize) -> Option<Then<(Need, usize)>> {
+    fn answer(&mut self, nth: usize) -> Option<NextAction<(Need, usize)>> {
         let (number, _) = self.jobs.remove(nth);
         self.scheduler.answered(number, ());
         let mut then = None;
@@ -125,7 +125,7 @@ proptest! {
 #[test]
 fn a_new_home_opens_before_its_first_input() {
     let mut shell = Shell::default();
-    assert_eq!(shell.arrive(Need::Nothing, 0), Some(Then::Open));
+    assert_eq!(shell.arrive(Need::Nothing, 0), Some(NextAction::Open));
     assert_eq!(shell.queue.len(), 1);
 }
 
@@ -135,7 +135,7 @@ fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
     shell.arrive(Need::Append, 0);
     shell.scheduler.is_leaving = true;
     assert_eq!(shell.arrive(Need::Append, 1), None);
-    assert_eq!(shell.answer(0), Some(Then::Leave));
+    assert_eq!(shell.answer(0), Some(NextAction::Leave));
     assert_eq!((shell.performed, shell.queue.len()), (vec![0], 1));
 }
 

@@ -9,12 +9,12 @@ use actix::{
     Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, Message, SpawnHandle,
 };
 use futures_util::FutureExt;
-use rookery_delivery::{ForService, Source, Unreachable};
+use rookery_delivery::{ServiceStanza, Source, Unreachable};
 use rookery_stanza::BareJid;
 use rookery_storage::{Fence, Handle, StoreError};
 
-use super::{Closing, Entity, Opened, Output, ServiceHomes, Usage};
-use crate::{Scheduler, Step, Then, Turn};
+use super::{CloseProgress, Entity, OpenedEntity, Output, ServiceHomes, Usage};
+use crate::{Scheduler, Step, NextAction, Turn};
 
 /// An unused home ends after one to two of these intervals without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
@@ -33,30 +33,30 @@ const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct Arrives(pub(super) ForService);
+pub(super) struct DeliverStanza(pub(super) ServiceStanza);
 
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct NodesChanged;
 
 enum Input<V> {
-    Stanza(ForService),
+    Stanza(ServiceStanza),
     Event(V),
     NodesChanged,
 }
 
 /// A step, with the stanza that caused it.
-type Caused<E> = (<E as Entity>::Step, Option<ForService>);
+type StepWithCause<E> = (<E as Entity>::Step, Option<ServiceStanza>);
 
 pub(super) struct HomeActor<E: Entity> {
     homes: Arc<ServiceHomes<E>>,
     service: Arc<E::Service>,
     key: BareJid,
     entity: Option<E>,
-    scheduler: Scheduler<Caused<E>, Result<E::Written, StoreError>>,
+    scheduler: Scheduler<StepWithCause<E>, Result<E::Written, StoreError>>,
     queue: VecDeque<Input<E::Event>>,
     /// Stanzas that cannot be refused, and wait until the store works again.
-    deferred: Vec<ForService>,
+    deferred: Vec<ServiceStanza>,
     output: Output<E>,
     /// Messages received so far, and at the last idle check.
     received: u64,
@@ -103,11 +103,11 @@ impl<E: Entity> HomeActor<E> {
                 self.handle_input(&mut turn, input);
             }
             match self.scheduler.end(turn) {
-                Then::Write(held) => self.write(held, context),
-                Then::Open => self.open(context),
-                Then::Leave => steps = self.leave(context),
-                Then::Rest => steps = self.rest(context),
-                Then::Wait => {}
+                NextAction::Write(held) => self.write(held, context),
+                NextAction::Open => self.open(context),
+                NextAction::Leave => steps = self.leave(context),
+                NextAction::Rest => steps = self.rest(context),
+                NextAction::Wait => {}
             }
             if steps.is_empty() {
                 break;
@@ -116,7 +116,7 @@ impl<E: Entity> HomeActor<E> {
         self.flush(context);
     }
 
-    fn handle_input(&mut self, turn: &mut Turn<Caused<E>>, input: Input<E::Event>) {
+    fn handle_input(&mut self, turn: &mut Turn<StepWithCause<E>>, input: Input<E::Event>) {
         let Some(entity) = &mut self.entity else {
             return;
         };
@@ -136,7 +136,7 @@ impl<E: Entity> HomeActor<E> {
         self.scheduler.is_stale |= std::mem::take(&mut self.output.is_stale);
     }
 
-    fn take(&mut self, turn: &mut Turn<Caused<E>>, step: Caused<E>) {
+    fn take(&mut self, turn: &mut Turn<StepWithCause<E>>, step: StepWithCause<E>) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
         } else {
@@ -144,7 +144,7 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    fn perform(&mut self, (step, cause): Caused<E>) {
+    fn perform(&mut self, (step, cause): StepWithCause<E>) {
         if let Some(entity) = &mut self.entity {
             entity.perform(step, cause.as_ref(), &mut self.output);
         }
@@ -205,7 +205,7 @@ impl<E: Entity> HomeActor<E> {
             };
             let (handle, state) =
                 Handle::open(environment.entities, key, E::KIND, fence, E::RECORDS).await?;
-            let opened = Opened {
+            let opened = OpenedEntity {
                 handle,
                 state,
                 began,
@@ -231,7 +231,7 @@ impl<E: Entity> HomeActor<E> {
         self.work(steps, cx);
     }
 
-    fn write(&mut self, mut steps: Vec<Caused<E>>, context: &mut Context<Self>) {
+    fn write(&mut self, mut steps: Vec<StepWithCause<E>>, context: &mut Context<Self>) {
         let Some(entity) = &mut self.entity else {
             return;
         };
@@ -272,7 +272,7 @@ impl<E: Entity> HomeActor<E> {
     }
 
     /// Handles a store failure for these stanzas. Memory may be ahead of the store, so the entity is dropped.
-    fn failed(&mut self, error: &StoreError, stanzas: Vec<ForService>) {
+    fn failed(&mut self, error: &StoreError, stanzas: Vec<ServiceStanza>) {
         (self.entity, self.scheduler.is_stale, self.is_backing_off) = (None, true, true);
         self.scheduler.is_fenced = *error == StoreError::Fenced;
         if self.scheduler.is_fenced || self.homes.is_elsewhere(&self.key) {
@@ -334,10 +334,10 @@ impl<E: Entity> HomeActor<E> {
     }
 
     fn close(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
-        match self.entity.as_mut().map_or(Closing::Done, E::close) {
-            Closing::Steps(steps) => return steps,
-            Closing::Wait => self.retry_after(CLOSE_INTERVAL, context),
-            Closing::Done => {
+        match self.entity.as_mut().map_or(CloseProgress::Done, E::close) {
+            CloseProgress::Steps(steps) => return steps,
+            CloseProgress::Wait => self.retry_after(CLOSE_INTERVAL, context),
+            CloseProgress::Done => {
                 if self.scheduler.is_leaving {
                     self.scheduler.is_stale = true;
                     self.entity.take().into_iter().for_each(E::moved);
@@ -390,7 +390,7 @@ impl<E: Entity> HomeActor<E> {
     }
 
     /// Empties the queue, and returns its stanzas.
-    fn take_stanzas(&mut self) -> Vec<ForService> {
+    fn take_stanzas(&mut self) -> Vec<ServiceStanza> {
         let stanzas = self.queue.drain(..).filter_map(|input| match input {
             Input::Stanza(stanza) => Some(stanza),
             Input::Event(_) | Input::NodesChanged => None,
@@ -407,10 +407,10 @@ impl<E: Entity> Actor for HomeActor<E> {
     }
 }
 
-impl<E: Entity> Handler<Arrives> for HomeActor<E> {
+impl<E: Entity> Handler<DeliverStanza> for HomeActor<E> {
     type Result = ();
 
-    fn handle(&mut self, Arrives(stanza): Arrives, context: &mut Self::Context) {
+    fn handle(&mut self, DeliverStanza(stanza): DeliverStanza, context: &mut Self::Context) {
         self.received += 1;
         if self.queue.len() >= E::MAX_QUEUED {
             let inlet = &self.homes.environment.inlet;

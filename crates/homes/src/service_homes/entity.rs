@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use rookery_delivery::{ForService, Routed};
+use rookery_delivery::{ServiceStanza, Routed};
 use rookery_stanza::BareJid;
 use rookery_storage::{AccountState, Handle, StoreError};
 use tokio::time::{Instant, sleep};
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::Step;
 
 /// A store operation in progress.
-pub type Pending<T> = BoxFuture<'static, Result<T, StoreError>>;
+pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 
 /// An entity of a service, such as a room. It decides; its home queues, writes and sends.
 ///
@@ -36,15 +36,15 @@ pub trait Entity: Sized + Unpin + 'static {
     const MAX_QUEUED: usize;
 
     /// Waits until the former home has finished, before it is fenced.
-    fn await_former_home(_: &Arc<Self::Service>, _: &BareJid) -> Pending<()> {
+    fn await_former_home(_: &Arc<Self::Service>, _: &BareJid) -> StoreFuture<()> {
         ready(Ok(())).boxed()
     }
 
     /// Builds the entity from the store. The steps run before any input.
-    fn open(service: Arc<Self::Service>, opened: Opened) -> Pending<(Self, Vec<Self::Step>)>;
+    fn open(service: Arc<Self::Service>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<Self::Step>)>;
 
     /// Handles a stanza.
-    fn handle(&mut self, arrived: &ForService) -> Self::Step;
+    fn handle(&mut self, arrived: &ServiceStanza) -> Self::Step;
 
     /// Handles the result of a timer or task.
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
@@ -53,29 +53,29 @@ pub trait Entity: Sized + Unpin + 'static {
     fn nodes_changed(&mut self, output: &mut Output<Self>);
 
     /// Starts the writes of these steps.
-    fn write(&mut self, steps: Vec<&mut Self::Step>) -> Pending<Self::Written>;
+    fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
 
     /// The writes of these steps are durable.
     fn written(&mut self, steps: Vec<&mut Self::Step>, written: Self::Written);
 
     /// Performs the effects of a step whose writes, and all earlier ones, are durable.
-    fn perform(&mut self, step: Self::Step, cause: Option<&ForService>, output: &mut Output<Self>);
+    fn perform(&mut self, step: Self::Step, cause: Option<&ServiceStanza>, output: &mut Output<Self>);
 
     /// Answers a stanza that a store failure has prevented. Returns a stanza to handle when the store works again.
     fn refuse(
         service: &Self::Service,
-        arrived: ForService,
+        arrived: ServiceStanza,
         error: &StoreError,
         output: &mut Output<Self>,
-    ) -> Option<ForService>;
+    ) -> Option<ServiceStanza>;
 
     /// Whether its home is needed while no input waits.
     fn usage(&self) -> Usage;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
-    /// returns [`Closing::Done`].
-    fn close(&mut self) -> Closing<Self::Step> {
-        Closing::Done
+    /// returns [`CloseProgress::Done`].
+    fn close(&mut self) -> CloseProgress<Self::Step> {
+        CloseProgress::Done
     }
 
     /// Called after closing, if the home has moved to another node.
@@ -84,7 +84,7 @@ pub trait Entity: Sized + Unpin + 'static {
 
 /// An entity's stored state and write handle.
 #[derive(Debug)]
-pub struct Opened {
+pub struct OpenedEntity {
     /// Writes the entity.
     pub handle: Handle,
     /// `None` if it does not exist.
@@ -106,7 +106,7 @@ pub enum Usage {
 
 /// The progress of [`Entity::close`].
 #[derive(Debug)]
-pub enum Closing<S> {
+pub enum CloseProgress<S> {
     /// These steps come first.
     Steps(Vec<S>),
     /// Ask again in a moment.

@@ -14,14 +14,14 @@ use actix::dev::channel::channel;
 use actix::{Addr, ArbiterHandle, Context};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, Nodes, NotTaken, ServiceInlet, Unreachable};
+use rookery_delivery::{ServiceStanza, Nodes, RejectedStanza, ServiceInlet, Unreachable};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use rookery_storage::Entities;
 use tokio::time::sleep;
 
-use actor::{Arrives, HomeActor, NodesChanged};
-pub use entity::{Closing, Entity, Opened, Output, Pending, Usage};
+use actor::{DeliverStanza, HomeActor, NodesChanged};
+pub use entity::{CloseProgress, Entity, OpenedEntity, Output, StoreFuture, Usage};
 
 /// How often a stopping node checks whether its homes have closed.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -72,8 +72,8 @@ impl<E: Entity> ServiceHomes<E> {
         self: &Arc<Self>,
         service: &Arc<E::Service>,
         key: BareJid,
-        stanza: ForService,
-    ) -> Result<(), Box<NotTaken>> {
+        stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         let mut homes = self.homes.lock();
         let entry = homes
             .entry(key.clone())
@@ -82,9 +82,9 @@ impl<E: Entity> ServiceHomes<E> {
             // Its actor has panicked.
             *entry = self.start(service, &key);
         }
-        entry.address.try_send(Arrives(stanza)).map_err(|error| {
+        entry.address.try_send(DeliverStanza(stanza)).map_err(|error| {
             let (outward, why) = (error.into_inner().0, Unreachable::Unread);
-            Box::new(NotTaken { outward, why })
+            Box::new(RejectedStanza { outward, why })
         })?;
         entry.sent += 1;
         Ok(())

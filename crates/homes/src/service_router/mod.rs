@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Credit, Envelope, ForService, InFlight, Load, NodeId, Nodes, NotTaken, PeerMessage, Permit,
+    Credit, Envelope, ServiceStanza, InFlight, Load, NodeId, Nodes, RejectedStanza, PeerMessage, Permit,
     Placement, Services, Source, Unreachable,
 };
 use rookery_lifecycle::{Clock, TaskScope};
@@ -40,12 +40,12 @@ pub trait Accounting: Send + Sync + fmt::Debug {
     fn forwarded(&self, kind: Kind);
 
     /// Sends an error to the sender of a stanza.
-    fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()>;
+    fn bounce(&self, refused: RejectedStanza) -> BoxFuture<'static, ()>;
 }
 
 /// The dependencies of a [`ServiceRouter`].
 #[derive(Debug)]
-pub struct Parts {
+pub struct ServiceRouterDeps {
     /// The services of this node.
     pub services: Services,
     /// The cluster.
@@ -62,7 +62,7 @@ pub struct Parts {
 
 /// The outboxes of this node for all keys other than accounts.
 pub struct ServiceRouter {
-    parts: Parts,
+    parts: ServiceRouterDeps,
     accounting: OnceLock<Arc<dyn Accounting>>,
     /// For stanzas that have no permit.
     credit: Arc<Credit>,
@@ -85,19 +85,19 @@ struct State {
     last_local: u64,
     returns: Returns,
     /// Stanzas for that task to bounce.
-    refused: Vec<NotTaken>,
+    refused: Vec<RejectedStanza>,
 }
 
 #[derive(Debug)]
 struct Route {
-    outbox: Outbox<Held>,
+    outbox: Outbox<HeldStanza>,
     /// The stanzas that the owner has neither settled nor returned.
     in_flight: InFlight,
 }
 
 #[derive(Debug)]
-struct Held {
-    stanza: ForService,
+struct HeldStanza {
+    stanza: ServiceStanza,
     since: Instant,
 }
 
@@ -120,7 +120,7 @@ impl Route {
 
 impl ServiceRouter {
     /// A router that needs to be [opened](Self::open) before use.
-    pub fn new(parts: Parts) -> Arc<Self> {
+    pub fn new(parts: ServiceRouterDeps) -> Arc<Self> {
         Arc::new(Self {
             parts,
             accounting: OnceLock::new(),
@@ -138,7 +138,7 @@ impl ServiceRouter {
     ///
     /// # Errors
     /// Gives the stanza back if there is no owner, or a queue is full.
-    pub fn send(self: &Arc<Self>, stanza: ForService) -> Result<(), Box<NotTaken>> {
+    pub fn send(self: &Arc<Self>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some(key) = self.key_of(&stanza) else {
             return self.parts.services.deliver(stanza);
         };
@@ -154,7 +154,7 @@ impl ServiceRouter {
     }
 
     /// The key of a stanza's recipient; `None` if any node can handle it.
-    fn key_of(&self, stanza: &ForService) -> Option<BareJid> {
+    fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.parts.services.placement(to) {
             Placement::AnyNode => None,
@@ -178,8 +178,8 @@ impl ServiceRouter {
         &self,
         state: &mut State,
         key: &BareJid,
-        mut stanza: ForService,
-    ) -> Result<(), Box<NotTaken>> {
+        mut stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         if state.routes.len() >= MIN_ROUTES.max(2 * state.swept) {
             state.routes.retain(|_, route| !route.is_idle());
             state.swept = state.routes.len();
@@ -221,7 +221,7 @@ impl ServiceRouter {
         self.send_to(state, key, refused.outward)
     }
 
-    fn post(&self, outbox: &mut Outbox<Held>, stanza: ForService) -> Result<(), Box<NotTaken>> {
+    fn post(&self, outbox: &mut Outbox<HeldStanza>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let kind = stanza.stanza.kind;
         let envelope = Envelope {
             permit: stanza.permit,
@@ -235,12 +235,12 @@ impl ServiceRouter {
             }
             Err(envelope) => stanza_of(*envelope).map_or(Ok(()), |outward| {
                 let why = Unreachable::Unread;
-                Err(Box::new(NotTaken { outward, why }))
+                Err(Box::new(RejectedStanza { outward, why }))
             }),
         }
     }
 
-    async fn bounce(&self, refused: Vec<NotTaken>) {
+    async fn bounce(&self, refused: Vec<RejectedStanza>) {
         let Some(accounting) = self.accounting.get() else {
             return;
         };
@@ -268,10 +268,10 @@ impl fmt::Debug for ServiceRouter {
 }
 
 /// The stanza of a peer message for a service.
-fn stanza_of(envelope: Envelope) -> Option<ForService> {
+fn stanza_of(envelope: Envelope) -> Option<ServiceStanza> {
     match envelope.message {
         PeerMessage::ForService(stanza, ingress) => {
-            Some(ForService::new(stanza, ingress, envelope.permit))
+            Some(ServiceStanza::new(stanza, ingress, envelope.permit))
         }
         _ => None,
     }

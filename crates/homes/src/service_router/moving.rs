@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ForService, NotTaken, PeerMessage, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, PeerMessage, Unreachable};
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep};
 
-use super::{Held, Route, ServiceRouter, State};
+use super::{HeldStanza, Route, ServiceRouter, State};
 
 /// How many stanzas all outboxes together may hold.
 const MAX_HELD_STANZAS: usize = 100_000;
@@ -26,8 +26,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 // === impl Held ===
 
-impl Held {
-    pub(super) fn new(mut stanza: ForService, since: Instant) -> Self {
+impl HeldStanza {
+    pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
         if stanza.stanza.kind.is_answer() {
             // An answer has the permit of its cause, which may be a stanza that this outbox waits for.
             stanza.permit = None;
@@ -43,8 +43,8 @@ impl ServiceRouter {
         &self,
         state: &mut State,
         key: &BareJid,
-        stanza: ForService,
-    ) -> Result<(), Box<NotTaken>> {
+        stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         self.recall(state, key);
         let size = stanza.stanza.size();
         let has_room = |route: &&mut Route| {
@@ -54,11 +54,11 @@ impl ServiceRouter {
         let Some(route) = state.routes.get_mut(key).filter(has_room) else {
             self.parts.rejected.increment();
             let (outward, why) = (stanza, Unreachable::Unread);
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         };
         route
             .outbox
-            .hold(size, Held::new(stanza, self.parts.clock.now()));
+            .hold(size, HeldStanza::new(stanza, self.parts.clock.now()));
         self.count_held(state, 1);
         Ok(())
     }
@@ -100,7 +100,7 @@ impl ServiceRouter {
     }
 
     /// Ends the moves that can end. Returns the stanzas to bounce, or `None` when there is nothing left to watch.
-    fn advance(&self) -> Option<Vec<NotTaken>> {
+    fn advance(&self) -> Option<Vec<RejectedStanza>> {
         let state = &mut *self.state.lock();
         let now = self.parts.clock.now();
         for key in std::mem::take(&mut state.moving) {
@@ -121,10 +121,10 @@ impl ServiceRouter {
             let overdue = route.outbox.take_overdue(|held| {
                 held.stanza.stanza.kind.is_answerable() && now - held.since >= HOLD_TIMEOUT
             });
-            for Held { stanza, .. } in overdue {
+            for HeldStanza { stanza, .. } in overdue {
                 self.count_held(state, -1);
                 let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(NotTaken { outward, why });
+                state.refused.push(RejectedStanza { outward, why });
             }
             state.moving.insert(key);
         }
@@ -136,7 +136,7 @@ impl ServiceRouter {
     fn resend(&self, state: &mut State, key: &BareJid) {
         let route = state.routes.remove(key);
         let now = self.parts.clock.now().into_std();
-        for Held { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
+        for HeldStanza { stanza, .. } in route.into_iter().flat_map(|it| it.outbox.into_items()) {
             self.count_held(state, -1);
             if stanza
                 .permit
@@ -144,7 +144,7 @@ impl ServiceRouter {
                 .is_some_and(|it| it.since() + RESEND_TIMEOUT < now)
             {
                 let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(NotTaken { outward, why });
+                state.refused.push(RejectedStanza { outward, why });
             } else if let Err(refused) = self.send_to(state, key, stanza) {
                 state.refused.push(*refused);
             }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    Envelope, ForService, NodeId, NotTaken, Notice, PeerMessage, Permit, Returned, Source, Stanzas,
+    Envelope, ServiceStanza, NodeId, RejectedStanza, Notice, PeerMessage, Permit, ReturnedMessages, Source, Stanzas,
     Unreachable,
 };
 use rookery_stanza::{BareJid, Jid};
 
-use super::{Held, Parts, Route, ServiceRouter, State, stanza_of};
+use super::{HeldStanza, ServiceRouterDeps, Route, ServiceRouter, State, stanza_of};
 
 impl ServiceRouter {
     /// Whether a peer message is for this router, and not for an account shard.
@@ -16,7 +16,7 @@ impl ServiceRouter {
         let domain = match message {
             PeerMessage::ForService(..) | PeerMessage::Notice(_) => return true,
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) => stanza.to.as_ref().map(Jid::domain),
-            PeerMessage::Recall(key) | PeerMessage::Returned(Returned { key, .. }) => {
+            PeerMessage::Recall(key) | PeerMessage::Returned(ReturnedMessages { key, .. }) => {
                 Some(key.domain())
             }
             _ => None,
@@ -38,7 +38,7 @@ impl ServiceRouter {
         self: &Arc<Self>,
         node: NodeId,
         envelope: Envelope,
-    ) -> Result<(), Box<NotTaken>> {
+    ) -> Result<(), Box<RejectedStanza>> {
         let (number, permit) = (envelope.number, envelope.permit);
         let source = Source::Node {
             node,
@@ -47,11 +47,11 @@ impl ServiceRouter {
         };
         match envelope.message {
             PeerMessage::ForService(stanza, ingress) => {
-                let stanza = ForService::new(stanza, ingress, permit);
-                return self.deliver_or_return(node, ForService { source, ..stanza });
+                let stanza = ServiceStanza::new(stanza, ingress, permit);
+                return self.deliver_or_return(node, ServiceStanza { source, ..stanza });
             }
             PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
-                return self.deliver_or_forward(ForService::new(stanza, ingress, permit));
+                return self.deliver_or_forward(ServiceStanza::new(stanza, ingress, permit));
             }
             PeerMessage::Notice(notice) => self.parts.services.notify(&notice),
             PeerMessage::Recall(key) => self.state.lock().returns.answer_recall(&key, source),
@@ -61,7 +61,7 @@ impl ServiceRouter {
         Ok(())
     }
 
-    fn deliver_or_return(&self, from: NodeId, stanza: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver_or_return(&self, from: NodeId, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let mut state = self.state.lock();
         if let Some(key) = self.key_of(&stanza)
             && (self.owner(&key) != self.parts.nodes.own()
@@ -75,8 +75,8 @@ impl ServiceRouter {
     }
 
     /// Handles a stanza of a node of the previous version, which cannot take it back, and does not mark its notices.
-    fn deliver_or_forward(self: &Arc<Self>, stanza: ForService) -> Result<(), Box<NotTaken>> {
-        let Parts {
+    fn deliver_or_forward(self: &Arc<Self>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+        let ServiceRouterDeps {
             services, nodes, ..
         } = &self.parts;
         let addresses = stanza.stanza.from.as_ref().zip(stanza.stanza.to.as_ref());
@@ -96,7 +96,7 @@ impl ServiceRouter {
     }
 
     /// A former owner returns stanzas, or answers a recall.
-    fn take_back(self: &Arc<Self>, from: NodeId, returned: &Returned) {
+    fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
         for envelope in self.parts.nodes.take_back(from, &returned.unbegun) {
             let number = envelope.number;
@@ -115,12 +115,12 @@ impl ServiceRouter {
     }
 
     /// A local service has not started these stanzas, and their home has moved.
-    pub fn not_owner(self: &Arc<Self>, batch: Vec<ForService>) {
+    pub fn not_owner(self: &Arc<Self>, batch: Vec<ServiceStanza>) {
         let (state, own) = (&mut *self.state.lock(), self.parts.nodes.own());
         for mut stanza in batch {
             let Some(key) = self.key_of(&stanza) else {
                 let (outward, why) = (stanza, Unreachable::Unread);
-                state.refused.push(NotTaken { outward, why });
+                state.refused.push(RejectedStanza { outward, why });
                 continue;
             };
             match std::mem::take(&mut stanza.source) {
@@ -160,7 +160,7 @@ impl ServiceRouter {
             } else {
                 stanza.permit = stanza.permit.map(Permit::back);
                 let (outward, why) = (stanza, Unreachable::NodeDown);
-                state.refused.push(NotTaken { outward, why });
+                state.refused.push(RejectedStanza { outward, why });
             }
         }
         for (key, Route { outbox, .. }) in &mut state.routes {
@@ -178,13 +178,13 @@ impl ServiceRouter {
         state: &'a mut State,
         key: &BareJid,
         owner: NodeId,
-        mut stanza: ForService,
-    ) -> (&'a mut Route, Held) {
+        mut stanza: ServiceStanza,
+    ) -> (&'a mut Route, HeldStanza) {
         self.count_held(state, 1);
         stanza.permit = stanza.permit.map(Permit::back);
         let since = self.parts.clock.now();
         let route = state.routes.entry(key.clone());
         let route = route.or_insert_with(|| Route::new(owner));
-        (route, Held::new(stanza, since))
+        (route, HeldStanza::new(stanza, since))
     }
 }

@@ -8,36 +8,36 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_accounts::Rules;
+use rookery_accounts::AccountEnv;
 use rookery_delivery::{Routed, Stanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 
 use super::Hop;
 use super::store_jobs::StoreJobs;
-use crate::removal::Removal;
+use crate::removal::RemovalNotifier;
 
 /// The capacity of the cache of existing accounts. A full cache is cleared.
-const KNOWN: usize = 65_536;
+const MAX_CACHED_ACCOUNTS: usize = 65_536;
 
 /// Probed accounts that are not in memory, and may not exist.
 #[derive(Debug, Default)]
-pub(super) struct Absent {
+pub(super) struct ExistenceChecks {
     /// Each account with the sender of the probe.
     asked: Vec<(BareJid, Jid)>,
-    known: Arc<Known>,
+    known: Arc<ExistingAccounts>,
 }
 
 /// A cache of the hashes of accounts that are known to exist.
 #[derive(Debug, Default)]
-struct Known {
+struct ExistingAccounts {
     hashes: Mutex<HashSet<u64>>,
     hasher: RandomState,
 }
 
 // === impl Known ===
 
-impl Known {
+impl ExistingAccounts {
     fn has(&self, account: &BareJid) -> bool {
         let hash = self.hasher.hash_one(account);
         self.hashes.lock().contains(&hash)
@@ -45,7 +45,7 @@ impl Known {
 
     fn add(&self, account: &BareJid) {
         let mut hashes = self.hashes.lock();
-        if hashes.len() >= KNOWN {
+        if hashes.len() >= MAX_CACHED_ACCOUNTS {
             hashes.clear();
         }
         hashes.insert(self.hasher.hash_one(account));
@@ -56,7 +56,7 @@ impl Known {
 
 impl StoreJobs {
     /// Queues an existence check for a probed account that is not in memory.
-    pub(super) fn probed_in_vain(&mut self, account: &BareJid, from: Jid, rules: &Rules) {
+    pub(super) fn queue_existence_check(&mut self, account: &BareJid, from: Jid, rules: &AccountEnv) {
         let is_here = rules.hosts.get(account.domain()).is_some();
         if is_here && account.local().is_some() && !self.absent.known.has(account) {
             self.absent.asked.push((account.clone(), from));
@@ -64,7 +64,7 @@ impl StoreJobs {
     }
 
     /// Queries the store for the queued accounts.
-    pub(super) fn look_for_absent(&mut self) {
+    pub(super) fn run_existence_checks(&mut self) {
         if self.absent.asked.is_empty() {
             return;
         }
@@ -80,7 +80,7 @@ impl StoreJobs {
                     Ok(true) => known.add(&account),
                     Ok(false) => {
                         let home = shards.index_of(&from);
-                        shards.tell(home, nobody(&account, &from)).await;
+                        shards.tell(home, unsubscribe_stanzas(&account, &from)).await;
                     }
                     // The next probe retries.
                     Err(_) => return,
@@ -91,8 +91,8 @@ impl StoreJobs {
     }
 
     /// Notifies the contacts of an account whose sessions were closed, if it was removed.
-    pub(super) fn tell_contacts(&self, account: BareJid, rules: &Rules, clock: &Clock) {
-        let removal = Removal {
+    pub(super) fn tell_contacts(&self, account: BareJid, rules: &AccountEnv, clock: &Clock) {
+        let removal = RemovalNotifier {
             shards: Arc::clone(&self.tasks.shards),
             store: Arc::clone(&self.entities.store),
             hosts: rules.hosts.clone(),
@@ -109,7 +109,7 @@ impl StoreJobs {
 }
 
 /// The stanzas that end the subscriptions between `to` and a nonexistent account.
-fn nobody(account: &BareJid, to: &Jid) -> Hop {
+fn unsubscribe_stanzas(account: &BareJid, to: &Jid) -> Hop {
     let ends = [PresenceType::Unsubscribed, PresenceType::Unsubscribe];
     let ends = ends.map(|kind| Stanza::presence(kind).with_from(account.to_jid()));
     let routed = ends.map(|end| Routed {

@@ -7,17 +7,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_accounts::Answers;
+use rookery_accounts::JobResults;
 use rookery_storage::message_log::{Appended, NewRow};
 use rookery_telemetry::Span;
 use tokio::time::timeout;
 
-use super::message::{Answered, Written};
+use super::message::{JobFinished, JobsFinished};
 use super::slots::SlotIndex;
-use super::store_jobs::{STORE_TIME, StoreJobs};
+use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
 
 /// The size in bytes at which a batch is closed. Its effects are handled in one go, and may all be for one session.
-const FULL: usize = 64 * 1024;
+const MAX_BATCH_BYTES: usize = 64 * 1024;
 
 /// The collected appends: one batch for each task that has not started.
 #[derive(Debug, Default)]
@@ -28,12 +28,12 @@ struct Batch {
     messages: Vec<NewRow>,
     bytes: usize,
     /// The jobs that the messages belong to, in order.
-    parts: Vec<Part>,
+    parts: Vec<BatchPart>,
 }
 
 /// One job's share of a batch.
 #[derive(Debug)]
-struct Part {
+struct BatchPart {
     place: SlotIndex,
     number: u64,
     count: usize,
@@ -49,8 +49,8 @@ impl StoreJobs {
         number: u64,
         messages: Vec<NewRow>,
         span: Option<Span>,
-    ) -> Option<Written> {
-        let part = Part {
+    ) -> Option<JobsFinished> {
+        let part = BatchPart {
             place,
             number,
             count: messages.len(),
@@ -68,7 +68,7 @@ impl StoreJobs {
             else {
                 return;
             };
-            let appended = timeout(STORE_TIME, log.append(messages)).await;
+            let appended = timeout(STORE_TIMEOUT, log.append(messages)).await;
             let appended = appended.ok().and_then(Result::ok);
             shards.tell(index, written(parts, appended)).await;
         };
@@ -84,11 +84,11 @@ impl StoreJobs {
 
 impl Appends {
     /// Adds the messages of a job. Returns false if they start a new batch, which needs a task.
-    fn add(&self, part: Part, mut messages: Vec<NewRow>) -> bool {
+    fn add(&self, part: BatchPart, mut messages: Vec<NewRow>) -> bool {
         let mut batches = self.0.lock();
         let bytes = size(&messages);
         if let Some(batch) = batches.back_mut()
-            && batch.bytes < FULL
+            && batch.bytes < MAX_BATCH_BYTES
         {
             batch.messages.append(&mut messages);
             batch.bytes += bytes;
@@ -120,18 +120,18 @@ fn size(rows: &[NewRow]) -> usize {
 }
 
 /// Splits the result of a batch among its jobs. With `None`, their outcome is unknown.
-fn written(parts: Vec<Part>, appended: Option<Vec<Appended>>) -> Written {
+fn written(parts: Vec<BatchPart>, appended: Option<Vec<Appended>>) -> JobsFinished {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {
         let answers = match &mut appended {
-            Some(rows) => Answers::appended(rows.take(part.count).collect()),
-            None => Answers::none(),
+            Some(rows) => JobResults::appended(rows.take(part.count).collect()),
+            None => JobResults::none(),
         };
-        Answered {
+        JobFinished {
             place: part.place,
             number: part.number,
             answers,
         }
     });
-    Written(answered.collect())
+    JobsFinished(answered.collect())
 }

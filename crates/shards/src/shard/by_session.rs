@@ -6,13 +6,13 @@ use std::hash::{BuildHasherDefault, Hasher};
 use rookery_delivery::SessionId;
 
 /// A map keyed by session id. The ids are random and chosen by this server, so they serve as their own hashes.
-pub(super) type BySession<V> = HashMap<SessionId, V, BuildHasherDefault<OwnHash>>;
+pub(super) type BySession<V> = HashMap<SessionId, V, BuildHasherDefault<IdentityHasher>>;
 
 /// A hasher that returns a `u64` key unchanged.
 #[derive(Debug, Default)]
-pub(super) struct OwnHash(u64);
+pub(super) struct IdentityHasher(u64);
 
-impl Hasher for OwnHash {
+impl Hasher for IdentityHasher {
     fn write(&mut self, bytes: &[u8]) {
         for byte in bytes {
             self.write_u64(u64::from(*byte));

@@ -14,24 +14,24 @@ use rookery_storage::message_log::MessageLog;
 use tokio::sync::{Notify, OwnedRwLockReadGuard};
 
 use super::LocalHomes;
-use super::message::Noted;
+use super::message::ConfirmationResult;
 use super::slot::Slot;
 use super::store_jobs::StoreJobs;
-use super::todo::{Todo, Todos};
+use super::todo::{FollowUp, FollowUps};
 
 /// How long confirmations are batched. After a crash, clients get the messages confirmed in this window again.
-const MOMENT: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 
 /// The confirmations that wait for the next write task, by account.
 #[derive(Debug, Default)]
-pub(super) struct Gathered {
-    accounts: Mutex<BTreeMap<BareJid, Noting>>,
+pub(super) struct ConfirmationBatch {
+    accounts: Mutex<BTreeMap<BareJid, PendingConfirmation>>,
     hurry: Notify,
 }
 
 /// The confirmed rows of one account.
 #[derive(Debug)]
-struct Noting {
+struct PendingConfirmation {
     rows: Vec<RowId>,
     /// Whether this is a retry of a failed write.
     again: bool,
@@ -41,7 +41,7 @@ struct Noting {
 
 // === impl Gathered ===
 
-impl Gathered {
+impl ConfirmationBatch {
     /// Flushes the batch early, because a read waits for it.
     pub(super) fn hurry(&self) {
         if !self.accounts.lock().is_empty() {
@@ -50,9 +50,9 @@ impl Gathered {
     }
 
     /// Waits for the batching delay, then takes the batch.
-    async fn next(&self) -> BTreeMap<BareJid, Noting> {
+    async fn next(&self) -> BTreeMap<BareJid, PendingConfirmation> {
         // The timeout and an early flush both end the wait.
-        drop(tokio::time::timeout(MOMENT, self.hurry.notified()).await);
+        drop(tokio::time::timeout(BATCH_DELAY, self.hurry.notified()).await);
         std::mem::take(&mut *self.accounts.lock())
     }
 }
@@ -61,17 +61,17 @@ impl Gathered {
 
 impl StoreJobs {
     /// Persists confirmed rows, in a batch on a single node.
-    pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut Todos) {
+    pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut FollowUps) {
         if self.is_clustered {
             return self.note(slot, rows, false);
         }
         let mut accounts = self.gathered.accounts.lock();
-        if let Some(noting) = accounts.get_mut(slot.home.account.jid()) {
-            return noting.rows.extend(rows);
+        if let Some(pending) = accounts.get_mut(slot.home.account.jid()) {
+            return pending.rows.extend(rows);
         }
         let is_first = accounts.is_empty();
-        let noting = Noting::new(slot, rows, false);
-        accounts.insert(slot.home.account.jid().clone(), noting);
+        let pending = PendingConfirmation::new(slot, rows, false);
+        accounts.insert(slot.home.account.jid().clone(), pending);
         drop(accounts);
         if !is_first {
             return;
@@ -81,11 +81,11 @@ impl StoreJobs {
         let task = async move {
             let accounts = gathered.next().await.into_iter();
             let tell = |noted| shards.tell(index, noted);
-            join_all(accounts.map(|(account, noting)| noting.note(account, &*log, tell))).await;
+            join_all(accounts.map(|(account, pending)| pending.note(account, &*log, tell))).await;
         };
         if !self.tasks.spawn_here("log-confirm", task) {
-            for (account, noting) in std::mem::take(&mut *self.gathered.accounts.lock()) {
-                todo.push_back(Todo::Noted(Box::new(Noted::not(account, noting.rows))));
+            for (account, pending) in std::mem::take(&mut *self.gathered.accounts.lock()) {
+                todo.push_back(FollowUp::Noted(Box::new(ConfirmationResult::not(account, pending.rows))));
             }
         }
     }
@@ -93,13 +93,13 @@ impl StoreJobs {
     /// Persists the confirmed rows of one account immediately.
     fn note(&self, slot: &mut Slot, rows: Vec<RowId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
-        let (account, noting) = (
+        let (account, pending) = (
             slot.home.account.jid().clone(),
-            Noting::new(slot, rows, again),
+            PendingConfirmation::new(slot, rows, again),
         );
         self.tasks.spawn_here("log-confirm", async move {
             let tell = |noted| shards.tell(index, noted);
-            noting.note(account, &*log, tell).await;
+            pending.note(account, &*log, tell).await;
         });
     }
 }
@@ -114,7 +114,7 @@ impl LocalHomes {
     }
 
     /// Handles a confirmation write that failed, or that succeeded on retry.
-    pub(super) fn noted(&mut self, noted: Noted) {
+    pub(super) fn noted(&mut self, noted: ConfirmationResult) {
         let Some(slot) = self.slots.of(&noted.account) else {
             return;
         };
@@ -146,7 +146,7 @@ impl LocalHomes {
 
 // === impl Noting ===
 
-impl Noting {
+impl PendingConfirmation {
     fn new(slot: &mut Slot, rows: Vec<RowId>, again: bool) -> Self {
         Self {
             rows,
@@ -161,7 +161,7 @@ impl Noting {
         self,
         account: BareJid,
         log: &dyn MessageLog,
-        tell: impl Fn(Noted) -> T,
+        tell: impl Fn(ConfirmationResult) -> T,
     ) {
         let noted = log.confirm(&account, self.rows.clone()).await;
         if let Err(error) = &noted {
@@ -170,7 +170,7 @@ impl Noting {
         let is_noted = noted.is_ok();
         if is_noted == self.again {
             let rows = self.rows;
-            tell(Noted {
+            tell(ConfirmationResult {
                 account,
                 rows,
                 is_noted,
@@ -182,7 +182,7 @@ impl Noting {
 
 // === impl Noted ===
 
-impl Noted {
+impl ConfirmationResult {
     fn not(account: BareJid, rows: Vec<RowId>) -> Self {
         Self {
             account,

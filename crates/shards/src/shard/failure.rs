@@ -12,7 +12,7 @@ use crate::metrics::{Actor, Fault};
 impl LocalHomes {
     /// Resets an account that panicked: closes its sessions and reloads it from the store. Refuses `input` and the
     /// steps that had not reached the store.
-    pub(super) fn broken(
+    pub(super) fn recover_from_panic(
         &mut self,
         place: SlotIndex,
         input: Option<Input>,

@@ -6,37 +6,37 @@ use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
 use rookery_accounts::{self as account, Cause, Input};
-use rookery_delivery::{Sent, SessionId};
+use rookery_delivery::{ClientStanza, SessionId};
 use rookery_stanza::Condition;
 use tokio::task::yield_now;
 
-use super::message::{Loaded, Noted, Replied, Written};
-use super::sessions::{Answer, Binding};
+use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
+use super::sessions::{BindReply, BindingSession};
 use super::{
-    Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
-    FromNode, HomeMoved, HomeShard, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit,
-    Suspend, TICK, Unbind, WaitsForNodes, Wake,
+    SessionArrived, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, SessionLost, Detached,
+    FromNode, HomeMoved, HomeShard, Hop, SessionLeft, NodeDown, NodesChanged, SessionAt, Submit,
+    Suspend, TICK_INTERVAL, Unbind, WaitsForNodes, RestoreSession,
 };
 use crate::metrics::Mailbox;
 
 /// How soon a hop to a shard whose mailbox was full is tried again.
-const RETRY: Duration = Duration::from_millis(5);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Minimum messages that a shard handles before it yields. Sessions then write out the results, so that these do not
 /// pile up.
-const TURN: usize = 64;
+const MIN_MESSAGES_PER_TURN: usize = 64;
 
 /// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
 /// the mailbox fills.
 fn turn(waiting: i64) -> usize {
-    usize::try_from(waiting / 4).map_or(TURN, |part| part.max(TURN))
+    usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| part.max(MIN_MESSAGES_PER_TURN))
 }
 
 impl Actor for HomeShard {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        context.run_interval(TICK, |shard, context| {
+        context.run_interval(TICK_INTERVAL, |shard, context| {
             shard.handle_with(context, |shard| {
                 shard.tick();
             });
@@ -66,11 +66,11 @@ impl HomeShard {
             .handling
             .observe(self.local.clock.now() - began);
         self.try_again(context);
-        self.give_turn(context);
+        self.yield_if_busy(context);
     }
 
     /// Yields to the thread's other actors after many messages. Otherwise actix drains the mailbox in one go.
-    fn give_turn(&mut self, context: &mut Context<Self>) {
+    fn yield_if_busy(&mut self, context: &mut Context<Self>) {
         self.handled += 1;
         if self.handled >= turn(self.local.metrics.waiting.of(Mailbox::Shard).get()) {
             self.handled = 0;
@@ -85,9 +85,9 @@ impl HomeShard {
             return;
         }
         self.has_timer = true;
-        context.run_later(RETRY, |shard, context| {
+        context.run_later(RETRY_DELAY, |shard, context| {
             shard.has_timer = false;
-            shard.handle_with(context, |shard| shard.protocol().look_after_remote());
+            shard.handle_with(context, |shard| shard.protocol().advance_remote());
         });
     }
 }
@@ -102,7 +102,7 @@ impl Handler<Submit> for HomeShard {
                 batch,
                 permit,
             } = submit;
-            let sent = |stanza| Sent {
+            let sent = |stanza| ClientStanza {
                 stanza,
                 ingress: None,
             };
@@ -141,9 +141,9 @@ impl Handler<Bind> for HomeShard {
                 random,
                 terms: request.terms,
             };
-            let binding = Binding {
+            let binding = BindingSession {
                 port: request.port,
-                answer: Answer::Here(answer),
+                answer: BindReply::Here(answer),
                 early: Vec::new(),
                 state: Bytes::new(),
             };
@@ -225,34 +225,34 @@ impl Handler<Confirmed> for HomeShard {
     }
 }
 
-impl Handler<Noted> for HomeShard {
+impl Handler<ConfirmationResult> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, noted: Noted, context: &mut Self::Context) {
+    fn handle(&mut self, noted: ConfirmationResult, context: &mut Self::Context) {
         self.take(context, |shard| shard.local.noted(noted));
     }
 }
 
-impl Handler<Loaded> for HomeShard {
+impl Handler<AccountLoaded> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, loaded: Loaded, context: &mut Self::Context) {
+    fn handle(&mut self, loaded: AccountLoaded, context: &mut Self::Context) {
         self.take(context, |shard| shard.local.loaded(loaded));
     }
 }
 
-impl Handler<Written> for HomeShard {
+impl Handler<JobsFinished> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, written: Written, context: &mut Self::Context) {
+    fn handle(&mut self, written: JobsFinished, context: &mut Self::Context) {
         self.take(context, |shard| shard.local.written(written));
     }
 }
 
-impl Handler<Replied> for HomeShard {
+impl Handler<FeatureReply> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, replied: Replied, context: &mut Self::Context) {
+    fn handle(&mut self, replied: FeatureReply, context: &mut Self::Context) {
         self.take(context, |shard| shard.local.dispatcher.replied(replied));
     }
 }
@@ -310,17 +310,17 @@ impl Handler<NodesChanged> for HomeShard {
             if let Some(remote) = &mut shard.local.remote {
                 remote.nodes_changed(&mut shard.local.slots);
             }
-            shard.protocol().look_after_remote();
+            shard.protocol().advance_remote();
         });
     }
 }
 
-impl Handler<NodeFell> for HomeShard {
+impl Handler<NodeDown> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, fell: NodeFell, context: &mut Self::Context) {
+    fn handle(&mut self, fell: NodeDown, context: &mut Self::Context) {
         self.take(context, |shard| {
-            let NodeFell { node, unsettled } = fell;
+            let NodeDown { node, unsettled } = fell;
             shard.protocol().fell(node, unsettled);
         });
     }
@@ -341,31 +341,31 @@ impl Handler<Suspend> for HomeShard {
     }
 }
 
-impl Handler<Arrives> for HomeShard {
+impl Handler<SessionArrived> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, arrives: Arrives, context: &mut Self::Context) {
+    fn handle(&mut self, arrives: SessionArrived, context: &mut Self::Context) {
         self.take(context, |shard| {
-            let Arrives { session, written } = arrives;
+            let SessionArrived { session, written } = arrives;
             shard.protocol().arrived(session, &written);
         });
     }
 }
 
-impl Handler<Leaves> for HomeShard {
+impl Handler<SessionLeft> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, leaves: Leaves, context: &mut Self::Context) {
+    fn handle(&mut self, leaves: SessionLeft, context: &mut Self::Context) {
         self.take(context, |shard| shard.protocol().has_left(&leaves.0));
     }
 }
 
-impl Handler<Wake> for HomeShard {
+impl Handler<RestoreSession> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, wake: Wake, context: &mut Self::Context) {
+    fn handle(&mut self, wake: RestoreSession, context: &mut Self::Context) {
         self.take(context, |shard| {
-            let Wake {
+            let RestoreSession {
                 session,
                 written,
                 known,
@@ -375,10 +375,10 @@ impl Handler<Wake> for HomeShard {
     }
 }
 
-impl Handler<Departed> for HomeShard {
+impl Handler<SessionLost> for HomeShard {
     type Result = ();
 
-    fn handle(&mut self, departed: Departed, context: &mut Self::Context) {
+    fn handle(&mut self, departed: SessionLost, context: &mut Self::Context) {
         self.take(context, |shard| shard.local.dispatcher.departed(departed.0));
     }
 }
@@ -393,7 +393,7 @@ impl Handler<CountSessions> for HomeShard {
         }
         // A session is counted on its own node.
         let ports = self.local.sessions.ports.values();
-        ports.filter(|port| port.far.is_none()).count()
+        ports.filter(|port| port.remote_port.is_none()).count()
     }
 }
 
@@ -429,12 +429,12 @@ fn random_resource() -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{TURN, turn};
+    use super::{MIN_MESSAGES_PER_TURN, turn};
 
     #[test]
     fn a_turn_is_the_longer_the_more_messages_wait() {
-        assert_eq!(turn(0), TURN);
-        assert_eq!(turn(-1), TURN);
+        assert_eq!(turn(0), MIN_MESSAGES_PER_TURN);
+        assert_eq!(turn(-1), MIN_MESSAGES_PER_TURN);
         assert_eq!(turn(4_000), 1_000);
     }
 }

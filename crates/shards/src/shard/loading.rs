@@ -6,13 +6,13 @@ use rookery_stanza::Condition;
 use rookery_storage::Opening;
 
 use super::LocalHomes;
-use super::message::Loaded;
+use super::message::AccountLoaded;
 use super::slots::SlotIndex;
 
 impl LocalHomes {
     /// Continues with a loaded account, or handles the failure.
-    pub(super) fn loaded(&mut self, loaded: Loaded) {
-        let Loaded { account, state } = loaded;
+    pub(super) fn loaded(&mut self, loaded: AccountLoaded) {
+        let AccountLoaded { account, state } = loaded;
         let Some(place) = self.slots.find(&account) else {
             return;
         };

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use rookery_accounts::{Rules, Step};
+use rookery_accounts::{AccountEnv, Step};
 use rookery_delivery::Close;
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use tokio::runtime::Handle;
 
-use super::ShardParts;
+use super::ShardDeps;
 use super::dispatcher::Dispatcher;
-use super::remote::Remote;
-use super::revoked::Revoked;
+use super::remote::ClusterState;
+use super::revoked::RevokedLogins;
 use super::sessions::Sessions;
 use super::slots::Slots;
 use super::store_jobs::StoreJobs;
@@ -23,16 +23,16 @@ use crate::metrics::Metrics;
 
 /// The accounts of one shard whose home is on this node, with their dependencies.
 pub(super) struct LocalHomes {
-    pub(super) rules: Arc<Rules>,
+    pub(super) rules: Arc<AccountEnv>,
     pub(super) shards: Arc<Shards>,
     pub(super) clock: Clock,
     pub(super) metrics: Metrics,
-    pub(super) numbers: Numbers,
+    pub(super) numbers: UniqueNumbers,
     pub(super) slots: Slots,
     pub(super) sessions: Sessions,
     pub(super) dispatcher: Dispatcher,
     pub(super) store: StoreJobs,
-    pub(super) revoked: Revoked,
+    pub(super) revoked: RevokedLogins,
     /// Accounts whose sessions are closed once all pending deliveries are sent.
     pub(super) ending: Vec<(BareJid, Close)>,
     /// Accounts with confirmations that could not be persisted.
@@ -44,19 +44,19 @@ pub(super) struct LocalHomes {
     /// An empty step, kept to reuse its allocation.
     pub(super) scratch: Step,
     /// The cluster state; `None` on a single node.
-    pub(super) remote: Option<Box<Remote>>,
+    pub(super) remote: Option<Box<ClusterState>>,
 }
 
 /// Generates random, practically unique numbers.
 #[derive(Debug, Default)]
-pub(super) struct Numbers {
+pub(super) struct UniqueNumbers {
     hasher: RandomState,
     count: u64,
 }
 
 // === impl Numbers ===
 
-impl Numbers {
+impl UniqueNumbers {
     pub(super) fn next(&mut self) -> u64 {
         self.count += 1;
         self.hasher.hash_one(self.count)
@@ -66,8 +66,8 @@ impl Numbers {
 // === impl LocalHomes ===
 
 impl LocalHomes {
-    pub(super) fn new(parts: ShardParts) -> Self {
-        let ShardParts {
+    pub(super) fn new(parts: ShardDeps) -> Self {
+        let ShardDeps {
             index,
             rules,
             entities,
@@ -77,10 +77,10 @@ impl LocalHomes {
             metrics,
             nodes,
         } = parts;
-        let mut numbers = Numbers::default();
+        let mut numbers = UniqueNumbers::default();
         let (services, is_clustered) = (shards.services.clone(), nodes.is_some());
         let remote = nodes.map(|nodes| {
-            Remote::new(
+            ClusterState::new(
                 nodes,
                 services,
                 clock.clone(),
@@ -105,7 +105,7 @@ impl LocalHomes {
             clock,
             metrics,
             numbers,
-            revoked: Revoked::default(),
+            revoked: RevokedLogins::default(),
             ending: Vec::new(),
             unnoted: BTreeSet::new(),
             unread: BTreeSet::new(),

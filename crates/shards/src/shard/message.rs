@@ -2,7 +2,7 @@
 
 use actix::Message;
 use bytes::Bytes;
-use rookery_accounts::{Answered as Reply, Answers, Debt};
+use rookery_accounts::{IqResult, JobResults, OwedSummary};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, Close, Delivery, Envelope, NodeId, Permit,
     Registration, Routed, SessionId, SessionKey,
@@ -63,7 +63,7 @@ pub(crate) struct Confirmed {
 /// The result of persisting the confirmation of these rows.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct Noted {
+pub(super) struct ConfirmationResult {
     pub(super) account: BareJid,
     pub(super) rows: Vec<RowId>,
     /// Whether the write succeeded.
@@ -83,32 +83,32 @@ pub(crate) struct SessionAt(pub(crate) Jid);
 /// The result of loading an account: its data, the tail of its log and a summary of its owed rows.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Loaded {
+pub(crate) struct AccountLoaded {
     pub(crate) account: BareJid,
-    pub(super) state: Result<(Opening, Debt), StoreError>,
+    pub(super) state: Result<(Opening, OwedSummary), StoreError>,
 }
 
 /// The results of finished store jobs.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Written(pub(super) Vec<Answered>);
+pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
 
 /// The result of one store job.
 #[derive(Debug)]
-pub(super) struct Answered {
+pub(super) struct JobFinished {
     /// The slot of the job's account.
     pub(super) place: SlotIndex,
     /// The job's number. An account that has reused the slot has no job with this number.
     pub(super) number: u64,
-    pub(super) answers: Answers,
+    pub(super) answers: JobResults,
 }
 
 /// A feature has answered a request.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Replied {
+pub(crate) struct FeatureReply {
     pub(crate) request: Stanza,
-    pub(crate) answer: Reply,
+    pub(crate) answer: IqResult,
     pub(crate) permit: Option<Permit>,
 }
 
@@ -138,7 +138,7 @@ pub(crate) struct Suspend(pub(crate) SessionKey);
 /// A session has moved to this node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Arrives {
+pub(crate) struct SessionArrived {
     pub(crate) session: SessionKey,
     pub(crate) written: Bytes,
 }
@@ -146,12 +146,12 @@ pub(crate) struct Arrives {
 /// A session has moved to another node.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Leaves(pub(crate) SessionKey);
+pub(crate) struct SessionLeft(pub(crate) SessionKey);
 
 /// Restores a session that was saved when this node stopped.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Wake {
+pub(crate) struct RestoreSession {
     pub(crate) session: SessionKey,
     pub(crate) written: Bytes,
     /// Its state, if an earlier version saved that with the account.
@@ -171,7 +171,7 @@ pub(crate) struct NodesChanged;
 /// A node is down. Holds this shard's unsettled peer messages to it, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct NodeFell {
+pub(crate) struct NodeDown {
     pub(crate) node: NodeId,
     pub(crate) unsettled: Vec<Envelope>,
 }
@@ -179,7 +179,7 @@ pub(crate) struct NodeFell {
 /// A session crashed with its node. The current home of its account must be informed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct Departed(pub(crate) Jid);
+pub(crate) struct SessionLost(pub(crate) Jid);
 
 /// Returns the number of bound sessions.
 #[derive(Debug, Message)]
@@ -198,10 +198,10 @@ impl Hop {
     }
 }
 
-impl Written {
+impl JobsFinished {
     /// The result of a single job.
-    pub(super) fn one(place: SlotIndex, number: u64, answers: Answers) -> Self {
-        Self(vec![Answered {
+    pub(super) fn one(place: SlotIndex, number: u64, answers: JobResults) -> Self {
+        Self(vec![JobFinished {
             place,
             number,
             answers,

@@ -10,7 +10,7 @@
 //!   * `Sessions`: the ports and batches of sessions;
 //!   * `Dispatcher`: routing to other accounts, shards and services;
 //!   * `StoreJobs`: reads and writes in the background;
-//!   * `Remote`: the cluster state.
+//!   * `ClusterState`: the cluster state.
 
 mod absent;
 mod appends;
@@ -42,7 +42,7 @@ use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::Rules;
+use rookery_accounts::AccountEnv;
 use rookery_delivery::{Nodes, Routed};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_storage::Entities;
@@ -52,18 +52,18 @@ use crate::metrics::{Actor, Mailbox, Metrics};
 
 use local_homes::LocalHomes;
 pub(crate) use message::{
-    Arrives, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Departed, Detached,
-    FromNode, HomeMoved, Hop, Leaves, NodeFell, NodesChanged, SessionAt, Submit, Suspend, Unbind,
-    WaitsForNodes, Wake,
+    SessionArrived, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, SessionLost, Detached,
+    FromNode, HomeMoved, Hop, SessionLeft, NodeDown, NodesChanged, SessionAt, Submit, Suspend, Unbind,
+    WaitsForNodes, RestoreSession,
 };
 use remote::NodeProtocol;
-use todo::Todo;
+use todo::FollowUp;
 
 /// How often the shard checks for sessions that do not unbind, and for idle accounts.
-const TICK: Duration = Duration::from_secs(1);
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long an account without a session is kept in memory.
-const IDLE_TIME: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The actor of one arbiter's accounts.
 pub(crate) struct HomeShard {
@@ -73,13 +73,13 @@ pub(crate) struct HomeShard {
     /// Messages handled since the shard last yielded.
     handled: usize,
     /// This shard's last contribution to the gauges.
-    measured: Measured,
+    measured: GaugeSample,
 }
 
 /// The dependencies of a shard.
-pub(crate) struct ShardParts {
+pub(crate) struct ShardDeps {
     pub(crate) index: usize,
-    pub(crate) rules: Arc<Rules>,
+    pub(crate) rules: Arc<AccountEnv>,
     pub(crate) entities: Entities,
     pub(crate) shards: Arc<Shards>,
     pub(crate) scope: TaskScope,
@@ -90,7 +90,7 @@ pub(crate) struct ShardParts {
 
 /// A sample of a shard's gauges.
 #[derive(Clone, Copy, Debug, Default)]
-struct Measured {
+struct GaugeSample {
     accounts: usize,
     waiting: usize,
     /// The longest input queue of any account.
@@ -101,12 +101,12 @@ struct Measured {
 // === impl HomeShard ===
 
 impl HomeShard {
-    pub(crate) fn new(parts: ShardParts) -> Self {
+    pub(crate) fn new(parts: ShardDeps) -> Self {
         Self {
             local: LocalHomes::new(parts),
             has_timer: false,
             handled: 0,
-            measured: Measured::default(),
+            measured: GaugeSample::default(),
         }
     }
 
@@ -125,11 +125,11 @@ impl HomeShard {
         self.local.revoked.forget(self.local.now);
         self.local.confirm_again();
         for account in std::mem::take(&mut self.local.unread) {
-            self.local.go_on_with(&account);
+            self.local.resume_account(&account);
         }
         self.protocol().sweep_remote();
         self.local.refuse_overdue();
-        let idle = u64::try_from(IDLE_TIME.as_millis()).unwrap_or(u64::MAX);
+        let idle = u64::try_from(IDLE_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
         self.local.slots.sweep(self.local.now.saturating_sub(idle));
         self.measure();
     }
@@ -142,7 +142,7 @@ impl HomeShard {
                 .watched()
                 .map(|slot| slot.home.waiting.len())
         };
-        let now = Measured {
+        let now = GaugeSample {
             accounts: self.local.slots.len(),
             waiting: waiting().sum(),
             most_waiting: waiting().max().unwrap_or_default(),
@@ -182,15 +182,15 @@ impl HomeShard {
         loop {
             while let Some(todo) = self.local.dispatcher.todo.pop_front() {
                 match todo {
-                    Todo::Receive(routed) => self.receive(routed),
-                    Todo::Input(account, input, permit) => {
+                    FollowUp::Receive(routed) => self.receive(routed),
+                    FollowUp::Input(account, input, permit) => {
                         self.protocol().input(&account, input, permit);
                     }
-                    Todo::Resend(account, batch) => self.protocol().send_again(&account, batch),
-                    Todo::Loaded(loaded) => self.local.loaded(*loaded),
-                    Todo::Written(written) => self.local.written(written),
-                    Todo::Noted(noted) => self.local.noted(*noted),
-                    Todo::Replied(replied) => self.local.dispatcher.replied(*replied),
+                    FollowUp::Resend(account, batch) => self.protocol().send_again(&account, batch),
+                    FollowUp::Loaded(loaded) => self.local.loaded(*loaded),
+                    FollowUp::Written(written) => self.local.written(written),
+                    FollowUp::Noted(noted) => self.local.noted(*noted),
+                    FollowUp::Replied(replied) => self.local.dispatcher.replied(*replied),
                 }
             }
             self.local.hand_over();
@@ -202,7 +202,7 @@ impl HomeShard {
             if !self.local.dispatcher.todo.is_empty() || !self.local.sessions.touched.is_empty() {
                 continue;
             }
-            self.local.store.look_for_absent();
+            self.local.store.run_existence_checks();
             if let Some(remote) = &mut self.local.remote {
                 remote.release(&mut self.local.slots, self.local.now);
             }

@@ -2,14 +2,14 @@
 
 use rookery_accounts::{Effect, Input};
 use rookery_delivery::{
-    BoundResource, Close, Delivery, Permit, Refusal, Refused, SessionId, SessionKey, Stanzas,
+    BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId, SessionKey, Stanzas,
 };
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::{BareJid, StanzaError, ns};
 
 use super::LocalHomes;
-use super::sessions::{Answer, Handed};
-use super::todo::Todo;
+use super::sessions::{BindReply, FlushResult};
+use super::todo::FollowUp;
 use crate::metrics::Outcome;
 
 impl LocalHomes {
@@ -76,11 +76,11 @@ impl LocalHomes {
         permit: Option<&Permit>,
     ) {
         let answer = self.sessions.binding.get(&session).map(|it| &it.answer);
-        if let (Some(Answer::There(far)), Some(account), true) = (answer, account, bound.is_ok())
+        if let (Some(BindReply::There(remote_port)), Some(account), true) = (answer, account, bound.is_ok())
             && let Some(slot) = self.slots.of(account)
             && let Some((state, _)) = slot.home.account.state(session)
         {
-            far.tell_state(state, None);
+            remote_port.tell_state(state, None);
         }
         let todo = &mut self.dispatcher.todo;
         self.sessions.bound(account, session, bound, permit, todo);
@@ -107,10 +107,10 @@ impl LocalHomes {
             if !port.outgoing.is_empty() {
                 self.dispatcher.todo.undelivered(account, id, port.outgoing);
             }
-            (SessionKey { jid: port.jid, id }, port.far)
+            (SessionKey { jid: port.jid, id }, port.remote_port)
         });
         if let Some(remote) = &mut self.remote {
-            remote.let_go(account, id, known, permit);
+            remote.queue_release(account, id, known, permit);
         }
     }
 
@@ -126,21 +126,21 @@ impl LocalHomes {
     /// Hands a session its batch, if there is one.
     pub(super) fn hand_over_to(&mut self, session: SessionId) {
         if let Some((account, batch)) = self.try_hand_over(session) {
-            self.dispatcher.todo.push_back(Todo::Resend(account, batch));
+            self.dispatcher.todo.push_back(FollowUp::Resend(account, batch));
         }
     }
 
     /// Sends a session its batch. Returns the batch if the session has moved to another node.
     pub(super) fn try_hand_over(&mut self, session: SessionId) -> Option<(BareJid, Vec<Delivery>)> {
-        let (account, Refused { why, batch }, permit) = match self.sessions.hand_over(session) {
-            Handed::Nothing => return None,
-            Handed::Taken => {
-                self.remote.as_mut()?.watch_crowd(session, &self.sessions);
+        let (account, RejectedBatch { why, batch }, permit) = match self.sessions.hand_over(session) {
+            FlushResult::Nothing => return None,
+            FlushResult::Taken => {
+                self.remote.as_mut()?.watch_backpressure(session, &self.sessions);
                 return None;
             }
-            Handed::Refused(account, refused, permit) => (account, refused, permit),
+            FlushResult::Refused(account, refused, permit) => (account, refused, permit),
         };
-        let remote = self.remote.as_ref().filter(|_| why == Refusal::Gone);
+        let remote = self.remote.as_ref().filter(|_| why == RejectReason::Gone);
         if remote.is_some_and(|it| it.lives_elsewhere(&account, session)) {
             return Some((account, batch));
         }
@@ -151,7 +151,7 @@ impl LocalHomes {
         };
         self.dispatcher
             .todo
-            .push_back(Todo::Input(account, input, permit));
+            .push_back(FollowUp::Input(account, input, permit));
         None
     }
 

@@ -8,46 +8,46 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::{Custody, Delivery, Limit, Permit, Refusal, SessionPort};
-use rookery_extension::{Asker, Results};
+use rookery_delivery::{Custody, Delivery, Limit, Permit, RejectReason, SessionPort};
+use rookery_extension::{ResultSink, ResultStream};
 use rookery_stanza::{BareJid, Condition, Stanza, StanzaError};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
-use super::message::Replied;
-use super::{LocalHomes, Todo};
+use super::message::FeatureReply;
+use super::{LocalHomes, FollowUp};
 
 /// Maximum bytes that results may queue for a client: a page of chat messages, and far below the limit that closes
 /// its session.
-const MARK: usize = 128 * 1024;
+const HIGH_WATER_BYTES: usize = 128 * 1024;
 
 /// The limit for a detached session. It is higher so that earlier queries settle, and resumption need not wait for
 /// them.
-const AWAY_MARK: usize = 512 * 1024;
+const DETACHED_HIGH_WATER_BYTES: usize = 512 * 1024;
 
 /// Below this queue size any batch is sent, because a client with stream management (XEP-0198) is not asked to
 /// acknowledge less.
-const LITTLE: usize = 32 * 1024;
+const LOW_WATER_BYTES: usize = 32 * 1024;
 
 /// Bytes in one batch of results.
-const BATCH: usize = 16 * 1024;
+const BATCH_BYTES: usize = 16 * 1024;
 
 /// The first delay before a full queue is checked again: the time of one batch at 100 Mbit/s. It doubles with each
 /// check.
-const PAUSE: Duration = Duration::from_millis(1);
+const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 
 /// The longest delay between checks.
-const LONG_PAUSE: Duration = Duration::from_millis(50);
+const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 
 /// Maximum queued queries of one session: more than a client needs to query all its contacts at once. A client with
 /// more is not reading the answers.
-const QUERIES: usize = 64;
+const MAX_QUEUED_QUERIES: usize = 64;
 
 /// How long a client's queue may make no progress before the query fails.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends query results to one session.
-pub(super) struct Reader {
+pub(super) struct ResultSender {
     /// Weak, so that a query does not keep the session alive.
     port: Weak<dyn SessionPort>,
 }
@@ -58,7 +58,7 @@ impl LocalHomes {
         &mut self,
         account: &BareJid,
         request: Stanza,
-        results: Results,
+        results: ResultStream,
         permit: Option<&Permit>,
     ) {
         let slot = self.slots.of(account);
@@ -73,19 +73,19 @@ impl LocalHomes {
             .results
             .get_or_insert_with(|| Arc::new(Semaphore::new(1)));
         // Each queued query holds a clone.
-        if Arc::strong_count(turn) > QUERIES {
+        if Arc::strong_count(turn) > MAX_QUEUED_QUERIES {
             self.metrics.shared.exceeded(Limit::Tasks);
             let error = Condition::ResourceConstraint.into();
             return self.dispatcher.bounce(&request, &error, permit);
         }
-        let (turn, reader) = (Arc::clone(turn), Reader::new(&port.port));
+        let (turn, reader) = (Arc::clone(turn), ResultSender::new(&port.port));
         let (shards, index) = self.store.tasks.address();
         let (asked, permit) = (request.clone(), permit.cloned());
         let task = async move {
             // One page at a time is in memory for a session.
             let _turn = turn.acquire().await;
             let answer = results.answer(Box::new(reader)).await;
-            let replied = Replied {
+            let replied = FeatureReply {
                 request: asked,
                 answer,
                 permit,
@@ -95,7 +95,7 @@ impl LocalHomes {
         if !self.store.tasks.spawn("results", task) {
             self.dispatcher
                 .todo
-                .push_back(Todo::Replied(Box::new(Replied {
+                .push_back(FollowUp::Replied(Box::new(FeatureReply {
                     request,
                     answer: Err(Condition::ResourceConstraint.into()),
                     permit: None,
@@ -106,7 +106,7 @@ impl LocalHomes {
 
 // === impl Reader ===
 
-impl Reader {
+impl ResultSender {
     pub(super) fn new(port: &Arc<dyn SessionPort>) -> Self {
         Self {
             port: Arc::downgrade(port),
@@ -116,15 +116,15 @@ impl Reader {
     /// Hands over a batch as soon as there is room for it.
     async fn hand_over(&self, mut batch: Vec<Delivery>, bytes: usize) -> Result<(), StanzaError> {
         let (mut least, mut since) = (usize::MAX, Instant::now());
-        let mut pause = PAUSE;
+        let mut pause = MIN_POLL_DELAY;
         loop {
             let port = self.port.upgrade().ok_or_else(gone)?;
             let (queued, is_away) = (port.queued(), port.is_away());
-            let mark = if is_away { AWAY_MARK } else { MARK };
-            if queued < LITTLE || queued.saturating_add(bytes) <= mark {
+            let mark = if is_away { DETACHED_HIGH_WATER_BYTES } else { HIGH_WATER_BYTES };
+            if queued < LOW_WATER_BYTES || queued.saturating_add(bytes) <= mark {
                 match port.deliver(batch) {
                     Ok(()) => return Ok(()),
-                    Err(refused) if refused.why == Refusal::Busy => batch = refused.batch,
+                    Err(refused) if refused.why == RejectReason::Busy => batch = refused.batch,
                     Err(_) => return Err(gone()),
                 }
             } else if is_away {
@@ -133,17 +133,17 @@ impl Reader {
             drop(port);
             if queued < least {
                 (least, since) = (queued, Instant::now());
-            } else if since.elapsed() >= PATIENCE {
+            } else if since.elapsed() >= STALL_TIMEOUT {
                 let error = StanzaError::new(Condition::ResourceConstraint);
                 return Err(error.with_text("the client is not reading earlier results"));
             }
             sleep(pause).await;
-            pause = LONG_PAUSE.min(pause * 2);
+            pause = MAX_POLL_DELAY.min(pause * 2);
         }
     }
 }
 
-impl Asker for Reader {
+impl ResultSink for ResultSender {
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),
@@ -152,7 +152,7 @@ impl Asker for Reader {
             while let Some(first) = results.next() {
                 let mut bytes = first.size();
                 let mut batch = vec![copy(first)];
-                while bytes < BATCH
+                while bytes < BATCH_BYTES
                     && let Some(next) = results.next()
                 {
                     bytes = bytes.saturating_add(next.size());

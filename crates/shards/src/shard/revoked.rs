@@ -8,17 +8,17 @@ use std::collections::HashMap;
 use rookery_stanza::BareJid;
 
 /// How long a revocation is remembered, in milliseconds. No connection takes longer to bind.
-const REMEMBERED: u64 = 5 * 60 * 1000;
+const RETENTION_MILLIS: u64 = 5 * 60 * 1000;
 /// The tolerated clock skew between nodes, in milliseconds.
-const APART: u64 = 250;
+const MAX_CLOCK_SKEW_MILLIS: u64 = 250;
 
 /// The time of each account's recent revocation, in unix milliseconds.
 #[derive(Debug, Default)]
-pub(super) struct Revoked(HashMap<BareJid, u64>);
+pub(super) struct RevokedLogins(HashMap<BareJid, u64>);
 
 // === impl Revoked ===
 
-impl Revoked {
+impl RevokedLogins {
     /// Revokes the logins of this account that began before `now`.
     pub(super) fn revoke(&mut self, account: &BareJid, now: u64) {
         self.0.insert(account.clone(), now);
@@ -27,13 +27,13 @@ impl Revoked {
     /// Whether the login of a client that connected at this time is revoked.
     pub(super) fn includes(&self, account: &BareJid, connected: Option<u64>) -> bool {
         let since = self.0.get(account);
-        since.is_some_and(|since| connected.is_some_and(|at| at.saturating_add(APART) < *since))
+        since.is_some_and(|since| connected.is_some_and(|at| at.saturating_add(MAX_CLOCK_SKEW_MILLIS) < *since))
     }
 
     /// Drops expired revocations.
     pub(super) fn forget(&mut self, now: u64) {
         self.0
-            .retain(|_, since| now < since.saturating_add(REMEMBERED));
+            .retain(|_, since| now < since.saturating_add(RETENTION_MILLIS));
         self.0.shrink_to(0);
     }
 }
@@ -46,13 +46,13 @@ mod tests {
     fn only_earlier_logins_of_that_account_are_revoked_and_not_for_ever() {
         let account = |name| BareJid::parse(name).unwrap();
         let (romeo, juliet) = (account("romeo@a.example"), account("juliet@a.example"));
-        let mut revoked = Revoked::default();
+        let mut revoked = RevokedLogins::default();
         revoked.revoke(&romeo, 10_000);
         assert!(revoked.includes(&romeo, Some(9_000)));
         for (account, connected) in [(&romeo, Some(9_900)), (&romeo, None), (&juliet, Some(0))] {
             assert!(!revoked.includes(account, connected));
         }
-        revoked.forget(10_000 + REMEMBERED);
+        revoked.forget(10_000 + RETENTION_MILLIS);
         assert!(!revoked.includes(&romeo, Some(9_000)));
     }
 }

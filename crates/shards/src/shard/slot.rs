@@ -10,11 +10,11 @@ use tokio::sync::RwLock;
 
 /// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
-pub(super) struct Shared {
+pub(super) struct HomeClusterState {
     /// The epoch of a later home that has opened the log; 0 if none was seen.
     pub(super) fenced_by: u64,
     /// Present until all sessions of the account have registered.
-    pub(super) gathering: Option<Gathering>,
+    pub(super) gathering: Option<PendingRegistrations>,
     /// Counts the stanzas in flight from local sessions.
     pub(super) sent: InFlight,
     /// Session state has changed and must be sent to the sessions' nodes.
@@ -25,7 +25,7 @@ pub(super) struct Shared {
 
 /// The session registrations that a new home waits for.
 #[derive(Debug)]
-pub(super) struct Gathering {
+pub(super) struct PendingRegistrations {
     /// The nodes that have yet to register the sessions that live there.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The sessions that have registered, or have ended.
@@ -45,7 +45,7 @@ pub(super) struct Slot {
     /// Pending confirmation writes hold this lock. Reads of owed rows wait for it, so that no confirmed row is
     /// delivered again.
     confirming: Option<Arc<RwLock<()>>>,
-    shared: Option<Box<Shared>>,
+    shared: Option<Box<HomeClusterState>>,
 }
 
 impl Slot {
@@ -66,7 +66,7 @@ impl Slot {
     }
 
     /// Its cluster state, created on first use.
-    pub(super) fn shared(&mut self) -> &mut Shared {
+    pub(super) fn shared(&mut self) -> &mut HomeClusterState {
         self.shared.get_or_insert_default()
     }
 

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use rookery_accounts::Waiting;
+use rookery_accounts::QueuedInput;
 use rookery_delivery::Source;
 use rookery_stanza::BareJid;
 
@@ -73,7 +73,7 @@ impl Slots {
     pub(super) fn take_overdue(
         &mut self,
         before: impl Fn(bool, Source) -> Instant,
-    ) -> Vec<Waiting> {
+    ) -> Vec<QueuedInput> {
         let mut overdue = Vec::new();
         for place in &self.watched {
             let slot = self.list.get_mut(place.0 as usize);

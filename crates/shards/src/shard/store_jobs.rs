@@ -3,24 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{Answers, Job, PendingSteps, open_account};
+use rookery_accounts::{JobResults, Job, PendingSteps, open_account};
 use rookery_extension::Features;
 use rookery_storage::{Entities, Fence, StoreError};
 use rookery_telemetry::Span;
 use tokio::sync::RwLock;
 use tokio::time::timeout;
 
-use super::absent::Absent;
+use super::absent::ExistenceChecks;
 use super::appends::Appends;
-use super::confirmations::Gathered;
-use super::message::{Loaded, Written};
+use super::confirmations::ConfirmationBatch;
+use super::message::{AccountLoaded, JobsFinished};
 use super::slot::Slot;
 use super::slots::SlotIndex;
 use super::tasks::Tasks;
-use super::todo::{Todo, Todos};
+use super::todo::{FollowUp, FollowUps};
 
 /// The timeout of a store job. When it expires, the stanzas that wait for the job bounce.
-pub(super) const STORE_TIME: Duration = Duration::from_secs(15);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Starts and batches the store jobs of one shard.
 pub(super) struct StoreJobs {
@@ -33,9 +33,9 @@ pub(super) struct StoreJobs {
     /// Small appends that go to the log together.
     pub(super) appends: Arc<Appends>,
     /// Confirmations that go to the log together.
-    pub(super) gathered: Arc<Gathered>,
+    pub(super) gathered: Arc<ConfirmationBatch>,
     /// Probed accounts that are not in memory.
-    pub(super) absent: Absent,
+    pub(super) absent: ExistenceChecks,
 }
 
 impl StoreJobs {
@@ -47,12 +47,12 @@ impl StoreJobs {
             count: 0,
             appends: Arc::default(),
             gathered: Arc::default(),
-            absent: Absent::default(),
+            absent: ExistenceChecks::default(),
         }
     }
 
     /// Opens an account.
-    pub(super) fn open(&self, slot: &mut Slot, features: Features, todo: &mut Todos) {
+    pub(super) fn open(&self, slot: &mut Slot, features: Features, todo: &mut FollowUps) {
         slot.home.scheduler.begin_opening();
         let account = slot.home.account.jid().clone();
         let (entities, asked) = (self.entities.clone(), account.clone());
@@ -64,15 +64,15 @@ impl StoreJobs {
         let unavailable = |why: &str| Err(StoreError::Unavailable(why.to_owned()));
         let task = async move {
             let read = open_account(&entities, &asked, fence, features.data_kinds());
-            let state = timeout(STORE_TIME, read).await;
+            let state = timeout(STORE_TIMEOUT, read).await;
             let state = state.unwrap_or_else(|_| unavailable("timed out loading the account"));
             drop(span);
             let account = asked;
-            shards.tell(index, Loaded { account, state }).await;
+            shards.tell(index, AccountLoaded { account, state }).await;
         };
         if !self.tasks.spawn_here("account-load", task) {
             let state = unavailable("too many tasks");
-            todo.push_back(Todo::Loaded(Box::new(Loaded { account, state })));
+            todo.push_back(FollowUp::Loaded(Box::new(AccountLoaded { account, state })));
         }
     }
 
@@ -82,7 +82,7 @@ impl StoreJobs {
         place: SlotIndex,
         slot: &mut Slot,
         mut steps: PendingSteps,
-        todo: &mut Todos,
+        todo: &mut FollowUps,
     ) {
         self.count += 1;
         let number = self.count;
@@ -105,7 +105,7 @@ impl StoreJobs {
             None => self.run((place, number), job, span, confirming),
         };
         if let Some(written) = failed {
-            todo.push_back(Todo::Written(written));
+            todo.push_back(FollowUp::Written(written));
         }
     }
 
@@ -116,16 +116,16 @@ impl StoreJobs {
         job: Job,
         span: Option<Span>,
         confirming: Option<Arc<RwLock<()>>>,
-    ) -> Option<Written> {
+    ) -> Option<JobsFinished> {
         let (entities, (shards, index)) = (self.entities.clone(), self.tasks.address());
         let task = async move {
-            let answers = timeout(STORE_TIME, job.run(&entities, confirming.as_deref())).await;
-            let answers = answers.unwrap_or_else(|_| Answers::none());
+            let answers = timeout(STORE_TIMEOUT, job.run(&entities, confirming.as_deref())).await;
+            let answers = answers.unwrap_or_else(|_| JobResults::none());
             drop(span);
-            let written = Written::one(place, number, answers);
+            let written = JobsFinished::one(place, number, answers);
             shards.tell(index, written).await;
         };
         let is_started = self.tasks.spawn_here("account-write", task);
-        (!is_started).then(|| Written::one(place, number, Answers::none()))
+        (!is_started).then(|| JobsFinished::one(place, number, JobResults::none()))
     }
 }

@@ -3,15 +3,15 @@
 use std::collections::VecDeque;
 
 use rookery_accounts::Input;
-use rookery_delivery::{Delivery, Permit, Refusal, Routed, SessionId, SessionKey};
+use rookery_delivery::{Delivery, Permit, RejectReason, Routed, SessionId, SessionKey};
 use rookery_stanza::BareJid;
 
-use super::message::{Loaded, Noted, Replied, Written};
+use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
 
 /// An item of follow-up work. Rare variants are boxed, because every locally routed stanza is moved through this
 /// type.
 #[derive(Debug)]
-pub(super) enum Todo {
+pub(super) enum FollowUp {
     /// Hand a stanza to accounts of this shard.
     Receive(Routed),
     /// Hand an input to an account.
@@ -19,25 +19,25 @@ pub(super) enum Todo {
     /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, Vec<Delivery>),
     /// A load could not be started.
-    Loaded(Box<Loaded>),
+    Loaded(Box<AccountLoaded>),
     /// A write could not be started.
-    Written(Written),
+    Written(JobsFinished),
     /// A confirmation write could not be started.
-    Noted(Box<Noted>),
+    Noted(Box<ConfirmationResult>),
     /// A feature has answered.
-    Replied(Box<Replied>),
+    Replied(Box<FeatureReply>),
 }
 
 /// The follow-ups, in order.
 #[derive(Debug, Default)]
-pub(super) struct Todos(VecDeque<Todo>);
+pub(super) struct FollowUps(VecDeque<FollowUp>);
 
-impl Todos {
-    pub(super) fn push_back(&mut self, todo: Todo) {
+impl FollowUps {
+    pub(super) fn push_back(&mut self, todo: FollowUp) {
         self.0.push_back(todo);
     }
 
-    pub(super) fn pop_front(&mut self) -> Option<Todo> {
+    pub(super) fn pop_front(&mut self) -> Option<FollowUp> {
         self.0.pop_front()
     }
 
@@ -54,10 +54,10 @@ impl Todos {
     ) {
         let refused = Input::Refused {
             session,
-            why: Refusal::Gone,
+            why: RejectReason::Gone,
             batch,
         };
-        self.push_back(Todo::Input(account.clone(), refused, None));
+        self.push_back(FollowUp::Input(account.clone(), refused, None));
     }
 
     /// Reports the end of a session that cannot report it itself.
@@ -67,6 +67,6 @@ impl Todos {
             session,
             undelivered: Vec::new(),
         };
-        self.push_back(Todo::Input(account, unbound, None));
+        self.push_back(FollowUp::Input(account, unbound, None));
     }
 }

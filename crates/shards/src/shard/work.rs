@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    Broken, Cause, Context, Done, Effect, Input, Next, PendingSteps, Step, Then, Waiting,
+    AccountPanic, Cause, Context, FinishedJob, Effect, Input, Continuation, PendingSteps, Step, NextAction, QueuedInput,
 };
 use rookery_delivery::{Limit, Permit, Source};
 use rookery_stanza::{BareJid, Condition, Kind};
 
 use super::LocalHomes;
-use super::message::{Answered, Written};
+use super::message::{JobFinished, JobsFinished};
 use super::slot::Slot;
 use super::slots::SlotIndex;
 use crate::metrics::{Outcome, Queue};
 
 /// How long a stanza may be queued before it bounces. With the store's timeout, a home settles every stanza within 30
 /// seconds.
-const WAIT_TIME: Duration = Duration::from_secs(15);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The queue timeout for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
-const FAILOVER_TIME: Duration = Duration::from_secs(25);
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(25);
 
 impl LocalHomes {
     /// Handles or queues an input for an account whose home is on this node.
@@ -46,7 +46,7 @@ impl LocalHomes {
         }
         let Some(place) = self.slots.find(account) else {
             if !input.concerns_absent() && !self.concerns_elsewhere(account, &input) {
-                return self.neglect(account, input, cause.permit.as_ref());
+                return self.drop_for_absent(account, input, cause.permit.as_ref());
             }
             let place = self.open(account);
             return self.work(place, Some((input, cause)), PendingSteps::new());
@@ -110,7 +110,7 @@ impl LocalHomes {
     pub(super) fn work(
         &mut self,
         place: SlotIndex,
-        mut first: Option<Waiting>,
+        mut first: Option<QueuedInput>,
         steps: PendingSteps,
     ) {
         self.slots.watch(place);
@@ -150,11 +150,11 @@ impl LocalHomes {
             let spare = input.owed_an_error();
             #[cfg(test)]
             if super::tests::breaks_account(&input) {
-                return self.broken(place, spare, cause.permit, turn.steps);
+                return self.recover_from_panic(place, spare, cause.permit, turn.steps);
             }
             let handled = (slot.home).handle(&mut turn, (input, &cause), &cx, &mut step);
-            if let Err(Broken) = handled {
-                return self.broken(place, spare, cause.permit, turn.steps);
+            if let Err(AccountPanic) = handled {
+                return self.recover_from_panic(place, spare, cause.permit, turn.steps);
             }
             let account = slot.home.account.jid().clone();
             self.perform_all(&account, &mut step, &cause);
@@ -165,15 +165,15 @@ impl LocalHomes {
         };
         let todo = &mut self.dispatcher.todo;
         match slot.home.end(turn, first) {
-            Then::Write(steps) => self.store.write(place, slot, steps, todo),
-            Then::Open => self.store.open(slot, self.rules.features.clone(), todo),
-            Then::Rest => self.rest(place),
-            Then::Wait | Then::Leave => {}
+            NextAction::Write(steps) => self.store.write(place, slot, steps, todo),
+            NextAction::Open => self.store.open(slot, self.rules.features.clone(), todo),
+            NextAction::Rest => self.rest(place),
+            NextAction::Wait | NextAction::Leave => {}
         }
     }
 
     /// Continues with an account's queue, unless it waits for the store.
-    pub(super) fn go_on_with(&mut self, account: &BareJid) {
+    pub(super) fn resume_account(&mut self, account: &BareJid) {
         if let Some(place) = self.slots.find(account)
             && self
                 .slots
@@ -206,15 +206,15 @@ impl LocalHomes {
     }
 
     /// Handles the results of store jobs.
-    pub(super) fn written(&mut self, written: Written) {
+    pub(super) fn written(&mut self, written: JobsFinished) {
         for done in written.0 {
             self.answered(done);
         }
     }
 
     /// Handles the result of one store job.
-    fn answered(&mut self, answered: Answered) {
-        let Answered {
+    fn answered(&mut self, answered: JobFinished) {
+        let JobFinished {
             place,
             number,
             answers,
@@ -226,12 +226,12 @@ impl LocalHomes {
         while let Some(slot) = self.slots.get_mut(place)
             && let Some(done) = slot.home.scheduler.take_done()
         {
-            self.go_on_after(place, done);
+            self.finish_job(place, done);
         }
     }
 
     /// Continues the steps of a finished store job.
-    fn go_on_after(&mut self, place: SlotIndex, done: Done) {
+    fn finish_job(&mut self, place: SlotIndex, done: FinishedJob) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
@@ -243,14 +243,14 @@ impl LocalHomes {
             promised: true,
             is_only_home: self.remote.is_none(),
         };
-        let Next {
+        let Continuation {
             steps,
             mut turn,
             is_broken,
         } = slot.home.go_on(done, &cx);
         if is_broken {
             turn.steps.extend(steps);
-            return self.broken(place, None, None, turn.steps);
+            return self.recover_from_panic(place, None, None, turn.steps);
         }
         for (mut step, cause) in steps {
             let Some(slot) = self.slots.get_mut(place) else {
@@ -271,13 +271,13 @@ impl LocalHomes {
     pub(super) fn refuse_overdue(&mut self) {
         let now = self.clock.now().into_std();
         let (Some(before), Some(long_before)) =
-            (now.checked_sub(WAIT_TIME), now.checked_sub(FAILOVER_TIME))
+            (now.checked_sub(QUEUE_TIMEOUT), now.checked_sub(FAILOVER_TIMEOUT))
         else {
             return;
         };
         // Stanzas read before a node was declared dead may have waited for that node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
-        let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIME > now + WAIT_TIME);
+        let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
         let before = if has_failed_over { long_before } else { before };
         self.dispatcher.take_back(before);
         let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
@@ -317,13 +317,13 @@ impl LocalHomes {
     }
 
     /// Drops an input that means nothing to an account without sessions (RFC 6121 §8.5.2.2).
-    fn neglect(&mut self, account: &BareJid, input: Input, permit: Option<&Permit>) {
+    fn drop_for_absent(&mut self, account: &BareJid, input: Input, permit: Option<&Permit>) {
         match input {
             Input::Received(stanza, _) => {
                 self.dispatcher
                     .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
             }
-            Input::Probed { from } => self.store.probed_in_vain(account, from, &self.rules),
+            Input::Probed { from } => self.store.queue_existence_check(account, from, &self.rules),
             // Its home may have crashed with another node, but its resource must still be freed.
             Input::Unbound { session, .. } => {
                 self.perform(account, Effect::Forget(session.id), permit);

@@ -16,8 +16,8 @@ use rookery_storage::StoreError;
 use rookery_storage::record::{Record, RecordError};
 
 use super::effect::{Effect, Step};
-use super::{Account, Context, Standing};
-use record::{AccountMessage, KeptMessage, SessionMessage};
+use super::{Account, Context, Existence};
+use record::{AccountMessage, FeatureStateMessage, SessionMessage};
 
 /// Decodes the sessions that earlier versions saved in one record for the account.
 pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
@@ -102,10 +102,10 @@ impl Account {
             step.now().push(Effect::Online(true));
         }
         self.owed
-            .look_again(!was_online, &self.sessions, &confirmed);
+            .rescan(!was_online, &self.sessions, &confirmed);
         for id in registered {
             if let Some(session) = self.sessions.get_mut(id).filter(|_| self.owed.left) {
-                session.look_through();
+                session.restart_scan();
             }
         }
         if !confirmed.is_empty() {
@@ -116,7 +116,7 @@ impl Account {
     /// Adds a registered session. Closes it if the account is gone or its state is unreadable.
     fn take_up(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>, step: &mut Step) {
         if !self.exists() && self.host(cx).is_some_and(|host| host.anonymous) {
-            self.standing = Standing::Guest;
+            self.existence = Existence::Guest;
         }
         let (id, mut end) = (key.id, (!self.exists()).then_some(Close::NotAuthorized));
         if let Err(error) = self.read(key.clone(), state, cx) {
@@ -126,7 +126,7 @@ impl Account {
             }
             end = Some(Close::Internal);
         }
-        if let Some(session) = self.sessions.get(id).filter(|it| !it.is_looked_at()) {
+        if let Some(session) = self.sessions.get(id).filter(|it| !it.is_active()) {
             step.now().push(Effect::State(id, session.state()));
         }
         if let Some(reason) = end {
@@ -155,9 +155,9 @@ impl Account {
             self.sessions.set_available(id, stanza, priority);
         }
         let features = &cx.rules.features;
-        let of_account = features.keep_again(&KeptMessage::read_all(of_account))?;
+        let of_account = features.keep_again(&FeatureStateMessage::read_all(of_account))?;
         self.kept.add_missing(of_account);
-        let kept = features.keep_again(&KeptMessage::read_all(kept))?;
+        let kept = features.keep_again(&FeatureStateMessage::read_all(kept))?;
         if let Some(session) = self.sessions.get_mut(id) {
             session.keep_again(kept);
         }

@@ -1,7 +1,7 @@
 //! The protobuf records of session state. New fields do not raise the version, because older servers skip them.
 
 use prost::Message;
-use rookery_extension::{FeatureState, WrittenDown};
+use rookery_extension::{FeatureState, SerializedState};
 use rookery_stanza::RowId;
 use rookery_storage::record::{Record, RecordError};
 
@@ -13,7 +13,7 @@ pub(super) struct AccountMessage {
     #[prost(message, repeated, tag = "2")]
     pub(super) sessions: Vec<SessionMessage>,
     #[prost(message, repeated, tag = "7")]
-    pub(super) kept: Vec<KeptMessage>,
+    pub(super) kept: Vec<FeatureStateMessage>,
 }
 
 /// The state that the home of an account keeps for a session.
@@ -42,7 +42,7 @@ pub(super) struct SessionMessage {
     #[prost(message, repeated, tag = "12")]
     pub(super) questions: Vec<QuestionMessage>,
     #[prost(message, repeated, tag = "13")]
-    pub(super) kept: Vec<KeptMessage>,
+    pub(super) kept: Vec<FeatureStateMessage>,
     /// Only in an [`AccountMessage`].
     #[prost(message, repeated, tag = "14")]
     pub(super) unconfirmed: Vec<RowMessage>,
@@ -54,7 +54,7 @@ pub(super) struct SessionMessage {
     pub(super) inactive: bool,
     /// The account's feature state that is not in the store.
     #[prost(message, repeated, tag = "17")]
-    pub(super) of_account: Vec<KeptMessage>,
+    pub(super) of_account: Vec<FeatureStateMessage>,
     /// How many roster pushes its account has made.
     #[prost(uint64, tag = "18")]
     pub(super) pushes: u64,
@@ -114,7 +114,7 @@ pub(super) struct RowMessage {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct KeptMessage {
+pub(super) struct FeatureStateMessage {
     #[prost(string, tag = "1")]
     pub(super) name: String,
     #[prost(bool, tag = "2")]
@@ -172,11 +172,11 @@ impl From<RowMessage> for RowId {
 
 // === impl KeptMessage ===
 
-impl KeptMessage {
+impl FeatureStateMessage {
     /// Serialises the feature state that is not in the store.
     pub(super) fn all(kept: &FeatureState) -> Vec<Self> {
         let written = kept.write_down().into_iter();
-        let message = |it: WrittenDown| Self {
+        let message = |it: SerializedState| Self {
             name: it.name,
             needed: it.needed,
             record: it.record,
@@ -184,8 +184,8 @@ impl KeptMessage {
         written.map(message).collect()
     }
 
-    pub(super) fn read_all(kept: Vec<Self>) -> Vec<WrittenDown> {
-        let written = |it: Self| WrittenDown {
+    pub(super) fn read_all(kept: Vec<Self>) -> Vec<SerializedState> {
+        let written = |it: Self| SerializedState {
             name: it.name,
             needed: it.needed,
             record: it.record,
@@ -219,8 +219,8 @@ mod tests {
         RowMessage { order, salt: 1 }
     }
 
-    fn kept() -> KeptMessage {
-        KeptMessage {
+    fn kept() -> FeatureStateMessage {
+        FeatureStateMessage {
             name: "n".to_owned(),
             needed: true,
             record: b"r".to_vec(),

@@ -9,13 +9,13 @@ use rookery_stanza::{ClientId, Jid, RowId, Stanza};
 use rookery_storage::record::RecordError;
 
 use super::record::{
-    BacklogMessage, KeptMessage, PresenceMessage, QuestionMessage, RowMessage, SessionMessage,
+    BacklogMessage, FeatureStateMessage, PresenceMessage, QuestionMessage, RowMessage, SessionMessage,
     UnloggedMessage,
 };
 use crate::account::backlog::Backlog;
 use crate::account::durable;
 use crate::account::session::Session;
-use crate::account::unlogged::Unlogged;
+use crate::account::unlogged::UnloggedQueue;
 
 /// Serialises the session state that its client will not send again. `of_account` is the account's feature state.
 pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -> SessionMessage {
@@ -44,10 +44,10 @@ pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -
             .map(|topic| topic.clone().into_owned())
             .collect(),
         questions: questions.map(question).collect(),
-        kept: dialogue.map_or_else(Vec::new, |it| KeptMessage::all(&it.kept)),
+        kept: dialogue.map_or_else(Vec::new, |it| FeatureStateMessage::all(&it.kept)),
         unconfirmed: Vec::new(),
         backlog: session.backlog.as_deref().map(write_backlog),
-        of_account: KeptMessage::all(of_account),
+        of_account: FeatureStateMessage::all(of_account),
         pushes,
         after: session.after.map(RowMessage::from),
         last_unavailable: None,
@@ -58,7 +58,7 @@ pub(super) fn write(session: &Session, of_account: &FeatureState, pushes: u64) -
 pub(super) fn read(
     key: SessionKey,
     message: SessionMessage,
-) -> Result<(Session, Vec<KeptMessage>), RecordError> {
+) -> Result<(Session, Vec<FeatureStateMessage>), RecordError> {
     let mut session = Session::new(key);
     session.client = client(message.client)?;
     session.interested = message.interested;
@@ -69,7 +69,7 @@ pub(super) fn read(
     session.after = message.after.map(RowId::from);
     if message.inactive {
         session.client_state = ClientState::Inactive;
-        session.attention.is_told = true;
+        session.attention.reports_state = true;
     }
     for topic in message.topics {
         session.dialogue().follow(Cow::Owned(topic));
@@ -95,11 +95,11 @@ fn write_backlog(backlog: &Backlog) -> BacklogMessage {
     BacklogMessage {
         own: own(false),
         had: own(true),
-        unlogged: backlog.unlogged.iter().map(write_loose).collect(),
+        unlogged: backlog.unlogged.iter().map(write_unlogged).collect(),
     }
 }
 
-fn write_loose((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessage {
+fn write_unlogged((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessage {
     UnloggedMessage {
         before: before.map(RowMessage::from),
         xml: durable::write(message),
@@ -110,16 +110,16 @@ fn write_loose((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessage {
 fn read_backlog(message: BacklogMessage) -> Result<Backlog, RecordError> {
     let own = message.own.into_iter().map(|row| (row.into(), false));
     let had = message.had.into_iter().map(|row| (row.into(), true));
-    let unlogged = message.unlogged.into_iter().map(read_loose);
+    let unlogged = message.unlogged.into_iter().map(read_unlogged);
     let unlogged: Vec<_> = unlogged.collect::<Result<_, _>>()?;
     Ok(Backlog {
         own: own.chain(had).collect(),
-        unlogged: Unlogged::of(unlogged.into_iter()),
+        unlogged: UnloggedQueue::of(unlogged.into_iter()),
         ..Backlog::default()
     })
 }
 
-fn read_loose(message: UnloggedMessage) -> Result<(Option<RowId>, Stanza), RecordError> {
+fn read_unlogged(message: UnloggedMessage) -> Result<(Option<RowId>, Stanza), RecordError> {
     Ok((message.before.map(RowId::from), stanza(message.xml)?))
 }
 

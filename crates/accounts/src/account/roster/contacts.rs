@@ -7,7 +7,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::{RosterItem, Subscription};
 
 /// Terminates a string. XML does not allow this character (XML 1.0 §2.2), so no string contains it.
-const END: char = '\0';
+const TERMINATOR: char = '\0';
 
 /// Contacts and requests, in the order of their addresses.
 #[derive(Debug, Default)]
@@ -147,9 +147,9 @@ fn texts(item: &RosterItem) -> String {
     let mut texts = String::new();
     for text in [item.jid.as_str(), name].into_iter().chain(groups) {
         texts.push_str(text);
-        texts.push(END);
+        texts.push(TERMINATOR);
     }
-    texts.push(END);
+    texts.push(TERMINATOR);
     texts
 }
 
@@ -220,7 +220,7 @@ impl<'a> Contact<'a> {
         };
         (self.jid(), subscription, entry.pending_out, entry.approved).hash(hasher);
         self.labels().for_each(|text| text.hash(hasher));
-        END.hash(hasher);
+        TERMINATOR.hash(hasher);
     }
 
     pub(super) fn to_item(self) -> RosterItem {
@@ -239,7 +239,7 @@ impl<'a> Contact<'a> {
     }
 
     fn texts(self) -> impl Iterator<Item = &'a str> {
-        self.texts.split(END)
+        self.texts.split(TERMINATOR)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::config::Config;
 
 /// A parsed roster set (§2.1.5).
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Wanted {
+pub(super) enum RosterSet {
     /// Add or update a contact.
     Put(Contact),
     /// Remove a contact.
@@ -27,7 +27,7 @@ pub(super) struct Contact {
 }
 
 /// Parses a roster set, or returns the error for the rule of §2.3.3 that it breaks.
-pub(super) fn parse_set(query: &Element, config: &Config) -> Result<Wanted, StanzaError> {
+pub(super) fn parse_set(query: &Element, config: &Config) -> Result<RosterSet, StanzaError> {
     let mut items = query
         .children()
         .filter(|child| child.is("item", ns::ROSTER));
@@ -38,7 +38,7 @@ pub(super) fn parse_set(query: &Element, config: &Config) -> Result<Wanted, Stan
     let jid = Jid::parse(jid).map_err(|_| Condition::JidMalformed)?.bare();
     // Other values of 'subscription' are ignored (§2.1.2.5).
     if item.attribute("subscription") == Some("remove") {
-        return Ok(Wanted::Remove(jid));
+        return Ok(RosterSet::Remove(jid));
     }
     let name = item
         .attribute("name")
@@ -51,7 +51,7 @@ pub(super) fn parse_set(query: &Element, config: &Config) -> Result<Wanted, Stan
         return Err(StanzaError::new(Condition::NotAcceptable).with_text("the name is too long"));
     }
     let groups = parse_groups(item, config)?;
-    Ok(Wanted::Put(Contact { jid, name, groups }))
+    Ok(RosterSet::Put(Contact { jid, name, groups }))
 }
 
 fn parse_groups(item: &Element, config: &Config) -> Result<Vec<String>, StanzaError> {

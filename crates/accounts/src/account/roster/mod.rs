@@ -16,7 +16,7 @@ use contacts::{Contact, Contacts};
 pub(super) use item::removal;
 
 /// Removed contacts that are remembered for clients with an older version (§2.6).
-const TOMBSTONES: usize = 100;
+const MAX_TOMBSTONES: usize = 100;
 
 /// The roster of one account.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Roster {
 }
 
 /// A change since a given roster version (§2.6.3).
-enum Changed<'a> {
+enum RosterChange<'a> {
     Put(Contact<'a>),
     Removed(&'a Tombstone),
 }
@@ -190,7 +190,7 @@ impl Roster {
             removed: version,
         };
         let mut update = self.update(account, version, RosterWrite::Remove(tombstone));
-        let surplus = (self.tombstones.len() + 1).saturating_sub(TOMBSTONES);
+        let surplus = (self.tombstones.len() + 1).saturating_sub(MAX_TOMBSTONES);
         if let Some(last) = surplus
             .checked_sub(1)
             .and_then(|at| self.tombstones.get(at))
@@ -237,7 +237,7 @@ impl Roster {
 
     /// The changes since a client's version, in order. `None` if they are unknown, or not shorter than the whole
     /// roster (§2.6.3).
-    fn since(&self, version: &str) -> Option<Vec<Changed<'_>>> {
+    fn since(&self, version: &str) -> Option<Vec<RosterChange<'_>>> {
         let version: u64 = version.parse().ok()?;
         if version == self.version() {
             return Some(Vec::new());
@@ -253,10 +253,10 @@ impl Roster {
             .iter()
             .filter(|tombstone| tombstone.removed > version);
         let mut changes: Vec<_> = put
-            .map(Changed::Put)
-            .chain(removed.map(Changed::Removed))
+            .map(RosterChange::Put)
+            .chain(removed.map(RosterChange::Removed))
             .collect();
-        changes.sort_by_key(Changed::version);
+        changes.sort_by_key(RosterChange::version);
         let shorter = changes.is_empty() || changes.len() < self.listed_count();
         shorter.then_some(changes)
     }
@@ -304,7 +304,7 @@ impl Roster {
 
 // === impl Changed ===
 
-impl Changed<'_> {
+impl RosterChange<'_> {
     fn version(&self) -> u64 {
         match self {
             Self::Put(contact) => contact.changed(),

@@ -5,8 +5,8 @@ use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, PresenceType, Stanza
 use rookery_storage::{RosterItem, RosterUpdate, Subscription};
 use rookery_xml::Element;
 
-use super::item::{self, Contact, Wanted};
-use super::{Changed, blank, has_from, has_to};
+use super::item::{self, Contact, RosterSet};
+use super::{RosterChange, blank, has_from, has_to};
 use crate::account::effect::{Change, Effects, Step, Write};
 use crate::account::{Account, Context};
 use crate::decide::{Destination, decide};
@@ -31,11 +31,11 @@ impl Account {
             return self.roster_get(request, &query, step.now());
         }
         match item::parse_set(&query, &cx.rules.config.get()) {
-            Ok(Wanted::Put(contact)) => {
+            Ok(RosterSet::Put(contact)) => {
                 let state = self.granted(&request, &query, &contact.jid);
                 self.roster_put(request, (contact, state), cx, step);
             }
-            Ok(Wanted::Remove(jid)) => self.roster_remove(request, &jid, cx, step),
+            Ok(RosterSet::Remove(jid)) => self.roster_remove(request, &jid, cx, step),
             Err(error) => step.now().bounce(request, error),
         }
     }
@@ -66,8 +66,8 @@ impl Account {
             .iter()
             .map(|change| {
                 let element = match change {
-                    Changed::Put(contact) => item::to_element(&contact.to_item()),
-                    Changed::Removed(tombstone) => item::removal(&tombstone.jid),
+                    RosterChange::Put(contact) => item::to_element(&contact.to_item()),
+                    RosterChange::Removed(tombstone) => item::removal(&tombstone.jid),
                 };
                 item::query(change.version(), [element])
             })

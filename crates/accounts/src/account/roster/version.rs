@@ -9,21 +9,21 @@ use std::hash::{DefaultHasher, Hasher};
 use super::contacts::Contacts;
 
 /// Set in all current versions. Earlier releases counted from 1 for each account.
-const UNIQUE: u64 = 1 << 52;
+const UNIQUE_BIT: u64 = 1 << 52;
 
 /// Bits of the number of the home.
-const HOME: u32 = 10;
+const HOME_BITS: u32 = 10;
 
 /// The version of a change at this time, in unix milliseconds, by the home with this number; it is greater than `before`.
 pub(super) fn next(before: u64, now: u64, home: u64) -> u64 {
-    let made = (now << HOME) | (home & ((1 << HOME) - 1));
-    let made = UNIQUE | (made & (UNIQUE - 1));
+    let made = (now << HOME_BITS) | (home & ((1 << HOME_BITS) - 1));
+    let made = UNIQUE_BIT | (made & (UNIQUE_BIT - 1));
     made.max(before.saturating_add(1)) | 1
 }
 
 /// Whether no other roster has this version.
 pub(super) fn is_unique(version: u64) -> bool {
-    version & UNIQUE != 0
+    version & UNIQUE_BIT != 0
 }
 
 /// The version of a roster without a unique one: a hash of its contacts.
@@ -32,7 +32,7 @@ pub(super) fn of_contacts(contacts: &Contacts) -> u64 {
     for contact in contacts.iter().filter(|contact| contact.is_listed()) {
         contact.hash(&mut hasher);
     }
-    (hasher.finish() & (UNIQUE - 1)) | UNIQUE
+    (hasher.finish() & (UNIQUE_BIT - 1)) | UNIQUE_BIT
 }
 
 #[cfg(test)]
@@ -46,7 +46,7 @@ mod tests {
         let first = next(0, NOW, 7);
         let versions = [first, next(first, NOW, 7), next(first + 2, NOW - 5000, 9)];
         assert!(versions.is_sorted_by(|one, next| one < next));
-        assert!(next(first, NOW + 1, 7) > first + (1 << (HOME - 1)));
+        assert!(next(first, NOW + 1, 7) > first + (1 << (HOME_BITS - 1)));
     }
 
     #[test]

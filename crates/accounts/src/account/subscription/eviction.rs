@@ -16,7 +16,7 @@ impl Account {
         cx: &Context<'_>,
     ) -> bool {
         let is_blocked = |from: &Jid| cx.rules.services.is_blocked(from);
-        !request.from.as_ref().is_some_and(is_blocked) && self.is_still_let_in(request, cx)
+        !request.from.as_ref().is_some_and(is_blocked) && self.still_passes_filters(request, cx)
     }
 
     /// Picks the requests to drop for one from `newcomer`. Empty if the new request has to be refused.

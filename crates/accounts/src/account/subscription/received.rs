@@ -13,7 +13,7 @@ use crate::account::{Account, Context};
 use crate::labels::Outcome;
 
 /// Maximum size of a stored request. Of a larger one only the addresses are stored (§3.1.3, security warning).
-const REQUEST_BYTES: usize = 8 * 1024;
+const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
 impl Account {
     /// Handles an inbound subscription stanza.
@@ -46,8 +46,8 @@ impl Account {
         if is_new && self.can_list(before.as_ref(), cx) {
             let asked = cx.rules.features.requested(&stanza, self.view(cx));
             if let Some(orders) = asked {
-                self.befriend(before, &stanza, &contact, cx, step);
-                return self.obey(orders, None, cx, step);
+                self.approve_invited(before, &stanza, &contact, cx, step);
+                return self.run_orders(orders, None, cx, step);
             }
         }
         let row = table::received(state, action);
@@ -86,7 +86,7 @@ impl Account {
         &self,
         stanza: &Stanza,
         contact: &BareJid,
-        row: table::Received,
+        row: table::InboundTransition,
         cx: &Context<'_>,
         out: &mut Effects,
     ) {
@@ -116,7 +116,7 @@ impl Account {
     }
 
     /// Approves the request of a contact whom the user has invited, and subscribes in return (XEP-0379 §3.5).
-    fn befriend(
+    fn approve_invited(
         &mut self,
         before: Option<RosterItem>,
         stanza: &Stanza,
@@ -166,7 +166,7 @@ impl Account {
         before: Option<&RosterItem>,
         after: RosterItem,
         stanza: &Stanza,
-        (action, row): (Action, table::Received),
+        (action, row): (Action, table::InboundTransition),
         cx: &Context<'_>,
     ) -> Write {
         let mut then = Effects::default();
@@ -210,7 +210,7 @@ impl Account {
 
 /// Serialises a request for the store: the complete stanza (§3.1.3, rule 4).
 fn request(stanza: &Stanza) -> Vec<u8> {
-    if stanza.size() <= REQUEST_BYTES {
+    if stanza.size() <= MAX_REQUEST_BYTES {
         return durable::write(stanza);
     }
     let mut bare = Stanza::presence(PresenceType::Subscribe);

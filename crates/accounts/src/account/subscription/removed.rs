@@ -60,11 +60,11 @@ impl Account {
             // The notice served only to reload the account.
             return;
         }
-        if let Some(item) = self.roster.get(contact).filter(is_something) {
+        if let Some(item) = self.roster.get(contact).filter(has_relationship) {
             self.lose(&item, notice, cx, step);
         } else {
             let forgotten = cx.rules.features.removed(contact, self.view(cx));
-            self.obey(forgotten, None, cx, step);
+            self.run_orders(forgotten, None, cx, step);
             self.forget_removed(contact, step);
         }
     }
@@ -82,7 +82,7 @@ impl Account {
         for kind in ends(before) {
             let told = Stanza::presence(kind).with_from(before.jid.to_jid());
             let told = told.with_to(self.jid.to_jid());
-            if self.is_still_let_in(&told, cx) {
+            if self.still_passes_filters(&told, cx) {
                 self.sessions.give_interested(&told, &mut then);
             }
         }
@@ -143,7 +143,7 @@ impl Account {
 }
 
 /// Whether there is any subscription, request or pre-approval with the contact.
-fn is_something(item: &RosterItem) -> bool {
+fn has_relationship(item: &RosterItem) -> bool {
     item.approved || State::of(Some(item)) != State::None
 }
 

@@ -37,7 +37,7 @@ impl Account {
         if newly_listed && self.roster.listed_count() >= cx.rules.config.get().roster_items {
             return step.now().over_limit(Limit::RosterItems, stanza);
         }
-        let mut then = self.tell_contact(&stanza, &after.jid, state, row, cx);
+        let mut then = self.forward_to_contact(&stanza, &after.jid, state, row, cx);
         if before.as_ref().unwrap_or(&blank(after.jid.clone())) == &after {
             return step.append(then);
         }
@@ -64,12 +64,12 @@ impl Account {
     }
 
     /// Sends the stanza on to the contact, with both addresses bare (§3, implementation note; §3.1.2).
-    fn tell_contact(
+    fn forward_to_contact(
         &self,
         stanza: &Stanza,
         contact: &BareJid,
         state: State,
-        row: table::Sent,
+        row: table::OutboundTransition,
         cx: &Context<'_>,
     ) -> Effects {
         let mut out = Effects::default();
@@ -96,7 +96,7 @@ fn after(
     before: Option<RosterItem>,
     contact: BareJid,
     action: Action,
-    row: table::Sent,
+    row: table::OutboundTransition,
 ) -> RosterItem {
     let mut item = moved(before.unwrap_or_else(|| blank(contact)), row.state);
     match action {

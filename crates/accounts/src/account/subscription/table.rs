@@ -5,7 +5,7 @@ use super::state::State;
 
 /// The transition for a stanza from the user (A.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sent {
+pub(super) struct OutboundTransition {
     /// Whether the stanza is routed to the contact.
     pub(super) route: bool,
     /// The state afterwards.
@@ -16,7 +16,7 @@ pub(super) struct Sent {
 
 /// The transition for a stanza from the contact (A.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Received {
+pub(super) struct InboundTransition {
     /// Whether it is delivered to the user.
     pub(super) deliver: bool,
     /// The state afterwards.
@@ -26,8 +26,8 @@ pub(super) struct Received {
 }
 
 /// The user sends a stanza.
-pub(super) fn sent(state: State, action: Action) -> Sent {
-    let to = |route: bool, state: State| Sent {
+pub(super) fn sent(state: State, action: Action) -> OutboundTransition {
+    let to = |route: bool, state: State| OutboundTransition {
         route,
         state,
         approves_ahead: false,
@@ -50,7 +50,7 @@ pub(super) fn sent(state: State, action: Action) -> Sent {
             State::NonePendingIn | State::NonePendingOutIn | State::ToPendingIn => {
                 to(true, state.with_from())
             }
-            State::None | State::NonePendingOut | State::To => Sent {
+            State::None | State::NonePendingOut | State::To => OutboundTransition {
                 route: false,
                 state,
                 approves_ahead: true,
@@ -66,10 +66,10 @@ pub(super) fn sent(state: State, action: Action) -> Sent {
 }
 
 /// The contact sends a stanza.
-pub(super) fn received(state: State, action: Action) -> Received {
+pub(super) fn received(state: State, action: Action) -> InboundTransition {
     let to = |after: State, reply: Option<Action>| {
         let changed = after != state;
-        Received {
+        InboundTransition {
             deliver: changed,
             state: after,
             reply: reply.filter(|_| changed),
@@ -82,7 +82,7 @@ pub(super) fn received(state: State, action: Action) -> Received {
             State::NonePendingOut => to(State::NonePendingOutIn, None),
             State::To => to(State::ToPendingIn, None),
             State::NonePendingIn | State::NonePendingOutIn | State::ToPendingIn => to(state, None),
-            State::From | State::FromPendingOut | State::Both => Received {
+            State::From | State::FromPendingOut | State::Both => InboundTransition {
                 deliver: false,
                 state,
                 reply: Some(Action::Subscribed),

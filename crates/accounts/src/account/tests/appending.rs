@@ -7,14 +7,14 @@ use rookery_stanza::{IngressId, ns};
 use rookery_storage::message_log::{LogReads as _, MessageLog, PageQuery, Paged, Purpose, Row};
 
 use super::super::Input;
-use super::world::{World, bare, jid, parse, write};
+use super::world::{TestServer, bare, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world
 }
@@ -24,7 +24,7 @@ fn chat(to: &str, body: &str) -> String {
 }
 
 /// What stands in an account's archive.
-fn archive(world: &World, account: &str) -> Vec<Row> {
+fn archive(world: &TestServer, account: &str) -> Vec<Row> {
     let query = PageQuery {
         limit: 1000,
         ..PageQuery::default()
@@ -47,7 +47,7 @@ fn id(delivery: &Delivery, by: &str) -> Option<String> {
     id
 }
 
-fn messages(world: &mut World, client: &str) -> Vec<Delivery> {
+fn messages(world: &mut TestServer, client: &str) -> Vec<Delivery> {
     let deliveries = world.deliveries(client).into_iter();
     let message = |delivery: &Delivery| write(&delivery.stanza).starts_with("<message");
     deliveries.filter(message).collect()
@@ -310,7 +310,7 @@ fn what_a_client_has_and_the_log_could_not_note_is_not_handed_over_again() {
 #[test]
 fn what_is_neither_archived_nor_promised_is_kept_only_while_nobody_is_there() {
     for promised in [true, false] {
-        let mut world = World::new(&["romeo", "juliet"]).without_archives();
+        let mut world = TestServer::new(&["romeo", "juliet"]).without_archives();
         world.login(ROMEO);
         world.promised = promised;
         world.login(JULIET);

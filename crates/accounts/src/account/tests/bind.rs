@@ -2,11 +2,11 @@
 
 use rookery_stanza::{Condition, ErrorType};
 
-use super::world::{World, bare, jid};
+use super::world::{TestServer, bare, jid};
 use crate::config::{Config, Conflict};
 
-fn with(resource_conflict: Conflict) -> World {
-    World::with(
+fn with(resource_conflict: Conflict) -> TestServer {
+    TestServer::with(
         &["juliet"],
         Config {
             resource_conflict,
@@ -115,7 +115,7 @@ fn a_client_that_came_back_keeps_its_resource_s7_7_2_2() {
 
 #[test]
 fn too_many_resources_are_refused_by_s7_6_2_1() {
-    let mut world = World::with(
+    let mut world = TestServer::with(
         &["juliet"],
         Config {
             sessions_per_account: 2,
@@ -162,7 +162,7 @@ fn nobody_binds_to_an_account_that_does_not_exist() {
 
 #[test]
 fn a_guest_needs_no_account_and_keeps_nothing() {
-    let mut world = World::new(&["juliet"]);
+    let mut world = TestServer::new(&["juliet"]);
     world.login("juliet@example.com/balcony");
     world.login("guest@guests.example.com/here");
     world.send(

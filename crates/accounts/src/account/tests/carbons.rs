@@ -1,11 +1,11 @@
 //! Copies for the account's other clients (XEP-0280).
 
-use rookery_delivery::{Delivery, Refusal, SessionId};
+use rookery_delivery::{Delivery, RejectReason, SessionId};
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::{Carbon, Direction};
 
 use super::super::Input;
-use super::world::{World, jid, parse, write};
+use super::world::{TestServer, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const GARDEN: &str = "romeo@example.com/garden";
@@ -13,8 +13,8 @@ const JULIET: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
 /// A world in which the garden and the chamber have enabled carbons and get no messages to their bare JID.
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     for client in [ROMEO, GARDEN, JULIET, CHAMBER] {
         world.login(client);
     }
@@ -31,7 +31,7 @@ fn chat(to: &str, payload: &str) -> String {
 }
 
 /// The copies that a client got: which way the message went, and the message.
-fn copies(world: &mut World, client: &str) -> Vec<(Direction, String)> {
+fn copies(world: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
     let deliveries = world.deliveries(client);
     let copy = |delivery: &Delivery| {
         let child = delivery.stanza.children().unwrap().into_iter().next()?;
@@ -48,7 +48,7 @@ fn copies(world: &mut World, client: &str) -> Vec<(Direction, String)> {
     deliveries.iter().filter_map(copy).collect()
 }
 
-fn is_copied(world: &mut World, message: &str) -> (bool, bool) {
+fn is_copied(world: &mut TestServer, message: &str) -> (bool, bool) {
     world.send(ROMEO, message);
     let sent = copies(world, GARDEN);
     let received = copies(world, CHAMBER);
@@ -142,7 +142,7 @@ fn what_cannot_be_kept_is_not_copied_either() {
 #[test]
 fn a_copy_that_nobody_takes_is_missed_by_nobody_s10_3() {
     let mut world = world();
-    world.refuse(CHAMBER, Refusal::Busy);
+    world.refuse(CHAMBER, RejectReason::Busy);
     world.send(ROMEO, &chat(JULIET, "<body>b</body>"));
     world.disconnect(CHAMBER, vec![]);
     let errors = world.received(ROMEO);
@@ -157,7 +157,7 @@ fn a_copy_that_nobody_takes_is_missed_by_nobody_s10_3() {
 
 #[test]
 fn who_gets_a_message_since_another_client_has_left_gets_no_copy_of_it_s7() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(CHAMBER);
     world.follow(CHAMBER, ns::CARBONS);
     let session = SessionId(world.connect(JULIET));

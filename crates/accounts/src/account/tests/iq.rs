@@ -1,13 +1,13 @@
 //! Requests and answers (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
 
-use super::world::World;
+use super::world::TestServer;
 use crate::config::{Config, StrangersRequests};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world.login(JULIET);
     world
@@ -19,7 +19,7 @@ fn ask(to: Option<&str>) -> String {
 }
 
 /// The one answer that Romeo gets.
-fn answer(world: &mut World, xml: &str) -> String {
+fn answer(world: &mut TestServer, xml: &str) -> String {
     world.forget();
     world.send(ROMEO, xml);
     let received = world.received(ROMEO);
@@ -165,12 +165,12 @@ fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
 #[test]
 fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
     let (romeo, juliet) = ("romeo@example.com/orchard", "juliet@example.com/balcony");
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(romeo);
     world.login(juliet);
     world.befriend(romeo, juliet);
     world.forget();
-    world.refuse(juliet, rookery_delivery::Refusal::Gone);
+    world.refuse(juliet, rookery_delivery::RejectReason::Gone);
     // The session refuses the first one itself, and is not offered the second.
     for id in ["1", "2"] {
         world.send(

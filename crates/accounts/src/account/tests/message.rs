@@ -1,8 +1,8 @@
 //! Delivery of messages (RFC 6121 §8.5).
 
-use rookery_delivery::Refusal;
+use rookery_delivery::RejectReason;
 
-use super::world::World;
+use super::world::TestServer;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -30,14 +30,14 @@ fn service_unavailable(from: &str) -> Vec<String> {
     )]
 }
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world
 }
 
 /// Sends a message and looks who got what: Romeo, the balcony, the chamber.
-fn send(world: &mut World, to: &str, kind: &str) -> [Vec<String>; 3] {
+fn send(world: &mut TestServer, to: &str, kind: &str) -> [Vec<String>; 3] {
     world.forget();
     world.send(ROMEO, &message(to, kind));
     [ROMEO, BALCONY, CHAMBER].map(|client| world.received(client))
@@ -291,7 +291,7 @@ fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
     let first = format!("<message to='{BALCONY}' type='chat'><body>1</body></message>");
     world.send(ROMEO, &first);
     let undelivered = world.deliveries(BALCONY);
-    world.refuse(BALCONY, Refusal::Busy);
+    world.refuse(BALCONY, RejectReason::Busy);
     for body in ["2", "3"] {
         world.send(
             ROMEO,
@@ -319,7 +319,7 @@ fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
 fn the_bytes_that_wait_for_a_session_to_unbind_are_bounded_and_none_is_lost() {
     let mut world = world();
     world.login(BALCONY);
-    world.refuse(BALCONY, Refusal::Busy);
+    world.refuse(BALCONY, RejectReason::Busy);
     let body = "x".repeat(100_000);
     for _ in 0..15 {
         world.send(

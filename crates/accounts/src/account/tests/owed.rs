@@ -5,33 +5,33 @@ use rookery_delivery::Delivery;
 use rookery_stanza::RowId;
 use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
 
-use super::world::{World, bare, write};
+use super::world::{TestServer, bare, write};
 use crate::config::Config;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world
 }
 
-fn send(world: &mut World, body: usize) {
+fn send(world: &mut TestServer, body: usize) {
     world.send(ROMEO, &format!(
         "<message to='juliet@example.com' type='chat' id='m{body}'><body>{body}</body></message>"
     ));
 }
 
 /// One that is in no log.
-fn send_loose(world: &mut World, body: usize) {
+fn send_loose(world: &mut TestServer, body: usize) {
     let hint = "<no-store xmlns='urn:xmpp:hints'/>";
     world.send(ROMEO, &format!(
         "<message to='juliet@example.com' type='chat' id='m{body}'><body>{body}</body>{hint}</message>"
     ));
 }
 
-fn kept(world: &World) -> usize {
+fn kept(world: &TestServer) -> usize {
     world.owed("juliet@example.com").len()
 }
 
@@ -279,7 +279,7 @@ fn a_full_queue_is_told_to_the_sender_by_step_3() {
         offline_messages: 1,
         ..Config::default()
     };
-    let mut world = World::with(&["romeo", "juliet"], config).without_archives();
+    let mut world = TestServer::with(&["romeo", "juliet"], config).without_archives();
     world.login(ROMEO);
     send(&mut world, 1);
     assert!(world.received(ROMEO).is_empty());
@@ -298,7 +298,7 @@ fn what_is_beyond_the_limits_is_in_the_archive_and_no_error() {
         offline_bytes: 500,
         ..Config::default()
     };
-    let mut world = World::with(&["romeo", "juliet"], config);
+    let mut world = TestServer::with(&["romeo", "juliet"], config);
     world.login(ROMEO);
     let long = "x".repeat(500);
     world.send(
@@ -331,7 +331,7 @@ fn a_queue_that_is_full_by_bytes_is_told_to_the_sender_by_step_3() {
         offline_bytes: 300,
         ..Config::default()
     };
-    let mut world = World::with(&["romeo", "juliet"], config).without_archives();
+    let mut world = TestServer::with(&["romeo", "juliet"], config).without_archives();
     world.login(ROMEO);
     send(&mut world, 1);
     assert!(world.received(ROMEO).is_empty());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountData, AccountView, Answer, Feature, Host, HostHandler, IqContext, IqHandler, IqMethod,
-    IqRequest, Keep, Order, Outcome, PresenceEvent, Question, Registry, Relation, Scope,
+    IqRequest, StateUpdate, Order, Outcome, PresenceEvent, ClientQuery, Registry, Relation, Scope,
     SessionData, SessionEvents, Spec, StanzaFilter, Verdict,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
@@ -13,7 +13,7 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataStore, DataUpdate, DataWrite, Datum, StoreError};
 use rookery_xml::Element;
 
-use super::world::{World, bare, jid};
+use super::world::{TestServer, bare, jid};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
@@ -106,7 +106,7 @@ impl IqHandler for Shunning {
                     Order::Follow(NS)
                 },
                 Order::Hide(vec![contact]),
-                Order::Keep(Keep::new(Some(Shunned(name)))),
+                Order::Keep(StateUpdate::new(Some(Shunned(name)))),
                 Order::Store(update),
             ],
             after: vec![Order::Push {
@@ -122,7 +122,7 @@ impl SessionEvents for Shunning {
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         let mut orders = Vec::new();
         if event.initial {
-            orders.push(Order::Ask(Question {
+            orders.push(Order::Ask(ClientQuery {
                 session: event.session.clone(),
                 payload: Element::new("who", NS),
                 tag: "points:who".to_owned(),
@@ -192,8 +192,8 @@ impl Feature for Shunning {
 }
 
 /// Romeo and Juliet, who know each other.
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]).with_feature(Shunning);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]).with_feature(Shunning);
     world.login(ROMEO);
     world.login(JULIET);
     world.befriend(ROMEO, JULIET);
@@ -201,7 +201,7 @@ fn world() -> World {
     world
 }
 
-fn shun(world: &mut World, name: &str) -> Vec<String> {
+fn shun(world: &mut TestServer, name: &str) -> Vec<String> {
     let shun = format!("<iq type='set' id='s'><shun xmlns='{NS}' name='{name}'/></iq>");
     world.send(ROMEO, &shun);
     world.received(ROMEO)
@@ -298,7 +298,7 @@ fn presence_ends_only_for_the_resource_that_is_named() {
 
 #[test]
 fn the_answer_of_a_client_reaches_the_feature_that_asked_once() {
-    let mut world = World::new(&["romeo"]).with_feature(Shunning);
+    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
     world.connect(ROMEO);
     world.send(ROMEO, "<presence/>");
     let received = world.received(ROMEO);
@@ -331,7 +331,7 @@ fn a_session_that_follows_no_more_gets_no_pushes() {
             .filter(|it| it.contains("<shunned "))
             .count()
     };
-    let mut world = World::new(&["romeo"]).with_feature(Shunning);
+    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
     world.connect(ROMEO);
     for (name, expected) in [("bye", 0), ("nobody", 1), ("nobody", 1), ("bye", 0)] {
         assert_eq!(pushes(shun(&mut world, name)), expected, "{name}");
@@ -342,7 +342,7 @@ fn a_session_that_follows_no_more_gets_no_pushes() {
 fn a_client_that_has_not_answered_is_not_asked_the_same_again() {
     let questions =
         |received: Vec<String>| received.iter().filter(|it| it.contains("<who ")).count();
-    let mut world = World::new(&["romeo"]).with_feature(Shunning);
+    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
     world.connect(ROMEO);
     for expected in [1, 0, 0] {
         world.send(ROMEO, "<presence/>");
@@ -382,7 +382,7 @@ fn what_is_known_of_sessions_stays_when_the_account_is_read_again() {
         .get_mut(&bare("romeo@example.com"))
         .unwrap()
         .account;
-    account.kept.apply(Keep::about_sessions(Some(Met)));
+    account.kept.apply(StateUpdate::about_sessions(Some(Met)));
     account.load(Some(Default::default()));
     assert!(account.kept.get::<Shunned>().is_none());
     assert!(account.kept.get::<Met>().is_some());

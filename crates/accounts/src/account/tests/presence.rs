@@ -1,13 +1,13 @@
 //! Presence (RFC 6121 §4).
 
-use super::world::World;
+use super::world::TestServer;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const BALCONY: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-fn friends() -> World {
-    let mut world = World::new(&["romeo", "juliet", "tybalt"]);
+fn friends() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet", "tybalt"]);
     world.login(ROMEO);
     world.login(BALCONY);
     world.befriend(ROMEO, BALCONY);
@@ -260,7 +260,7 @@ fn directed_presence_ends_with_the_session_by_s4_6_3() {
 
 #[test]
 fn a_probe_after_a_request_does_not_tell_whether_there_is_such_an_account() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     for contact in ["juliet", "nobody"] {
         let to = format!("{contact}@example.com");

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
-use rookery_delivery::{Delivery, Refusal};
+use rookery_delivery::{Delivery, RejectReason};
 use rookery_stanza::Kind;
 
 use super::super::roster::{has_from, has_to};
 use super::points::{NS, Shunning};
-use super::world::{World, bare};
+use super::world::{TestServer, bare};
 
 const ACCOUNTS: [&str; 3] = ["a", "b", "c"];
 const RESOURCES: [&str; 2] = ["1", "2"];
@@ -143,7 +143,7 @@ struct Request {
 }
 
 impl Requests {
-    fn send(&mut self, world: &mut World, client: &str, xml: &str) {
+    fn send(&mut self, world: &mut TestServer, client: &str, xml: &str) {
         self.next += 1;
         let id = format!("q{}", self.next);
         if xml.contains("id='ID'") {
@@ -202,13 +202,13 @@ impl Requests {
 
 /// A game of moves.
 struct Play {
-    world: World,
+    world: TestServer,
     requests: Requests,
     refusing: BTreeSet<String>,
 }
 
 impl Play {
-    fn new(world: World) -> Self {
+    fn new(world: TestServer) -> Self {
         let (requests, refusing) = (Requests::default(), BTreeSet::new());
         Self {
             world,
@@ -241,7 +241,7 @@ impl Play {
                 }
             }
             Move::Refuse(client) if world.is_connected(&client) => {
-                world.refuse(&client, Refusal::Busy);
+                world.refuse(&client, RejectReason::Busy);
                 self.requests.gone(&client);
                 self.refusing.insert(client);
             }
@@ -290,7 +290,7 @@ impl Play {
 
     /// What is held for a session that refuses goes its way when the session ends; then every request has
     /// its answer.
-    fn end(mut self) -> World {
+    fn end(mut self) -> TestServer {
         for client in std::mem::take(&mut self.refusing) {
             self.read(&client);
             self.world.disconnect(&client, vec![]);
@@ -308,7 +308,7 @@ impl Play {
     }
 }
 
-fn play(world: World, moves: Vec<Move>) -> World {
+fn play(world: TestServer, moves: Vec<Move>) -> TestServer {
     let mut play = Play::new(world);
     for one in moves {
         play.make(one);
@@ -317,7 +317,7 @@ fn play(world: World, moves: Vec<Move>) -> World {
 }
 
 /// Both sides agree who receives whose presence.
-fn agree(world: &mut World) {
+fn agree(world: &mut TestServer) {
     use futures_util::FutureExt;
     use rookery_storage::DataStore;
     let roster = |name: &str| {
@@ -373,7 +373,7 @@ fn told(
     counts: impl Fn(&Move) -> bool,
     is_left_out: impl Fn(&Move) -> bool,
 ) -> (Vec<String>, Vec<String>) {
-    let told = |moves| play(World::new(&ACCOUNTS).with_feature(Shunning), moves).told;
+    let told = |moves| play(TestServer::new(&ACCOUNTS).with_feature(Shunning), moves).told;
     moves.retain(counts);
     let all = told(moves.clone());
     moves.retain(|one| !is_left_out(one));
@@ -385,12 +385,12 @@ proptest! {
 
     #[test]
     fn anything_may_happen(moves in moves(true)) {
-        play(World::new(&ACCOUNTS).with_feature(Shunning), moves);
+        play(TestServer::new(&ACCOUNTS).with_feature(Shunning), moves);
     }
 
     #[test]
     fn both_sides_agree_while_nothing_fails(moves in moves(false)) {
-        agree(&mut play(World::new(&ACCOUNTS), moves));
+        agree(&mut play(TestServer::new(&ACCOUNTS), moves));
     }
 
     /// But who refuses what he is handed: the next home tries once more.

@@ -2,12 +2,12 @@
 
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
-use rookery_extension::{Feature, Features, Keep, Registry, SessionData, Spec};
+use rookery_extension::{Feature, Features, StateUpdate, Registry, SessionData, Spec};
 use rookery_stanza::{PresenceType, Stanza};
 use rookery_storage::record::{Record, RecordError};
 
 use super::super::Input;
-use super::world::{World, bare, jid};
+use super::world::{TestServer, bare, jid};
 
 const ORCHARD: &str = "romeo@example.com/orchard";
 const SQUARE: &str = "romeo@example.com/square";
@@ -49,8 +49,8 @@ impl Feature for Keeper {
     }
 }
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]).with_feature(Keeper);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]).with_feature(Keeper);
     for client in [ORCHARD, SQUARE, JULIET] {
         world.login(client);
     }
@@ -58,17 +58,17 @@ fn world() -> World {
     world
 }
 
-fn keep_secret(world: &mut World, session: &str) {
+fn keep_secret(world: &mut TestServer, session: &str) {
     let account = &mut world
         .accounts
         .get_mut(&bare("romeo@example.com"))
         .unwrap()
         .account;
     let session = account.sessions.at_mut(&jid(session)).unwrap();
-    session.dialogue().keep(Keep::about_sessions(Some(Secret)));
+    session.dialogue().keep(StateUpdate::about_sessions(Some(Secret)));
 }
 
-fn knows_secret(world: &World, session: &str) -> bool {
+fn knows_secret(world: &TestServer, session: &str) -> bool {
     let session = world.accounts[&bare("romeo@example.com")]
         .account
         .sessions
@@ -164,7 +164,7 @@ proptest! {
 
 #[test]
 fn a_session_that_goes_to_another_node_gets_nothing_before_what_is_older_rfc6120_s10_1() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ORCHARD);
     for number in 0..70 {
         world.send(ORCHARD, &chat("juliet@example.com", number));
@@ -185,7 +185,7 @@ fn chat(to: &str, number: usize) -> String {
 
 #[test]
 fn a_late_announcement_of_a_crash_says_nothing_of_a_newer_session() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.befriend(ORCHARD, JULIET);
     for client in [ORCHARD, SQUARE, JULIET] {
         world.login(client);

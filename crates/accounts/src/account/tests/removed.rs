@@ -8,20 +8,20 @@ use rookery_storage::{
 };
 
 use super::super::{Input, notice};
-use super::world::{World, bare, split_version};
+use super::world::{TestServer, bare, split_version};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world.login(JULIET);
     world
 }
 
 /// Romeo's account is removed: juliet has a note of it, and her home is told.
-fn remove_romeo(world: &mut World) {
+fn remove_romeo(world: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
     let note = DataUpdate {
         account: juliet.clone(),
@@ -47,7 +47,7 @@ fn remove_romeo(world: &mut World) {
 }
 
 /// What the store has of juliet's account.
-fn juliets(world: &World) -> AccountState {
+fn juliets(world: &TestServer) -> AccountState {
     let (juliet, kinds) = (
         bare("juliet@example.com"),
         [removal::REMOVED, Accounts::APPROVED],
@@ -57,16 +57,16 @@ fn juliets(world: &World) -> AccountState {
 }
 
 /// What juliet's account knows of romeo.
-fn romeo(world: &World) -> Option<RosterItem> {
+fn romeo(world: &TestServer) -> Option<RosterItem> {
     let mut items = juliets(world).roster.items.into_iter();
     items.find(|item| item.jid == bare("romeo@example.com"))
 }
 
-fn notes(world: &World) -> usize {
+fn notes(world: &TestServer) -> usize {
     juliets(world).data.len()
 }
 
-fn received(world: &mut World) -> Vec<String> {
+fn received(world: &mut TestServer) -> Vec<String> {
     let received = world.received(JULIET);
     received.iter().map(|it| split_version(it).1).collect()
 }

@@ -1,6 +1,6 @@
 //! Rosters (RFC 6121 §2).
 
-use super::world::{World, bare, split_version};
+use super::world::{TestServer, bare, split_version};
 use crate::config::Config;
 
 const JULIET: &str = "juliet@example.com/balcony";
@@ -25,7 +25,7 @@ fn result(id: &str) -> String {
 }
 
 /// What a client received: the versions, where there are any, and the stanzas without them.
-fn received(world: &mut World, client: &str) -> (Vec<u64>, Vec<String>) {
+fn received(world: &mut TestServer, client: &str) -> (Vec<u64>, Vec<String>) {
     let received = world.received(client);
     let (mut versions, stanzas): (Vec<_>, Vec<_>) =
         received.iter().map(|stanza| split_version(stanza)).unzip();
@@ -33,8 +33,8 @@ fn received(world: &mut World, client: &str) -> (Vec<u64>, Vec<String>) {
     (versions, stanzas)
 }
 
-fn world() -> World {
-    let mut world = World::new(&["juliet", "nurse", "romeo"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["juliet", "nurse", "romeo"]);
     world.connect(JULIET);
     world
 }
@@ -113,7 +113,7 @@ fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
         roster_groups: 2,
         ..Config::default()
     };
-    let mut world = World::with(&["juliet"], config);
+    let mut world = TestServer::with(&["juliet"], config);
     world.connect(JULIET);
     let long = "x".repeat(11);
     for (item, condition) in [
@@ -167,7 +167,7 @@ fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
 
 #[test]
 fn a_full_roster_takes_no_further_contact() {
-    let mut world = World::with(
+    let mut world = TestServer::with(
         &["juliet", "romeo"],
         Config {
             roster_items: 1,
@@ -189,7 +189,7 @@ fn a_full_roster_takes_no_further_contact() {
 
 #[test]
 fn names_and_groups_have_a_bound_over_the_whole_roster() {
-    let mut world = World::with(
+    let mut world = TestServer::with(
         &["juliet", "romeo"],
         Config {
             roster_bytes: 10,
@@ -218,7 +218,7 @@ fn names_and_groups_have_a_bound_over_the_whole_roster() {
 }
 
 /// Changes the roster, and gives the version of the change.
-fn change(world: &mut World, item: &str) -> u64 {
+fn change(world: &mut TestServer, item: &str) -> u64 {
     world.send(JULIET, &set(item));
     let (versions, _) = received(world, JULIET);
     *versions.last().unwrap()
@@ -280,7 +280,7 @@ fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
 fn a_roster_whose_changes_were_counted_is_told_whole_once() {
     use futures_util::FutureExt;
     use rookery_storage::{Fence, RosterStore, RosterUpdate, RosterWrite};
-    let mut world = World::new(&["juliet", "romeo"]);
+    let mut world = TestServer::new(&["juliet", "romeo"]);
     for (account, name) in [("juliet", "nurse"), ("romeo", "tybalt")] {
         let item = rookery_storage::RosterItem {
             listed: true,

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use rookery_delivery::Delivery;
 use rookery_stanza::{RowId, ns};
 
-use super::world::{World, write};
+use super::world::{TestServer, write};
 
 const SENDER: &str = "a@example.com/1";
 const ACCOUNT: &str = "b@example.com";
@@ -58,7 +58,7 @@ fn row(delivery: &Delivery) -> Option<(usize, RowId)> {
 }
 
 struct Play {
-    world: World,
+    world: TestServer,
     sent: usize,
     /// The id of each message that somebody got.
     ids: BTreeMap<usize, RowId>,
@@ -71,7 +71,7 @@ struct Play {
 
 impl Play {
     fn new() -> Self {
-        let mut world = World::new(&["a", "b"]);
+        let mut world = TestServer::new(&["a", "b"]);
         world.login(SENDER);
         Self {
             world,

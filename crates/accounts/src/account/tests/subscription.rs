@@ -1,13 +1,13 @@
 //! Subscriptions between two accounts (RFC 6121 §3).
 
-use super::world::World;
+use super::world::TestServer;
 use crate::config::Config;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world.login(JULIET);
     world
@@ -70,7 +70,7 @@ fn request_and_approval_by_s3_1() {
 
 #[test]
 fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     for status in ["first", "second"] {
         world.send(ROMEO, &format!(
@@ -336,7 +336,7 @@ fn too_many_requests_are_refused() {
         subscription_requests: 1,
         ..Config::default()
     };
-    let mut world = World::with(&["romeo", "paris", "juliet"], config);
+    let mut world = TestServer::with(&["romeo", "paris", "juliet"], config);
     world.login(ROMEO);
     world.login("paris@example.com/square");
     world.send(
@@ -359,7 +359,7 @@ fn too_many_requests_are_refused() {
 
 #[test]
 fn a_request_that_was_lost_on_its_way_is_sent_again_at_the_next_login() {
-    let mut world = World::new(&["romeo", "juliet"]);
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world.send(
         ROMEO,

@@ -1,30 +1,30 @@
 //! Clients that read from the archive what they missed (XEP-0386 §"Performing the bind").
 
-use rookery_delivery::BindTerms;
+use rookery_delivery::BindParams;
 use rookery_stanza::ClientId;
 use rookery_stanza::payload::archive::{Extent, Metadata};
 
-use super::world::{World, jid, write};
+use super::world::{TestServer, jid, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com";
 const BALCONY: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-const BIND2: BindTerms = BindTerms {
+const BIND2: BindParams = BindParams {
     connected: None,
     client: None,
     carbons: false,
     archive: true,
 };
 
-fn world() -> World {
-    let mut world = World::new(&["romeo", "juliet"]);
+fn world() -> TestServer {
+    let mut world = TestServer::new(&["romeo", "juliet"]);
     world.login(ROMEO);
     world
 }
 
-fn send(world: &mut World, body: &str, hint: &str) {
+fn send(world: &mut TestServer, body: &str, hint: &str) {
     world.send(
         ROMEO,
         &format!(
@@ -34,19 +34,19 @@ fn send(world: &mut World, body: &str, hint: &str) {
 }
 
 /// A message that is owed, and in no archive (XEP-0334 §4.3).
-fn send_for_once(world: &mut World, body: &str) {
+fn send_for_once(world: &mut TestServer, body: &str) {
     send(world, body, "<no-permanent-store xmlns='urn:xmpp:hints'/>");
 }
 
 /// Binds a resource by XEP-0386; what its client is told of the archive.
-fn bind(world: &mut World, resource: &str) -> Option<Metadata> {
+fn bind(world: &mut TestServer, resource: &str) -> Option<Metadata> {
     let session = world.bind_with(JULIET, Some(resource), BIND2);
     assert!(world.bound[&session].is_ok());
     world.archives.remove(&session)
 }
 
 /// The ids of the messages that the client of a resource got.
-fn got(world: &mut World, client: &str) -> Vec<String> {
+fn got(world: &mut TestServer, client: &str) -> Vec<String> {
     let received = world.deliveries(client).into_iter();
     let messages = received.filter(|one| write(&one.stanza).starts_with("<message"));
     messages
@@ -107,7 +107,7 @@ fn what_another_session_has_stays_with_it() {
 #[test]
 fn what_an_earlier_session_of_the_same_client_had_is_read_in_the_archive_too() {
     let mut world = world();
-    let terms = BindTerms {
+    let terms = BindParams {
         client: Some(ClientId::new([1; 16])),
         ..BIND2
     };

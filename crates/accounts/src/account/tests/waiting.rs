@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_delivery::Delivery;
-use rookery_extension::{AccountView, Feature, Order, Registry, Spec, Waiting, WaitingMessage};
+use rookery_extension::{AccountView, Feature, Order, Registry, Spec, WaitingMessageHandler, WaitingMessage};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaError};
 
-use super::world::World;
+use super::world::TestServer;
 use crate::config::Config;
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -19,7 +19,7 @@ const JULIET: &str = "juliet@example.com/balcony";
 #[derive(Clone, Debug, Default)]
 struct Listener(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
-impl Waiting for Listener {
+impl WaitingMessageHandler for Listener {
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         let ids = messages.iter().map(|message| message.stanza.id.as_deref());
         let ids: Vec<_> = ids.map(Option::unwrap).collect();
@@ -71,9 +71,9 @@ impl Listener {
     }
 }
 
-fn listening() -> (World, Listener) {
+fn listening() -> (TestServer, Listener) {
     let listener = Listener::default();
-    let world = World::new(&["romeo", "juliet"]);
+    let world = TestServer::new(&["romeo", "juliet"]);
     let mut world = world.with_feature(listener.clone());
     world.login(ROMEO);
     (world, listener)
@@ -197,7 +197,7 @@ fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
 }
 
 /// The client sends a message, and whoever gets it has lost its connection: what its session says then.
-fn handed_in_vain(world: &mut World, client: &str, id: &str) {
+fn handed_in_vain(world: &mut TestServer, client: &str, id: &str) {
     world.send(ROMEO, &message(id));
     let handed = world.deliveries(client);
     assert!(!rows(&handed).is_empty(), "{id} is handed to {client}");
@@ -392,7 +392,7 @@ fn what_is_not_kept_and_only_a_client_has_that_goes_away_is_told() {
     world.login(JULIET);
     world.indicate(CHAMBER, ClientState::Active);
     world.indicate(JULIET, ClientState::Active);
-    let send = |world: &mut World, to: &str| {
+    let send = |world: &mut TestServer, to: &str| {
         let not_stored = format!(
             "<message to='{to}' type='chat' id='1'><body>?</body></message>\
              <message to='{to}' type='chat' id='2'>\
@@ -421,7 +421,7 @@ fn what_is_not_kept_and_only_a_client_has_that_goes_away_is_told() {
 }
 
 /// Somebody else writes, and juliet's only client gets it: whether her other devices are called.
-fn is_called(world: &mut World, listener: &Listener) -> bool {
+fn is_called(world: &mut TestServer, listener: &Listener) -> bool {
     world.send(ROMEO, &message("1"));
     let handed = rows(&world.deliveries(JULIET));
     assert_eq!(handed.len(), 1);

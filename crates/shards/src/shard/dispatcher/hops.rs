@@ -8,13 +8,13 @@ use rookery_stanza::{Condition, Kind};
 use super::Dispatcher;
 use crate::metrics::{Lost, Mailbox, Outcome, Queue};
 use crate::shard::message::Hop;
-use crate::shard::todo::Todo;
+use crate::shard::todo::FollowUp;
 
 /// Maximum stanzas buffered for a shard whose mailbox is full.
-const WAITING_PARCELS: usize = 65_536;
+const MAX_BUFFERED_STANZAS: usize = 65_536;
 
 /// The initial capacity of a batch.
-const BATCH: usize = 8;
+const INITIAL_BATCH_CAPACITY: usize = 8;
 
 impl Dispatcher {
     /// How many messages wait for other shards.
@@ -29,7 +29,7 @@ impl Dispatcher {
             permit: permit.cloned(),
         };
         if home == self.tasks.index {
-            self.todo.push_back(Todo::Receive(routed));
+            self.todo.push_back(FollowUp::Receive(routed));
         } else {
             self.add(home, routed);
         }
@@ -42,7 +42,7 @@ impl Dispatcher {
         }
         if let Some(hop) = self.hops.get_mut(shard) {
             if hop.is_empty() {
-                hop.reserve(BATCH);
+                hop.reserve(INITIAL_BATCH_CAPACITY);
             }
             hop.push(routed);
         }
@@ -83,11 +83,11 @@ impl Dispatcher {
                     let error = Condition::ResourceConstraint.into();
                     self.bounce(&stanza, &error, routed.permit.as_ref());
                 }
-                _ if waiting.len() < WAITING_PARCELS && bytes < limit => {
+                _ if waiting.len() < MAX_BUFFERED_STANZAS && bytes < limit => {
                     bytes = bytes.saturating_add(routed.content.size());
                     waiting.push(routed);
                 }
-                content => self.drop_parcel(&content),
+                content => self.count_dropped(&content),
             }
         }
         if let Some(hop) = self.hops.get_mut(index) {
@@ -98,7 +98,7 @@ impl Dispatcher {
     }
 
     /// Counts stanzas that are dropped because the buffer is full.
-    pub(in crate::shard) fn drop_parcel(&self, content: &Stanzas) {
+    pub(in crate::shard) fn count_dropped(&self, content: &Stanzas) {
         self.metrics.shared.exceeded(Limit::Parcels);
         match content {
             Stanzas::One(stanza, _) => match stanza.kind {

@@ -5,19 +5,19 @@ mod services;
 
 use std::sync::Arc;
 
-use rookery_accounts::{Effect, Rules};
+use rookery_accounts::{Effect, AccountEnv};
 use rookery_delivery::{Permit, Routed, Stanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{Condition, IngressId, Jid, Kind, PresenceType, Stanza, StanzaError};
 
-use super::message::Replied;
+use super::message::FeatureReply;
 use super::tasks::Tasks;
-use super::todo::{Todo, Todos};
+use super::todo::{FollowUp, FollowUps};
 use crate::metrics::{Lost, Metrics, Outcome};
 
 /// The outgoing side of one shard.
 pub(super) struct Dispatcher {
-    rules: Arc<Rules>,
+    rules: Arc<AccountEnv>,
     tasks: Tasks,
     clock: Clock,
     metrics: Metrics,
@@ -26,11 +26,11 @@ pub(super) struct Dispatcher {
     /// A batch waits for a shard whose mailbox was full.
     pub(super) is_waiting: bool,
     /// Work for this shard itself.
-    pub(super) todo: Todos,
+    pub(super) todo: FollowUps,
 }
 
 impl Dispatcher {
-    pub(super) fn new(rules: Arc<Rules>, tasks: Tasks, clock: Clock) -> Self {
+    pub(super) fn new(rules: Arc<AccountEnv>, tasks: Tasks, clock: Clock) -> Self {
         Self {
             rules,
             metrics: tasks.metrics.clone(),
@@ -38,7 +38,7 @@ impl Dispatcher {
             clock,
             hops: Vec::new(),
             is_waiting: false,
-            todo: Todos::default(),
+            todo: FollowUps::default(),
         }
     }
 
@@ -115,7 +115,7 @@ impl Dispatcher {
     fn route(&mut self, stanza: Stanza, ingress: Option<IngressId>, permit: Option<&Permit>) {
         match &stanza.to {
             Some(to) if self.rules.hosts.is_component(to.domain()) => {
-                self.hand_out(stanza, ingress, permit);
+                self.send_to_service(stanza, ingress, permit);
             }
             Some(to) => {
                 let home = self.tasks.shards.index_of(to);
@@ -142,7 +142,7 @@ impl Dispatcher {
             }
         }
         if !outside.is_empty() {
-            self.hand_out_all(content(outside), permit);
+            self.fan_out_to_services(content(outside), permit);
         }
         for (home, to) in homes.into_iter().enumerate() {
             if !to.is_empty() {
@@ -176,7 +176,7 @@ impl Dispatcher {
     fn later(
         &mut self,
         request: Stanza,
-        future: futures_util::future::BoxFuture<'static, rookery_accounts::Answered>,
+        future: futures_util::future::BoxFuture<'static, rookery_accounts::IqResult>,
         permit: Option<&Permit>,
     ) {
         let (shards, index) = self.tasks.address();
@@ -186,7 +186,7 @@ impl Dispatcher {
             shards
                 .tell(
                     index,
-                    Replied {
+                    FeatureReply {
                         request: asked,
                         answer,
                         permit: held,
@@ -196,7 +196,7 @@ impl Dispatcher {
         };
         if !self.tasks.spawn("iq-answer", task) {
             let answer = Err(Condition::ResourceConstraint.into());
-            self.todo.push_back(Todo::Replied(Box::new(Replied {
+            self.todo.push_back(FollowUp::Replied(Box::new(FeatureReply {
                 request,
                 answer,
                 permit: permit.cloned(),
@@ -205,8 +205,8 @@ impl Dispatcher {
     }
 
     /// Routes a feature's answer.
-    pub(super) fn replied(&mut self, replied: Replied) {
-        let Replied {
+    pub(super) fn replied(&mut self, replied: FeatureReply) {
+        let FeatureReply {
             request,
             answer,
             permit,

@@ -3,22 +3,22 @@
 use std::time::Instant;
 
 use rookery_accounts::messages;
-use rookery_delivery::{ForService, Permit, Stanzas, Unreachable};
+use rookery_delivery::{ServiceStanza, Permit, Stanzas, Unreachable};
 use rookery_stanza::{IngressId, PresenceType, Stanza};
 
 use super::Dispatcher;
 
 impl Dispatcher {
     /// Hands a stanza to the component that serves its domain, or returns it to its sender.
-    pub(super) fn hand_out(
+    pub(super) fn send_to_service(
         &mut self,
         stanza: Stanza,
         ingress: Option<IngressId>,
         permit: Option<&Permit>,
     ) {
-        let outward = ForService::new(stanza, ingress, permit.cloned());
-        if let Err(untaken) = self.tasks.shards.hand_out(outward, &self.metrics) {
-            let ForService { stanza, permit, .. } = untaken.outward;
+        let outward = ServiceStanza::new(stanza, ingress, permit.cloned());
+        if let Err(untaken) = self.tasks.shards.send_to_service(outward, &self.metrics) {
+            let ServiceStanza { stanza, permit, .. } = untaken.outward;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref());
         }
     }
@@ -29,16 +29,16 @@ impl Dispatcher {
         if self.tasks.index > 0 {
             return;
         }
-        for ForService { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before) {
+        for ServiceStanza { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before) {
             self.metrics.in_flight.add(-messages(stanza.kind));
             self.bounce(&stanza, &Unreachable::Unread.error(), permit.as_ref());
         }
     }
 
     /// Fans a stanza out to service addresses. Contacts there are probed with a real stanza (RFC 6121 §4.3.1).
-    pub(super) fn hand_out_all(&mut self, content: Stanzas, permit: Option<&Permit>) {
+    pub(super) fn fan_out_to_services(&mut self, content: Stanzas, permit: Option<&Permit>) {
         let (stanza, to) = match content {
-            Stanzas::One(stanza, ingress) => return self.hand_out(stanza, ingress, permit),
+            Stanzas::One(stanza, ingress) => return self.send_to_service(stanza, ingress, permit),
             Stanzas::Many(stanza, to) => (stanza, to),
             Stanzas::Probe(from, to) => {
                 // RFC 6121 §4.3: from the bare JID.
@@ -47,7 +47,7 @@ impl Dispatcher {
             }
         };
         for to in to {
-            self.hand_out(stanza.clone().with_to(to), None, permit);
+            self.send_to_service(stanza.clone().with_to(to), None, permit);
         }
     }
 }

@@ -2,21 +2,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rookery_accounts::{Cause, Input, Waiting};
+use rookery_accounts::{Cause, Input, QueuedInput};
 use rookery_delivery::{
-    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, Returned, SessionId,
+    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, ReturnedMessages, SessionId,
 };
 use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::NodeProtocol;
-use super::{Behind, Location, Remote};
-use crate::metrics::{Queue, Stale};
+use super::{HeldInputs, Location, ClusterState};
+use crate::metrics::{Queue, StaleAction};
 
 /// The home of an account on another node.
 #[derive(Debug)]
 pub(super) struct RemoteHome {
-    pub(super) outbox: Outbox<Waiting>,
+    pub(super) outbox: Outbox<QueuedInput>,
     /// The sessions of the account that live here.
     pub(super) sessions: Vec<SessionId>,
     /// Those whose end was sent there and is not confirmed. If it comes back, the next home needs their state to announce it.
@@ -50,7 +50,7 @@ impl RemoteHome {
 
 // === impl Remote ===
 
-impl Remote {
+impl ClusterState {
     /// The destination of a local input, if this shard has sent to a remote home of the account before.
     pub(super) fn known_location(&mut self, account: &BareJid) -> Option<Location> {
         let home = self.homes.get(account)?;
@@ -85,8 +85,8 @@ impl Remote {
     }
 
     /// Removes the inputs that have waited too long for other nodes.
-    pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<Waiting> {
-        let is_overdue = |(input, cause): &Waiting| input.is_overdue(cause.permit.as_ref(), before);
+    pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<QueuedInput> {
+        let is_overdue = |(input, cause): &QueuedInput| input.is_overdue(cause.permit.as_ref(), before);
         let moving = self.homes.iter_mut();
         let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
         let held = moving.into_values();
@@ -119,13 +119,13 @@ impl NodeProtocol<'_> {
     }
 
     /// Handles the unprocessed inputs that a former home has returned.
-    pub(super) fn given_back(&mut self, from: NodeId, back: &Returned) {
+    pub(super) fn handle_returned(&mut self, from: NodeId, back: &ReturnedMessages) {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
         let envelopes = remote.nodes.take_back(from, &back.unbegun);
         for envelope in envelopes {
-            self.local.metrics.stale.of(Stale::PassedOn).increment();
+            self.local.metrics.stale.of(StaleAction::PassedOn).increment();
             self.came_back(from, envelope, Outbox::returned);
         }
         let Some(remote) = &mut self.local.remote else {
@@ -149,7 +149,7 @@ impl NodeProtocol<'_> {
         &mut self,
         from: NodeId,
         envelope: Envelope,
-        put: fn(&mut Outbox<Waiting>, u64, Waiting),
+        put: fn(&mut Outbox<QueuedInput>, u64, QueuedInput),
     ) {
         let number = envelope.number;
         for (account, input, cause) in self.inputs_of(envelope) {
@@ -180,7 +180,7 @@ impl NodeProtocol<'_> {
         account: &BareJid,
         (sessions, ended): (Vec<SessionId>, Vec<Registration>),
         sent: InFlight,
-        waiting: VecDeque<Waiting>,
+        waiting: VecDeque<QueuedInput>,
     ) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -190,7 +190,7 @@ impl NodeProtocol<'_> {
             behind.former.push(sent);
         }
         for id in &sessions {
-            let is_its = |(input, _): &&Waiting| matches!(input, Input::Suspend(it) if it == id);
+            let is_its = |(input, _): &&QueuedInput| matches!(input, Input::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
                 // The former home answers nothing more.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
@@ -207,7 +207,7 @@ impl NodeProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        let is_over = |behind: &Behind| behind.former.iter().all(InFlight::is_over);
+        let is_over = |behind: &HeldInputs| behind.former.iter().all(InFlight::is_over);
         let over = remote.behind.iter().filter(|(_, behind)| is_over(behind));
         let over: Vec<BareJid> = over.map(|(account, _)| account.clone()).collect();
         for account in over {
@@ -242,12 +242,12 @@ impl NodeProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        remote.fallen.insert(node);
+        remote.down_nodes.insert(node);
         remote.last_failover = Some(self.local.clock.now().into_std());
         remote.returns.forget(node);
         for envelope in unsettled {
             if let Some(envelope) = self.answer_request(envelope) {
-                let stale = self.local.metrics.stale.of(Stale::Rerouted);
+                let stale = self.local.metrics.stale.of(StaleAction::Rerouted);
                 stale.add(super::returned::count(&envelope.message, |_| true));
                 self.came_back(node, envelope, Outbox::unsettled);
             }
@@ -267,6 +267,6 @@ impl NodeProtocol<'_> {
         {
             self.local.dispatcher.todo.unbound(session);
         }
-        self.look_after_gathering();
+        self.advance_registrations();
     }
 }

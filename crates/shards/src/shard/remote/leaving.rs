@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use rookery_accounts::{Cause, Input, Waiting};
+use rookery_accounts::{Cause, Input, QueuedInput};
 use rookery_delivery::{Delivery, Permit, SessionId, Source};
 use rookery_stanza::{BareJid, Kind};
 
@@ -11,16 +11,16 @@ use super::super::sessions::Sessions;
 use super::super::slot::Slot;
 use super::super::slots::Slots;
 use super::NodeProtocol;
-use super::Remote;
+use super::ClusterState;
 use crate::metrics::{HomeMove, Outcome};
 
 /// A session's unsent deliveries with their permits, which stay unsettled until the next home has them.
-type Late = (Vec<Delivery>, Vec<Permit>);
+type UnsentDeliveries = (Vec<Delivery>, Vec<Permit>);
 
 // === impl Remote ===
 
-impl Remote {
-    pub(super) fn see_whether_it_leaves(&mut self, account: &BareJid, slots: &mut Slots) {
+impl ClusterState {
+    pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut Slots) {
         if let Some(slot) = slots.of(account)
             && self.nodes.home(account).is_some()
         {
@@ -40,7 +40,7 @@ impl Remote {
             }
         }
         for account in leaving {
-            self.see_whether_it_leaves(&account, slots);
+            self.mark_if_leaving(&account, slots);
         }
     }
 
@@ -98,9 +98,9 @@ impl Remote {
     fn return_queue(
         &mut self,
         account: &BareJid,
-        queue: VecDeque<Waiting>,
+        queue: VecDeque<QueuedInput>,
         sessions: &mut Sessions,
-    ) -> VecDeque<Waiting> {
+    ) -> VecDeque<QueuedInput> {
         let mut own = VecDeque::new();
         for (input, mut cause) in queue {
             if let Input::Recall = &input {
@@ -126,7 +126,7 @@ impl NodeProtocol<'_> {
         let Some(remote) = &mut self.local.remote else {
             return;
         };
-        remote.see_whether_it_leaves(account, &mut self.local.slots);
+        remote.mark_if_leaving(account, &mut self.local.slots);
         match self.local.slots.of(account) {
             None => remote.returns.answer_recall(account, cause.source),
             // Answer at once: the home may be waiting for that node's registrations, which follow only after the
@@ -141,14 +141,14 @@ impl NodeProtocol<'_> {
     /// Handles a routing table change that has moved the home of an account.
     pub(in crate::shard) fn moved(&mut self, account: &BareJid) {
         if let Some(remote) = &mut self.local.remote {
-            remote.see_whether_it_leaves(account, &mut self.local.slots);
+            remote.mark_if_leaving(account, &mut self.local.slots);
             remote.known_location(account);
         }
-        self.look_after_leaving();
+        self.advance_leaving();
     }
 
     /// Closes the leaving homes that have no work in progress.
-    pub(super) fn look_after_leaving(&mut self) {
+    pub(super) fn advance_leaving(&mut self) {
         let leaving = self
             .local
             .remote
@@ -183,7 +183,7 @@ impl NodeProtocol<'_> {
                 return false;
             }
             // The home was elsewhere for a while, and must reopen here.
-            self.part_with(account);
+            self.close_home(account);
             return true;
         }
         slot.home.scheduler.is_leaving = true;
@@ -195,12 +195,12 @@ impl NodeProtocol<'_> {
         if !slot.may_leave() {
             return false;
         }
-        self.part_with(account);
+        self.close_home(account);
         true
     }
 
     /// Closes a home, and registers its local sessions with the next one.
-    fn part_with(&mut self, account: &BareJid) {
+    fn close_home(&mut self, account: &BareJid) {
         let Some(place) = self.local.slots.find(account) else {
             return;
         };
@@ -234,14 +234,14 @@ impl NodeProtocol<'_> {
                 self.local.sessions.keep_state(id, state, rows, &unnoted);
                 sessions.push(id);
             } else {
-                late.push(self.part_with_one_elsewhere(account, id, &state));
+                late.push(self.remove_remote_session(account, id, &state));
             }
         }
         late.extend(self.register_again(account, &mut waiting, &here, &mut sessions));
         // Unsent deliveries to remote sessions are older than everything in the queue.
         let late = late.into_iter();
         let late = late.flat_map(|(batch, by)| self.sent_again(batch, Permit::of_all(by)));
-        let mut own: VecDeque<Waiting> = late.collect();
+        let mut own: VecDeque<QueuedInput> = late.collect();
         if let Some(remote) = &mut self.local.remote {
             own.extend(remote.return_queue(account, waiting, &mut self.local.sessions));
         }
@@ -255,17 +255,17 @@ impl NodeProtocol<'_> {
     }
 
     /// Removes the port of a session that is on another node, and returns its unsent deliveries.
-    fn part_with_one_elsewhere(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> Late {
+    fn remove_remote_session(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> UnsentDeliveries {
         let Some(port) = self.local.sessions.ports.get_mut(&id) else {
-            return Late::default();
+            return UnsentDeliveries::default();
         };
         let permits = std::mem::take(&mut port.permits);
         if port.is_here() {
-            return (self.part_with_session(account, id), permits);
+            return (self.remove_local_session(account, id), permits);
         }
-        if let Some(far) = &port.far {
+        if let Some(remote_port) = &port.remote_port {
             // Its node passes this state to the next home.
-            far.tell_state(state.clone(), None);
+            remote_port.tell_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);
         self.local.sessions.ports.remove(&id);
@@ -277,10 +277,10 @@ impl NodeProtocol<'_> {
     fn register_again(
         &mut self,
         account: &BareJid,
-        waiting: &mut VecDeque<Waiting>,
+        waiting: &mut VecDeque<QueuedInput>,
         here: &BTreeSet<SessionId>,
         sessions: &mut Vec<SessionId>,
-    ) -> Vec<Late> {
+    ) -> Vec<UnsentDeliveries> {
         let mut late = Vec::new();
         waiting.retain(|(input, _)| {
             let Input::Registered(registered) = input else {
@@ -289,7 +289,7 @@ impl NodeProtocol<'_> {
             for session in registered {
                 let id = session.key.id;
                 if !here.contains(&id) {
-                    late.push(self.part_with_one_elsewhere(account, id, &session.state));
+                    late.push(self.remove_remote_session(account, id, &session.state));
                 } else if !sessions.contains(&id) {
                     let (state, rows) = (session.state.clone(), session.unconfirmed.clone());
                     self.local

@@ -1,6 +1,6 @@
 //! Local sessions whose homes are on other nodes, and sessions that move to or from this node.
 
-use rookery_accounts::{Cause, Home, Input, Waiting};
+use rookery_accounts::{Cause, Home, Input, QueuedInput};
 use rookery_delivery::{
     Custody, Delivery, FromSession, NodeId, PeerMessage, Permit, ReceivedSession, Registration,
     SessionId, SessionKey, Source, ToSession,
@@ -10,25 +10,25 @@ use rookery_stanza::{BareJid, Kind};
 use super::super::sessions::{Port, Sessions};
 use super::NodeProtocol;
 use super::homes::RemoteHome;
-use super::{Location, Remote};
-use crate::metrics::Stale;
+use super::{Location, ClusterState};
+use crate::metrics::StaleAction;
 
 /// Bytes queued for a client at which its remote home is informed, for backpressure.
-const MUCH: usize = 64 * 1024;
+const BACKPRESSURE_BYTES: usize = 64 * 1024;
 
 // === impl Remote ===
 
-impl Remote {
+impl ClusterState {
     /// Starts to watch a local session with a long queue, if its home is remote.
-    pub(in crate::shard) fn watch_crowd(&mut self, session: SessionId, sessions: &Sessions) {
+    pub(in crate::shard) fn watch_backpressure(&mut self, session: SessionId, sessions: &Sessions) {
         let port = sessions
             .ports
             .get(&session)
             .filter(|port| port.known.is_some());
-        if port.is_some_and(|port| port.port.queued() >= MUCH)
-            && self.crowded.iter().all(|(known, _)| *known != session)
+        if port.is_some_and(|port| port.port.queued() >= BACKPRESSURE_BYTES)
+            && self.congested.iter().all(|(known, _)| *known != session)
         {
-            self.crowded.push((session, false));
+            self.congested.push((session, false));
         }
     }
 
@@ -58,9 +58,9 @@ impl Remote {
 
 impl NodeProtocol<'_> {
     /// Handles a message from a remote home to a local session.
-    pub(super) fn told(&mut self, home: NodeId, key: &SessionKey, told: ToSession) {
+    pub(super) fn handle_to_session(&mut self, home: NodeId, key: &SessionKey, to_session: ToSession) {
         let account = key.jid.bare();
-        match told {
+        match to_session {
             ToSession::Bound(bound) => {
                 let is_bound = bound.is_ok();
                 self.local
@@ -93,7 +93,7 @@ impl NodeProtocol<'_> {
                 }
             }
             ToSession::Released => {
-                let rest = self.part_with_session(&account, key.id);
+                let rest = self.remove_local_session(&account, key.id);
                 if !rest.is_empty() {
                     self.local
                         .dispatcher
@@ -110,16 +110,16 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// The same as [`Self::part_with_session`], but keeps its state until its home has confirmed the end.
+    /// The same as [`Self::remove_local_session`], but keeps its state until its home has confirmed the end.
     pub(super) fn end_session(&mut self, account: &BareJid, session: SessionId) -> Vec<Delivery> {
         if let Some(remote) = &mut self.local.remote {
             remote.keep_ended(account, self.local.sessions.registration(session));
         }
-        self.part_with_session(account, session)
+        self.remove_local_session(account, session)
     }
 
     /// Removes a local session whose home is remote, and returns its unsent deliveries.
-    pub(super) fn part_with_session(
+    pub(super) fn remove_local_session(
         &mut self,
         account: &BareJid,
         session: SessionId,
@@ -152,11 +152,11 @@ impl NodeProtocol<'_> {
 
     /// Turns unsent deliveries into inputs. Skips logged rows, which the next home finds, and carbons, which stay in
     /// the archive.
-    pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<Waiting> {
+    pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<QueuedInput> {
         let is_sent = |delivery: &Delivery| match delivery.custody {
             Custody::Session => true,
             Custody::Copy(_) | Custody::RepeatedCopy(_) => {
-                self.local.metrics.stale.of(Stale::Archived).increment();
+                self.local.metrics.stale.of(StaleAction::Archived).increment();
                 false
             }
             Custody::Log(_) => false,
@@ -249,7 +249,7 @@ impl NodeProtocol<'_> {
             known.or_else(|| waiting.registration(&session.jid)) == Some(session.id)
         });
         if !is_known {
-            let rest = self.part_with_session(&account, session.id);
+            let rest = self.remove_local_session(&account, session.id);
             self.send_again(&account, rest);
         }
     }
@@ -259,12 +259,12 @@ impl NodeProtocol<'_> {
 
 impl NodeProtocol<'_> {
     /// Reports queue sizes to remote homes: once when a session's queue grows long, and once when it has drained.
-    pub(super) fn report_crowds(&mut self) {
-        let crowded = match &mut self.local.remote {
-            Some(remote) if !remote.crowded.is_empty() => std::mem::take(&mut remote.crowded),
+    pub(super) fn report_backpressure(&mut self) {
+        let congested = match &mut self.local.remote {
+            Some(remote) if !remote.congested.is_empty() => std::mem::take(&mut remote.congested),
             _ => return,
         };
-        for (session, is_told) in crowded {
+        for (session, is_told) in congested {
             let Some(port) = self.local.sessions.ports.get(&session) else {
                 continue;
             };
@@ -274,10 +274,10 @@ impl NodeProtocol<'_> {
             } else {
                 port.port.queued()
             };
-            let is_little = queued < MUCH / 2;
+            let is_little = queued < BACKPRESSURE_BYTES / 2;
             if is_little != is_told {
                 if let (false, Some(remote)) = (is_little, &mut self.local.remote) {
-                    remote.crowded.push((session, is_told));
+                    remote.congested.push((session, is_told));
                 }
                 continue;
             }
@@ -287,7 +287,7 @@ impl NodeProtocol<'_> {
                 let message = PeerMessage::FromSession(key, FromSession::Queued(queued));
                 self.post(node, [&account], message, None);
                 if let (false, Some(remote)) = (is_little, &mut self.local.remote) {
-                    remote.crowded.push((session, true));
+                    remote.congested.push((session, true));
                 }
             }
         }

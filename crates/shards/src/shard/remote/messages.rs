@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use rookery_accounts::{Cause, Input, messages};
 use rookery_delivery::{
-    Envelope, FromSession, NodeId, PeerMessage, Permit, Sent, SessionId, SessionKey, Source,
+    Envelope, FromSession, NodeId, PeerMessage, Permit, ClientStanza, SessionId, SessionKey, Source,
     Stanzas,
 };
 use rookery_stanza::{BareJid, Condition, Jid, Kind};
 
-use super::super::sessions::Binding;
+use super::super::sessions::BindingSession;
 use super::Location;
 use super::NodeProtocol;
 use super::homes::RemoteHome;
@@ -21,7 +21,7 @@ use crate::metrics::{Queue, SessionState};
 
 impl NodeProtocol<'_> {
     /// Sends an input to the account's home on another node.
-    pub(super) fn send_away(
+    pub(super) fn send_to_home(
         &mut self,
         node: NodeId,
         account: &BareJid,
@@ -31,7 +31,7 @@ impl NodeProtocol<'_> {
         // The home needs only the session id, so the bare JID will do.
         let jid = account.to_jid();
         let by = |id: SessionId| SessionKey { jid, id };
-        let (session, said) = match input {
+        let (session, from_session) = match input {
             Input::Received(stanza, ingress) => {
                 let message = PeerMessage::Stanzas(Stanzas::One(stanza, ingress));
                 return self.post(node, [account], message, permit);
@@ -45,7 +45,7 @@ impl NodeProtocol<'_> {
                 stanza,
                 ingress,
             } => {
-                let sent = self.recognised(Sent { stanza, ingress });
+                let sent = self.with_ingress_id(ClientStanza { stanza, ingress });
                 let message = PeerMessage::FromSession(session, FromSession::Submit(vec![sent]));
                 return self.post(node, [account], message, permit);
             }
@@ -88,12 +88,12 @@ impl NodeProtocol<'_> {
             // These inputs are local to a home.
             Input::Registered(_) | Input::Recall | Input::Expired(_) | Input::Fallen(_) => return,
         };
-        let message = PeerMessage::FromSession(session, said);
+        let message = PeerMessage::FromSession(session, from_session);
         self.post(node, [account], message, permit);
     }
 
     /// Gives a client's message an id for deduplication, because it is resent if its home crashes while handling it.
-    fn recognised(&mut self, mut sent: Sent) -> Sent {
+    fn with_ingress_id(&mut self, mut sent: ClientStanza) -> ClientStanza {
         if let (Kind::Message(_), None, Some(remote)) =
             (sent.stanza.kind, sent.ingress, &mut self.local.remote)
         {
@@ -161,7 +161,7 @@ impl NodeProtocol<'_> {
                 {
                     self.local
                         .dispatcher
-                        .drop_parcel(&Stanzas::One(stanza.clone(), None));
+                        .count_dropped(&Stanzas::One(stanza.clone(), None));
                 }
                 _ => self
                     .local
@@ -176,11 +176,11 @@ impl NodeProtocol<'_> {
 impl NodeProtocol<'_> {
     /// Takes a peer message from another node.
     pub(in crate::shard) fn message(&mut self, from: NodeId, envelope: Envelope) {
-        let is_over = |remote: &super::Remote| remote.fallen.contains(&from);
+        let is_over = |remote: &super::ClusterState| remote.down_nodes.contains(&from);
         if self.local.remote.as_deref().is_some_and(is_over) {
             return;
         }
-        self.take_up(&envelope.message);
+        self.count_accepted(&envelope.message);
         let Envelope {
             message,
             permit,
@@ -197,12 +197,12 @@ impl NodeProtocol<'_> {
         };
         match message {
             PeerMessage::Stanzas(content) => self.receive_some(content, cause, items.as_deref()),
-            PeerMessage::FromSession(key, said) => self.said(key, said, cause),
-            PeerMessage::ToSession(key, told) => self.told(from, &key, told),
+            PeerMessage::FromSession(key, from_session) => self.handle_from_session(key, from_session, cause),
+            PeerMessage::ToSession(key, to_session) => self.handle_to_session(from, &key, to_session),
             PeerMessage::Register(account, sessions) => self.register(from, &account, sessions),
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
-            PeerMessage::Returned(back) => self.given_back(from, &back),
+            PeerMessage::Returned(back) => self.handle_returned(from, &back),
             // The service router and the peer queues take these.
             PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
             PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
@@ -210,7 +210,7 @@ impl NodeProtocol<'_> {
     }
 
     /// Counts the `<message/>` stanzas in a peer message as accepted.
-    fn take_up(&self, message: &PeerMessage) {
+    fn count_accepted(&self, message: &PeerMessage) {
         if let Some((kind, count)) = stanzas(message) {
             (0..messages(kind) * count).for_each(|_| self.local.metrics.accept());
         }
@@ -279,7 +279,7 @@ impl NodeProtocol<'_> {
     pub(in crate::shard) fn submit(
         &mut self,
         session: SessionKey,
-        batch: impl IntoIterator<Item = Sent>,
+        batch: impl IntoIterator<Item = ClientStanza>,
         mut cause: Cause,
     ) {
         let account = session.jid.bare();
@@ -288,9 +288,9 @@ impl NodeProtocol<'_> {
             let is_behind = remote.is_some_and(|remote| remote.behind.contains_key(&account));
             match self.location(&account, cause.source) {
                 Location::There(node) if !is_behind => {
-                    let batch = batch.into_iter().map(|sent| self.recognised(sent));
-                    let said = FromSession::Submit(batch.collect());
-                    let message = PeerMessage::FromSession(session, said);
+                    let batch = batch.into_iter().map(|sent| self.with_ingress_id(sent));
+                    let from_session = FromSession::Submit(batch.collect());
+                    let message = PeerMessage::FromSession(session, from_session);
                     return self.post(node, [&account], message, cause.permit);
                 }
                 Location::Here if !is_behind => {
@@ -299,7 +299,7 @@ impl NodeProtocol<'_> {
                 _ => {}
             }
         }
-        for (at, Sent { stanza, ingress }) in (0..).zip(batch) {
+        for (at, ClientStanza { stanza, ingress }) in (0..).zip(batch) {
             let session = session.clone();
             let input = Input::Sent {
                 session,
@@ -318,27 +318,27 @@ impl NodeProtocol<'_> {
     }
 
     /// Handles a message from a remote session to its home.
-    fn said(&mut self, key: SessionKey, said: FromSession, cause: Cause) {
+    fn handle_from_session(&mut self, key: SessionKey, from_session: FromSession, cause: Cause) {
         let account = key.jid.bare();
-        match &said {
+        match &from_session {
             FromSession::Queued(bytes) => {
-                let far = self
+                let remote_port = self
                     .local
                     .sessions
                     .ports
                     .get(&key.id)
-                    .and_then(|port| port.far.as_ref());
-                return far.into_iter().for_each(|far| far.reports(*bytes));
+                    .and_then(|port| port.remote_port.as_ref());
+                return remote_port.into_iter().for_each(|remote_port| remote_port.reports(*bytes));
             }
             FromSession::Bind(_) if self.location(&account, cause.source) == Location::Here => {
                 self.expect_binding(&key, cause.source);
             }
             _ => {}
         }
-        match said {
+        match from_session {
             FromSession::Submit(batch) => self.submit(key, batch, cause),
-            said => {
-                if let Some(input) = input_of(key, said) {
+            from_session => {
+                if let Some(input) = input_of(key, from_session) {
                     self.input_by(&account, input, cause);
                 }
             }
@@ -353,11 +353,11 @@ impl NodeProtocol<'_> {
         if let (Source::Node { node, .. }, false) = (source, is_known)
             && let Some(remote) = &self.local.remote
         {
-            let far = remote.far_session(key, node);
+            let remote_port = remote.remote_session(key, node);
             self.local
                 .sessions
                 .binding
-                .insert(key.id, Binding::there(far));
+                .insert(key.id, BindingSession::there(remote_port));
         }
     }
 }

@@ -13,7 +13,7 @@
 //! `messages` converts inputs to peer messages and back, and `returned` handles returned ones. `sessions` and
 //! `remote_session` cover remote sessions of local homes; `local_sessions` covers local sessions of remote homes.
 
-mod far_session;
+mod remote_session;
 mod homes;
 mod leaving;
 mod local_sessions;
@@ -28,7 +28,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rookery_accounts::{Cause, Ingress, Input, Inputs};
+use rookery_accounts::{Cause, IngressIds, Input, InputQueue};
 use rookery_delivery::{
     Close, InFlight, NodeId, Nodes, PeerMessage, Permit, Services, SessionId, Source,
 };
@@ -40,29 +40,29 @@ use super::LocalHomes;
 use super::slots::Slots;
 use crate::metrics::Metrics;
 
-pub(super) use far_session::FarSession;
+pub(super) use remote_session::RemoteSession;
 use homes::RemoteHome;
-use releasing::Released;
+use releasing::ReleasedSession;
 
 /// Takes the inputs of accounts to their homes, here or on other nodes, and moves homes.
 ///
-/// It calls the local homes, and they never call it. Its state is [`Remote`], which they consult.
+/// It calls the local homes, and they never call it. Its state is [`ClusterState`], which they consult.
 pub(super) struct NodeProtocol<'a> {
     pub(super) local: &'a mut LocalHomes,
 }
 
 /// A shard's state about other nodes.
-pub(super) struct Remote {
+pub(super) struct ClusterState {
     nodes: Arc<dyn Nodes>,
     services: Services,
     clock: Clock,
     metrics: Metrics,
     /// Generates the deduplication ids of messages from local clients to remote homes.
-    ingress: Ingress,
+    ingress: IngressIds,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
     /// Inputs of local sessions, held until their stanzas through the former home have settled.
-    behind: BTreeMap<BareJid, Behind>,
+    behind: BTreeMap<BareJid, HeldInputs>,
     /// Homes here that leave, or may have to.
     leaving: BTreeSet<BareJid>,
     /// Homes here that wait until sessions have registered.
@@ -72,23 +72,23 @@ pub(super) struct Remote {
     /// Accounts whose homes wait for this node's registration, even an empty one.
     asked: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
-    fallen: BTreeSet<NodeId>,
+    down_nodes: BTreeSet<NodeId>,
     /// When the last of them was declared dead.
     pub(super) last_failover: Option<Instant>,
     /// Unbound sessions whose resources are not freed yet.
-    released: Vec<Released>,
+    released: Vec<ReleasedSession>,
     /// Accounts whose sessions must be closed once their homes are known.
     closing: Vec<(BareJid, Close)>,
     /// Sessions with a long queue and a remote home, and whether that home was informed.
-    crowded: Vec<(SessionId, bool)>,
+    congested: Vec<(SessionId, bool)>,
 }
 
 /// Inputs that an account's sessions sent after its home moved. Bounded by their credit.
 #[derive(Debug, Default)]
-struct Behind {
+struct HeldInputs {
     /// Their stanzas in flight through former homes.
     former: Vec<InFlight>,
-    waiting: Inputs,
+    waiting: InputQueue,
 }
 
 /// The destination of an input for an account.
@@ -106,7 +106,7 @@ enum Location {
 
 // === impl Remote ===
 
-impl Remote {
+impl ClusterState {
     /// Creates the state. `ingress` must be globally unique.
     pub(super) fn new(
         nodes: Arc<dyn Nodes>,
@@ -120,18 +120,18 @@ impl Remote {
             services,
             clock,
             metrics,
-            ingress: Ingress::new(ingress),
+            ingress: IngressIds::new(ingress),
             homes: HashMap::new(),
             behind: BTreeMap::new(),
             leaving: BTreeSet::new(),
             gathering: BTreeSet::new(),
             returns: Returns::default(),
             asked: BTreeSet::new(),
-            fallen: BTreeSet::new(),
+            down_nodes: BTreeSet::new(),
             last_failover: None,
             released: Vec::new(),
             closing: Vec::new(),
-            crowded: Vec::new(),
+            congested: Vec::new(),
         }
     }
 
@@ -151,7 +151,7 @@ impl Remote {
         // A leaving home still queues inputs, so that all go to the next home in order.
         if slots.find(account).is_some() {
             if there.is_some() {
-                self.see_whether_it_leaves(account, slots);
+                self.mark_if_leaving(account, slots);
             }
             return Location::Here;
         }
@@ -173,7 +173,7 @@ impl Remote {
             || !self.gathering.is_empty()
             || !self.behind.is_empty()
             || !self.released.is_empty()
-            || !self.crowded.is_empty()
+            || !self.congested.is_empty()
     }
 
     /// Whether a home is about to leave, or anything waits to be sent elsewhere.
@@ -217,7 +217,7 @@ impl NodeProtocol<'_> {
         let location = self.location(account, cause.source);
         match location {
             Location::Here => self.local.enter(account, input, cause),
-            Location::There(node) => self.send_away(node, account, input, cause.permit),
+            Location::There(node) => self.send_to_home(node, account, input, cause.permit),
             Location::Waits => self.wait(account, input, cause),
             Location::Back => {
                 if let Some(remote) = &mut self.local.remote {
@@ -296,19 +296,19 @@ impl NodeProtocol<'_> {
     }
 
     /// Advances all work that waits for other nodes.
-    pub(super) fn look_after_remote(&mut self) {
+    pub(super) fn advance_remote(&mut self) {
         if self.local.remote.is_some() {
-            self.look_after_leaving();
-            self.look_after_gathering();
+            self.advance_leaving();
+            self.advance_registrations();
             self.catch_up();
-            self.report_crowds();
+            self.report_backpressure();
         }
     }
 }
 
-impl fmt::Debug for Remote {
+impl fmt::Debug for ClusterState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Remote")
+        f.debug_struct("ClusterState")
             .field("homes", &self.homes.len())
             .finish_non_exhaustive()
     }

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rookery_accounts::{Input, Waiting};
+use rookery_accounts::{Input, QueuedInput};
 use rookery_delivery::{NodeId, PeerMessage, Registration, SessionId, Source};
 use rookery_stanza::BareJid;
 
-use super::super::slot::{Gathering, Slot};
+use super::super::slot::{PendingRegistrations, Slot};
 use super::super::slots::Slots;
 use super::NodeProtocol;
-use super::{Location, Remote};
+use super::{Location, ClusterState};
 use crate::metrics::HomeMove;
 
 /// How long a home waits for a session that has moved to register, in milliseconds.
@@ -17,7 +17,7 @@ const ARRIVAL_TIMEOUT: u64 = 20_000;
 
 // === impl Remote ===
 
-impl Remote {
+impl ClusterState {
     /// Ends the wait of the homes whose sessions have all registered, or have ended.
     fn take_gathered(&mut self, slots: &mut Slots, now: u64) -> Vec<BareJid> {
         let own = self.nodes.own();
@@ -38,7 +38,7 @@ impl Remote {
                     return self.homes.contains_key(account);
                 }
                 let is_there = there.iter().any(|(_, it)| it == node);
-                is_there && !self.fallen.contains(node)
+                is_there && !self.down_nodes.contains(node)
             });
             let have_arrived = moved.iter().all(|it| gathering.known.contains(it))
                 || gathering.since + ARRIVAL_TIMEOUT < now;
@@ -78,7 +78,7 @@ impl Remote {
             return;
         }
         self.gathering.insert(account.clone());
-        slot.shared().gathering = Some(Gathering {
+        slot.shared().gathering = Some(PendingRegistrations {
             nodes,
             known: BTreeSet::new(),
             since: now,
@@ -96,7 +96,7 @@ impl NodeProtocol<'_> {
         account: &BareJid,
         sessions: Vec<SessionId>,
         ended: Vec<Registration>,
-        waiting: &VecDeque<Waiting>,
+        waiting: &VecDeque<QueuedInput>,
     ) {
         let confirmed = |id: SessionId| {
             let confirmed = waiting.iter().filter_map(move |(input, _)| match input {
@@ -174,7 +174,7 @@ impl NodeProtocol<'_> {
             };
             sessions.retain(|session| is_there(session.key.id));
         }
-        let is_elsewhere = |it: &Remote| it.nodes.home(account).is_some();
+        let is_elsewhere = |it: &ClusterState| it.nodes.home(account).is_some();
         if self.local.slots.find(account).is_none() {
             if self.local.remote.as_deref().is_some_and(is_elsewhere) {
                 // The sender registers with the real home once it sees the move.
@@ -188,14 +188,14 @@ impl NodeProtocol<'_> {
                 .remote
                 .as_ref()
                 .filter(|it| it.nodes.own() != from);
-            let far = remote.map(|it| it.far_session(&session.key, from));
-            self.local.sessions.connect(&session.key, far);
+            let remote_port = remote.map(|it| it.remote_session(&session.key, from));
+            self.local.sessions.connect(&session.key, remote_port);
             if let Some(port) = self.local.sessions.ports.get_mut(&session.key.id) {
                 port.is_suspended = session.is_suspended;
             }
         }
         // A session that has just moved here registers before those that wait for the former home's recall answer.
-        let is_first = |it: &Remote| from == it.nodes.own() && it.homes.contains_key(account);
+        let is_first = |it: &ClusterState| from == it.nodes.own() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.local.slots.of(account) {
             if let Some(gathering) = &mut slot.shared().gathering {
@@ -208,17 +208,17 @@ impl NodeProtocol<'_> {
                 slot.home.waiting.register(sessions);
             }
         }
-        self.look_after_gathering();
-        self.local.go_on_with(account);
+        self.advance_registrations();
+        self.local.resume_account(account);
     }
 
     /// Starts the homes whose sessions have all registered or ended.
-    pub(super) fn look_after_gathering(&mut self) {
+    pub(super) fn advance_registrations(&mut self) {
         let remote = self.local.remote.as_mut();
         let complete = remote.map(|it| it.take_gathered(&mut self.local.slots, self.local.now));
         for account in complete.unwrap_or_default() {
             self.local.metrics.moves.of(HomeMove::Arrived).increment();
-            self.local.go_on_with(&account);
+            self.local.resume_account(&account);
         }
     }
 }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use rookery_delivery::{Credit, InFlight, Load, Permit, SessionId, SessionKey, ToSession};
 use rookery_stanza::{BareJid, Jid, Stanza};
 
-use super::{FarSession, Remote};
+use super::{RemoteSession, ClusterState};
 use crate::shard::slots::Slots;
 
 /// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in milliseconds.
 const DEPARTURE_TIMEOUT: u64 = 3000;
 
 /// An unbound session whose resource is not freed yet.
-pub(super) struct Released {
+pub(super) struct ReleasedSession {
     session: SessionKey,
-    far: Option<Arc<FarSession>>,
+    remote_port: Option<Arc<RemoteSession>>,
     /// The credit of the input that unbound it.
     permit: Option<Permit>,
     /// Its departures from rooms, and until when they are waited for, in unix milliseconds.
@@ -22,16 +22,16 @@ pub(super) struct Released {
     until: u64,
 }
 
-impl Remote {
+impl ClusterState {
     /// Queues the resource of an unbound session to be freed.
-    pub(in crate::shard) fn let_go(
+    pub(in crate::shard) fn queue_release(
         &mut self,
         account: &BareJid,
         id: SessionId,
-        known: Option<(SessionKey, Option<Arc<FarSession>>)>,
+        known: Option<(SessionKey, Option<Arc<RemoteSession>>)>,
         permit: Option<&Permit>,
     ) {
-        let (session, far) = if let Some(known) = known {
+        let (session, remote_port) = if let Some(known) = known {
             known
         } else {
             // Its previous home has crashed, but it may still hold its resource.
@@ -40,13 +40,13 @@ impl Remote {
                 return;
             };
             let is_here = node == self.nodes.own();
-            let far = (!is_here).then(|| self.far_session(&session, node));
-            (session, far)
+            let remote_port = (!is_here).then(|| self.remote_session(&session, node));
+            (session, remote_port)
         };
         let permit = permit.cloned();
-        self.released.push(Released {
+        self.released.push(ReleasedSession {
             session,
-            far,
+            remote_port,
             permit,
             departures: InFlight::default(),
             until: self.clock.unix_millis() + DEPARTURE_TIMEOUT,
@@ -81,7 +81,7 @@ impl Remote {
     pub(in crate::shard) fn release(&mut self, slots: &mut Slots, now: u64) {
         // The home may move after its last session, so persist confirmations first or the next home would deliver
         // those rows again.
-        let is_noted = |released: &mut Released| {
+        let is_noted = |released: &mut ReleasedSession| {
             if !released.departures.is_over() && now < released.until {
                 return false;
             }
@@ -89,8 +89,8 @@ impl Remote {
             slot.is_none_or(|slot| !slot.home.account.is_idle() || !slot.confirms())
         };
         for released in self.released.extract_if(.., is_noted) {
-            match released.far {
-                Some(far) => far.tell(ToSession::Released, released.permit),
+            match released.remote_port {
+                Some(remote_port) => remote_port.tell(ToSession::Released, released.permit),
                 None => self.nodes.released(&released.session),
             }
         }

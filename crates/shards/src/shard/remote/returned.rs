@@ -2,12 +2,12 @@
 
 use rookery_accounts::{self as account, Cause, Input};
 use rookery_delivery::{
-    Envelope, FromSession, PeerMessage, Refusal, Sent, SessionKey, Stanzas, ToSession,
+    Envelope, FromSession, PeerMessage, RejectReason, ClientStanza, SessionKey, Stanzas, ToSession,
 };
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza};
 
 use super::NodeProtocol;
-use crate::metrics::Stale;
+use crate::metrics::StaleAction;
 
 impl NodeProtocol<'_> {
     /// Converts a returned peer message back into local inputs.
@@ -25,7 +25,7 @@ impl NodeProtocol<'_> {
             let input = |to: Jid| (to.bare(), input(to), cause.clone());
             to.into_iter().map(input).collect()
         };
-        let (key, said) = match envelope.message {
+        let (key, from_session) = match envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, ingress)) => {
                 let to = stanza.to.iter().cloned().collect();
                 return all(to, &|_| Input::Received(stanza.clone(), ingress));
@@ -36,7 +36,7 @@ impl NodeProtocol<'_> {
             PeerMessage::Stanzas(Stanzas::Probe(from, to)) => {
                 return all(to, &|_| Input::Probed { from: from.clone() });
             }
-            PeerMessage::FromSession(key, said) => (key, said),
+            PeerMessage::FromSession(key, from_session) => (key, from_session),
             PeerMessage::CloseAccount(account, reason) => {
                 if let Some(remote) = &mut self.local.remote {
                     remote.closing.push((account, reason));
@@ -44,7 +44,7 @@ impl NodeProtocol<'_> {
                 return Vec::new();
             }
             PeerMessage::ToSession(key, ToSession::Deliver(batch)) => {
-                let why = Refusal::Gone;
+                let why = RejectReason::Gone;
                 let (account, session) = (key.jid.bare(), key.id);
                 let input = Input::Refused {
                     session,
@@ -57,8 +57,8 @@ impl NodeProtocol<'_> {
             _ => return Vec::new(),
         };
         let account = key.jid.bare();
-        if let FromSession::Submit(batch) = said {
-            let sent = |Sent { stanza, ingress }| Input::Sent {
+        if let FromSession::Submit(batch) = from_session {
+            let sent = |ClientStanza { stanza, ingress }| Input::Sent {
                 session: key.clone(),
                 stanza,
                 ingress,
@@ -68,7 +68,7 @@ impl NodeProtocol<'_> {
                 .map(|input| (account.clone(), input, cause.clone()))
                 .collect();
         }
-        let input = input_of(key, said);
+        let input = input_of(key, from_session);
         input
             .map(|input| (account, input, cause))
             .into_iter()
@@ -82,18 +82,18 @@ impl NodeProtocol<'_> {
         let error = Condition::RemoteServerTimeout;
         match &mut envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
-                self.local.metrics.stale.of(Stale::Bounced).increment();
+                self.local.metrics.stale.of(StaleAction::Bounced).increment();
                 self.local
                     .dispatcher
                     .bounce(stanza, &error.into(), permit.as_ref());
                 None
             }
             PeerMessage::FromSession(session, FromSession::Submit(batch)) => {
-                let is_request = |sent: &mut Sent| is_request(&sent.stanza);
-                let requests: Vec<Sent> = batch.extract_if(.., is_request).collect();
+                let is_request = |sent: &mut ClientStanza| is_request(&sent.stanza);
+                let requests: Vec<ClientStanza> = batch.extract_if(.., is_request).collect();
                 let session = session.clone();
-                for Sent { stanza, ingress } in requests {
-                    self.local.metrics.stale.of(Stale::Bounced).increment();
+                for ClientStanza { stanza, ingress } in requests {
+                    self.local.metrics.stale.of(StaleAction::Bounced).increment();
                     let session = session.clone();
                     let input = Input::Sent {
                         session,
@@ -111,9 +111,9 @@ impl NodeProtocol<'_> {
 
 /// Converts a session's message into an input of its home. `None` for batches, which the caller splits, and for queue
 /// reports.
-pub(super) fn input_of(key: SessionKey, said: FromSession) -> Option<Input> {
+pub(super) fn input_of(key: SessionKey, from_session: FromSession) -> Option<Input> {
     let session = key.id;
-    Some(match said {
+    Some(match from_session {
         FromSession::Bind(terms) => {
             let resource = key.jid.resource().unwrap_or_default().to_owned();
             Input::Bind(account::Bind {

@@ -7,17 +7,17 @@ use rookery_accounts::Input;
 use rookery_delivery::{NodeId, SessionId, SessionKey, Source};
 use rookery_stanza::BareJid;
 
-use super::super::sessions::{Answer, Sessions};
+use super::super::sessions::{BindReply, Sessions};
 use super::super::slot::Slot;
-use super::Remote;
-use super::far_session::FarSession;
+use super::ClusterState;
+use super::remote_session::RemoteSession;
 
 // === impl Remote ===
 
-impl Remote {
+impl ClusterState {
     /// Creates a handle to a session on another node.
-    pub(super) fn far_session(&self, key: &SessionKey, node: NodeId) -> Arc<FarSession> {
-        FarSession::new(&self.nodes, node, key.clone(), &self.clock)
+    pub(super) fn remote_session(&self, key: &SessionKey, node: NodeId) -> Arc<RemoteSession> {
+        RemoteSession::new(&self.nodes, node, key.clone(), &self.clock)
     }
 
     /// The sessions of an account that live here, by the routing table.
@@ -76,15 +76,15 @@ impl Remote {
 
     /// The sessions of homes here that have ended with this node.
     pub(super) fn sessions_lost_with(&self, node: NodeId, sessions: &Sessions) -> Vec<SessionKey> {
-        let bound = sessions.ports.values().filter_map(|port| port.far.as_ref());
+        let bound = sessions.ports.values().filter_map(|port| port.remote_port.as_ref());
         let binding = sessions
             .binding
             .values()
             .filter_map(|binding| match &binding.answer {
-                Answer::There(far) => Some(far),
-                Answer::Here(_) => None,
+                BindReply::There(remote_port) => Some(remote_port),
+                BindReply::Here(_) => None,
             });
-        let there = bound.chain(binding).filter(|far| far.node == node);
+        let there = bound.chain(binding).filter(|remote_port| remote_port.node == node);
         // A session that was moving to or from that node may not have registered yet.
         let moving = sessions.ports.iter().filter(|(_, port)| port.is_suspended);
         let moving = moving.map(|(id, port)| SessionKey {
@@ -96,7 +96,7 @@ impl Remote {
             listed.iter().all(|(key, _)| key.id != session.id)
         };
         there
-            .map(|far| far.key.clone())
+            .map(|remote_port| remote_port.key.clone())
             .chain(moving)
             .filter(is_lost)
             .collect()

@@ -8,31 +8,31 @@ use std::time::Duration;
 
 use rookery_accounts::Input;
 use rookery_delivery::{
-    BindRefused, BoundResource, Close, Delivery, Permit, Refusal, Refused, SessionId, SessionKey,
+    BindRefused, BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId, SessionKey,
     ToSession,
 };
 use rookery_stanza::{BareJid, StanzaError};
 use tokio::time::Instant;
 
 use super::by_session::BySession;
-use super::todo::{Todo, Todos};
+use super::todo::{FollowUp, FollowUps};
 use crate::metrics::{Metrics, Queue, SessionState};
 
-pub(super) use port::{Answer, Binding, Port};
+pub(super) use port::{BindReply, BindingSession, Port};
 
 /// Maximum deliveries queued for a session that is moving to another node.
-const SUSPENDED: usize = 10_000;
+const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
 
 /// How long a closed or vanished session has to unbind. A client that waits for its resource has 30 seconds for the
 /// whole negotiation, and must not time out over this.
-const UNBIND_TIME: Duration = Duration::from_secs(10);
+const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sessions of one shard's accounts that live here, or have their home here.
 pub(super) struct Sessions {
     metrics: Metrics,
     pub(super) ports: BySession<Port>,
     /// Sessions that wait for a resource.
-    pub(super) binding: BySession<Binding>,
+    pub(super) binding: BySession<BindingSession>,
     /// Sessions that have a batch.
     pub(super) touched: Vec<SessionId>,
     /// Sessions that were asked to end and have not ended yet.
@@ -42,12 +42,12 @@ pub(super) struct Sessions {
 }
 
 /// The result of handing a session its batch.
-pub(super) enum Handed {
+pub(super) enum FlushResult {
     /// It has none, or is suspended.
     Nothing,
     Taken,
     /// The session rejected the batch. Includes the permits of the unlogged stanzas.
-    Refused(BareJid, Refused, Option<Permit>),
+    Refused(BareJid, RejectedBatch, Option<Permit>),
 }
 
 impl Sessions {
@@ -69,10 +69,10 @@ impl Sessions {
         session: SessionId,
         delivery: Delivery,
         permit: Option<&Permit>,
-        todo: &mut Todos,
+        todo: &mut FollowUps,
     ) {
         match self.ports.get_mut(&session) {
-            Some(port) if port.is_suspended && port.outgoing.len() >= SUSPENDED => {
+            Some(port) if port.is_suspended && port.outgoing.len() >= MAX_SUSPENDED_DELIVERIES => {
                 todo.undelivered(account, session, vec![delivery]);
             }
             Some(port) => {
@@ -100,7 +100,7 @@ impl Sessions {
         session: SessionId,
         bound: Result<BoundResource, Box<StanzaError>>,
         permit: Option<&Permit>,
-        todo: &mut Todos,
+        todo: &mut FollowUps,
     ) {
         let Some(binding) = self.binding.remove(&session) else {
             if let (Ok(BoundResource { jid, .. }), Some(_)) = (bound, account)
@@ -110,7 +110,7 @@ impl Sessions {
             }
             return;
         };
-        let Binding {
+        let BindingSession {
             port,
             answer,
             early,
@@ -122,12 +122,12 @@ impl Sessions {
                     self.touched.push(session);
                 }
                 let (jid, state) = (bound.jid.clone(), SessionState::Active);
-                let far = match answer {
-                    Answer::There(far) => {
-                        far.tell(ToSession::Bound(Ok(bound)), permit.cloned());
-                        Some(far)
+                let remote_port = match answer {
+                    BindReply::There(remote_port) => {
+                        remote_port.tell(ToSession::Bound(Ok(bound)), permit.cloned());
+                        Some(remote_port)
                     }
-                    Answer::Here(answer) => {
+                    BindReply::Here(answer) => {
                         self.metrics.session(account.domain(), state, 1);
                         if answer.send(Ok(bound)).is_err() {
                             let jid = jid.clone();
@@ -137,7 +137,7 @@ impl Sessions {
                     }
                 };
                 let port = Port {
-                    far,
+                    remote_port,
                     outgoing: early,
                     ..Port::here(port, jid, state)
                 };
@@ -147,50 +147,50 @@ impl Sessions {
                 }
             }
             (Err(error), _) => match answer {
-                Answer::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
-                Answer::There(far) => far.tell(ToSession::Bound(Err(*error)), permit.cloned()),
+                BindReply::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
+                BindReply::There(remote_port) => remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned()),
             },
             (Ok(_), None) => {}
         }
     }
 
     /// Hands a session its batch.
-    pub(super) fn hand_over(&mut self, session: SessionId) -> Handed {
+    pub(super) fn hand_over(&mut self, session: SessionId) -> FlushResult {
         let port = self.ports.get_mut(&session);
         let has_some = |port: &&mut Port| !port.outgoing.is_empty() && !port.is_suspended;
         let Some(port) = port.filter(has_some) else {
-            return Handed::Nothing;
+            return FlushResult::Nothing;
         };
         let batch = std::mem::take(&mut port.outgoing);
         let permits = std::mem::take(&mut port.permits);
-        let handed = match &port.far {
-            Some(far) => far.hand_over(batch, permits.clone()),
+        let handed = match &port.remote_port {
+            Some(remote_port) => remote_port.hand_over(batch, permits.clone()),
             None => port.port.deliver(batch),
         };
         let Err(refused) = handed else {
-            return Handed::Taken;
+            return FlushResult::Taken;
         };
-        if refused.why == Refusal::Busy {
+        if refused.why == RejectReason::Busy {
             self.metrics.rejected.of(Queue::Session).increment();
         }
-        Handed::Refused(port.jid.bare(), refused, Permit::of_all(permits))
+        FlushResult::Refused(port.jid.bare(), refused, Permit::of_all(permits))
     }
 
     /// Asks a bound or binding session to close. A session with a full mailbox misses the request, so it is repeated
     /// until the session has ended.
     pub(super) fn close(&mut self, session: SessionId, reason: Close) {
         let bound = self.ports.get(&session);
-        let bound = bound.map(|bound| (&bound.port, bound.far.is_some()));
+        let bound = bound.map(|bound| (&bound.port, bound.remote_port.is_some()));
         let waiting = || {
             let waiting = self.binding.get(&session)?;
-            Some((&waiting.port, matches!(waiting.answer, Answer::There(_))))
+            Some((&waiting.port, matches!(waiting.answer, BindReply::There(_))))
         };
-        let Some((port, is_far)) = bound.or_else(waiting) else {
+        let Some((port, is_remote)) = bound.or_else(waiting) else {
             return;
         };
         port.close(reason);
         // A remote session's own node repeats the request.
-        if !is_far {
+        if !is_remote {
             self.closing.entry(session).or_insert(reason);
         }
     }
@@ -198,7 +198,7 @@ impl Sessions {
     /// Updates the state of a session in the metrics. Only its own node counts it.
     pub(super) fn count_as(&mut self, session: SessionId, state: SessionState) {
         let port = self.ports.get_mut(&session);
-        if let Some(port) = port.filter(|port| port.far.is_none()) {
+        if let Some(port) = port.filter(|port| port.remote_port.is_none()) {
             let host = port.jid.domain();
             self.metrics.session(host, port.state, -1);
             self.metrics.session(host, state, 1);
@@ -218,7 +218,7 @@ impl Sessions {
     /// The sessions on this node, bound or not.
     pub(super) fn local(&self) -> Vec<SessionId> {
         let waiting = self.binding.iter();
-        let waiting = waiting.filter(|(_, it)| matches!(it.answer, Answer::Here(_)));
+        let waiting = waiting.filter(|(_, it)| matches!(it.answer, BindReply::Here(_)));
         let bound = self.ports.iter().filter(|(_, port)| port.is_here());
         let waiting = waiting.map(|(id, _)| *id);
         bound.map(|(id, _)| *id).chain(waiting).collect()
@@ -233,16 +233,16 @@ impl Sessions {
 
     /// Gives a session a deadline to unbind.
     pub(super) fn expire(&mut self, account: &BareJid, session: SessionId, now: Instant) {
-        let until = now + UNBIND_TIME;
+        let until = now + UNBIND_TIMEOUT;
         self.expiring.push_back((until, account.clone(), session));
     }
 
     /// Reports the sessions that have missed that deadline, and frees spare memory.
-    pub(super) fn sweep(&mut self, now: Instant, todo: &mut Todos) {
+    pub(super) fn sweep(&mut self, now: Instant, todo: &mut FollowUps) {
         while self.expiring.front().is_some_and(|it| it.0 <= now)
             && let Some((_, account, session)) = self.expiring.pop_front()
         {
-            todo.push_back(Todo::Input(account, Input::Expired(session), None));
+            todo.push_back(FollowUp::Input(account, Input::Expired(session), None));
         }
         super::give_back(&mut self.ports);
         super::give_back(&mut self.binding);

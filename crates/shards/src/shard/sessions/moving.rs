@@ -9,14 +9,14 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, RowId};
 
 use super::Sessions;
-use super::port::{Known, Port};
-use crate::metrics::{SessionState, Stale};
-use crate::shard::remote::FarSession;
+use super::port::{CachedHomeState, Port};
+use crate::metrics::{SessionState, StaleAction};
+use crate::shard::remote::RemoteSession;
 use crate::shard::slot::Slot;
-use crate::shard::todo::Todos;
+use crate::shard::todo::FollowUps;
 
 /// How many recently confirmed rows are remembered for a session, so that the next home does not deliver them again.
-const CONFIRMED: usize = 200;
+const MAX_CONFIRMED_ROWS: usize = 200;
 
 impl Sessions {
     /// Records that a local session requests suspension, or cancels the request.
@@ -51,12 +51,12 @@ impl Sessions {
         let Some(port) = self.ports.get_mut(&session) else {
             return;
         };
-        let Some(far) = &port.far else {
+        let Some(remote_port) = &port.remote_port else {
             return port.suspended(state);
         };
         port.is_suspended = true;
         // If this node crashes before the answer has arrived, the request is resent.
-        far.suspend(state, permit.cloned());
+        remote_port.suspend(state, permit.cloned());
     }
 
     /// Stores the home's state for a local session.
@@ -68,10 +68,10 @@ impl Sessions {
         confirmed: &[RowId],
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
-            let mut known = Known {
+            let mut known = CachedHomeState {
                 state,
                 confirmed: confirmed.iter().copied().collect(),
-                ..Known::default()
+                ..CachedHomeState::default()
             };
             for row in unconfirmed {
                 known.unconfirmed.add(row);
@@ -86,10 +86,10 @@ impl Sessions {
         shared.is_changed = false;
         let permit = Permit::of_all(std::mem::take(&mut shared.changed));
         for id in slot.home.account.session_ids().0 {
-            if let Some(far) = self.ports.get(&id).and_then(|port| port.far.as_ref())
+            if let Some(remote_port) = self.ports.get(&id).and_then(|port| port.remote_port.as_ref())
                 && let Some((state, _)) = slot.home.account.state(id)
             {
-                far.tell_state(state, permit.clone());
+                remote_port.tell_state(state, permit.clone());
             }
         }
     }
@@ -115,7 +115,7 @@ impl Sessions {
                 known.unconfirmed.remove(*row);
                 known.confirmed.push_back(*row);
             }
-            let surplus = known.confirmed.len().saturating_sub(CONFIRMED);
+            let surplus = known.confirmed.len().saturating_sub(MAX_CONFIRMED_ROWS);
             known.confirmed.drain(..surplus);
         }
     }
@@ -126,7 +126,7 @@ impl Sessions {
         account: &BareJid,
         session: SessionId,
         batch: Vec<Delivery>,
-        todo: &mut Todos,
+        todo: &mut FollowUps,
     ) {
         if let Some(port) = self.ports.get_mut(&session) {
             let known = port.known.get_or_insert_default();
@@ -140,7 +140,7 @@ impl Sessions {
         } else if let Some(binding) = self.binding.get_mut(&session) {
             binding.early.extend(batch);
         } else {
-            let stale = self.metrics.stale.of(Stale::GivenBack);
+            let stale = self.metrics.stale.of(StaleAction::GivenBack);
             stale.add(batch.len() as u64);
             todo.undelivered(account, session, batch);
         }
@@ -174,9 +174,9 @@ impl Sessions {
         }
     }
 
-    /// A session registers with its home on this node. `far` leads to it if it lives on another. Its pending batch follows it.
-    pub(in crate::shard) fn connect(&mut self, key: &SessionKey, far: Option<Arc<FarSession>>) {
-        let Some(far) = far else {
+    /// A session registers with its home on this node. `remote_port` is set if it is on another node. Its pending batch follows it.
+    pub(in crate::shard) fn connect(&mut self, key: &SessionKey, remote_port: Option<Arc<RemoteSession>>) {
+        let Some(remote_port) = remote_port else {
             if let Some(port) = self.ports.get_mut(&key.id) {
                 port.known = None;
             }
@@ -186,7 +186,7 @@ impl Sessions {
         if self.closing.get(&key.id) == Some(&Close::SystemShutdown) {
             self.closing.remove(&key.id);
         }
-        let mut port = Port::there(far, key.jid.clone());
+        let mut port = Port::there(remote_port, key.jid.clone());
         port.outgoing = self
             .remove(key.id)
             .map(|it| it.outgoing)

@@ -5,20 +5,20 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_accounts::Unconfirmed;
+use rookery_accounts::UnconfirmedRows;
 use rookery_delivery::{BindRefused, BoundResource, Delivery, Permit, SessionPort};
 use rookery_stanza::{Jid, RowId};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::metrics::SessionState;
-use crate::shard::remote::FarSession;
+use crate::shard::remote::RemoteSession;
 
 /// A shard's handle and delivery state for a bound session.
 pub(in crate::shard) struct Port {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) jid: Jid,
     /// Its handle, if it is on another node.
-    pub(in crate::shard) far: Option<Arc<FarSession>>,
+    pub(in crate::shard) remote_port: Option<Arc<RemoteSession>>,
     /// Its state in the metrics.
     pub(in crate::shard) state: SessionState,
     /// The batch that it gets after the current actor message.
@@ -30,7 +30,7 @@ pub(in crate::shard) struct Port {
     /// Its suspension requests, if it is local.
     pub(in crate::shard) suspension: Suspension,
     /// Its cached state, if it is local and its home is remote.
-    pub(in crate::shard) known: Option<Box<Known>>,
+    pub(in crate::shard) known: Option<Box<CachedHomeState>>,
     /// Serialises its queries with results. Created on first use.
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
@@ -45,19 +45,19 @@ pub(in crate::shard) struct Suspension {
 
 /// The state of a local session whose home is remote, cached for registration with the next home.
 #[derive(Debug, Default)]
-pub(in crate::shard) struct Known {
+pub(in crate::shard) struct CachedHomeState {
     /// The state that its home last sent.
     pub(in crate::shard) state: Bytes,
     /// Delivered rows that its client has not confirmed.
-    pub(in crate::shard) unconfirmed: Unconfirmed,
+    pub(in crate::shard) unconfirmed: UnconfirmedRows,
     /// Recently confirmed rows. The home may crash or move before it has persisted them.
     pub(in crate::shard) confirmed: VecDeque<RowId>,
 }
 
 /// A session that waits for its resource.
-pub(in crate::shard) struct Binding {
+pub(in crate::shard) struct BindingSession {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
-    pub(in crate::shard) answer: Answer,
+    pub(in crate::shard) answer: BindReply,
     /// Deliveries that precede the bind result: messages to other clients that became durable during the bind.
     pub(in crate::shard) early: Vec<Delivery>,
     /// The state that its home last sent, if the home is remote.
@@ -65,21 +65,21 @@ pub(in crate::shard) struct Binding {
 }
 
 /// The recipient of a bind result.
-pub(in crate::shard) enum Answer {
+pub(in crate::shard) enum BindReply {
     /// A session of this node.
     Here(oneshot::Sender<Result<BoundResource, BindRefused>>),
     /// A session that lives on another node.
-    There(Arc<FarSession>),
+    There(Arc<RemoteSession>),
 }
 
 // === impl Binding ===
 
-impl Binding {
+impl BindingSession {
     /// A pending bind of a session on another node.
-    pub(in crate::shard) fn there(far: Arc<FarSession>) -> Self {
+    pub(in crate::shard) fn there(remote_port: Arc<RemoteSession>) -> Self {
         Self {
-            port: far.clone(),
-            answer: Answer::There(far),
+            port: remote_port.clone(),
+            answer: BindReply::There(remote_port),
             early: Vec::new(),
             state: Bytes::new(),
         }
@@ -98,7 +98,7 @@ impl Port {
         Self {
             port,
             jid,
-            far: None,
+            remote_port: None,
             state,
             outgoing: Vec::new(),
             permits: Vec::new(),
@@ -110,10 +110,10 @@ impl Port {
     }
 
     /// The port of a session on another node.
-    pub(in crate::shard) fn there(far: Arc<FarSession>, jid: Jid) -> Self {
+    pub(in crate::shard) fn there(remote_port: Arc<RemoteSession>, jid: Jid) -> Self {
         Self {
-            far: Some(far.clone()),
-            ..Self::here(far, jid, SessionState::Active)
+            remote_port: Some(remote_port.clone()),
+            ..Self::here(remote_port, jid, SessionState::Active)
         }
     }
 
@@ -130,7 +130,7 @@ impl Port {
 
     /// Whether it lives here.
     pub(in crate::shard) fn is_here(&self) -> bool {
-        self.far.is_none()
+        self.remote_port.is_none()
     }
 }
 

@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rookery_accounts::Config;
-use rookery_delivery::{BindTerms, Close, Credit, Homes, Overloaded};
+use rookery_delivery::{BindParams, Close, Credit, Homes, Overloaded};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{IngressId, LogReads as _, MessageLog, Opened, Purpose};

@@ -13,8 +13,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRefused, BindRequest, BindTerms, BoundResource, Close, Credit, Delivery, Homes, Load,
-    Permit, Refusal, Refused, Service, Services, SessionId, SessionKey, SessionPort,
+    BindRefused, BindRequest, BindParams, BoundResource, Close, Credit, Delivery, Homes, Load,
+    Permit, RejectReason, RejectedBatch, Service, Services, SessionId, SessionKey, SessionPort,
 };
 use rookery_extension::{
     Answer, Feature, Host, Hosts, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope, Spec,
@@ -31,12 +31,12 @@ use tokio::time::timeout;
 
 use super::outside::Component;
 use super::store::SlowStore;
-use crate::homes::{Parts, Router};
+use crate::homes::{RouterDeps, Router};
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A resource, when there is one.
-pub(super) type Bound = BoxFuture<'static, Result<BoundResource, BindRefused>>;
+pub(super) type BindStatus = BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
 /// One small stanza in flight, for tests that do not look at it.
 pub(super) const ONE: Load = Load {
@@ -47,7 +47,7 @@ pub(super) const ONE: Load = Load {
 /// Plays a test on an actix system.
 pub(super) fn run(test: impl Future<Output = ()>) {
     System::new().block_on(async {
-        timeout(PATIENCE * 3, test).await.expect("the test ends");
+        timeout(TIMEOUT * 3, test).await.expect("the test ends");
     });
 }
 
@@ -129,16 +129,16 @@ pub(super) fn taken(credit: &Arc<Credit>) -> Permit {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.deliveries
             .try_send(batch)
             .map_err(|error| match error {
-                mpsc::error::TrySendError::Full(batch) => Refused {
-                    why: Refusal::Busy,
+                mpsc::error::TrySendError::Full(batch) => RejectedBatch {
+                    why: RejectReason::Busy,
                     batch,
                 },
-                mpsc::error::TrySendError::Closed(batch) => Refused {
-                    why: Refusal::Gone,
+                mpsc::error::TrySendError::Closed(batch) => RejectedBatch {
+                    why: RejectReason::Gone,
                     batch,
                 },
             })
@@ -176,7 +176,7 @@ impl Net {
         };
         let component = Arc::new(Component::default());
         let service: Arc<dyn Service> = component.clone();
-        let parts = Parts {
+        let parts = RouterDeps {
             config,
             hosts: Hosts::new([host, Host::new(forgetful)])
                 .with_components(["irc.example.com".to_owned()]),
@@ -235,7 +235,7 @@ impl Net {
         account: &BareJid,
         resource: &str,
     ) -> Result<Client, BindRefused> {
-        self.connect_by(account, resource, BindTerms::default())
+        self.connect_by(account, resource, BindParams::default())
             .await
     }
 
@@ -243,7 +243,7 @@ impl Net {
         &self,
         account: &BareJid,
         resource: &str,
-        terms: BindTerms,
+        terms: BindParams,
     ) -> Result<Client, BindRefused> {
         self.connect_as(self.next_session(), account, resource, terms)
             .await
@@ -254,7 +254,7 @@ impl Net {
         id: SessionId,
         account: &BareJid,
         resource: &str,
-        terms: BindTerms,
+        terms: BindParams,
     ) -> Result<Client, BindRefused> {
         let (to_client, deliveries) = mpsc::channel(1024);
         let (to_close, closed) = mpsc::channel(8);
@@ -263,7 +263,7 @@ impl Net {
             closed: to_close,
         };
         let bound = self.bind(id, account, resource, port, terms);
-        let BoundResource { jid, .. } = timeout(PATIENCE, bound).await.expect("an answer")?;
+        let BoundResource { jid, .. } = timeout(TIMEOUT, bound).await.expect("an answer")?;
         Ok(Client {
             key: SessionKey { jid, id },
             deliveries,
@@ -277,10 +277,10 @@ impl Net {
         &self,
         account: &BareJid,
         resource: &str,
-    ) -> (Bound, mpsc::Receiver<Close>) {
+    ) -> (BindStatus, mpsc::Receiver<Close>) {
         let (to_client, _) = mpsc::channel(1);
         let (to_close, closed) = mpsc::channel(8);
-        let terms = BindTerms::default();
+        let terms = BindParams::default();
         let id = self.next_session();
         let port = Port {
             deliveries: to_client,
@@ -300,8 +300,8 @@ impl Net {
         account: &BareJid,
         resource: &str,
         port: Port,
-        terms: BindTerms,
-    ) -> Bound {
+        terms: BindParams,
+    ) -> BindStatus {
         let request = BindRequest {
             account: account.clone(),
             resource: Some(resource.to_owned()),
@@ -343,7 +343,7 @@ impl Net {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, noted).await.expect("it is noted");
+        timeout(TIMEOUT, noted).await.expect("it is noted");
     }
 
     /// Lets one request be answered.
@@ -367,7 +367,7 @@ impl Net {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, settled).await.expect("messages settle");
+        timeout(TIMEOUT, settled).await.expect("messages settle");
     }
 }
 
@@ -380,7 +380,7 @@ impl Client {
     /// What the session was handed next.
     pub(super) async fn next_delivery(&mut self) -> Delivery {
         while self.read.is_empty() {
-            let batch = timeout(PATIENCE, self.deliveries.recv()).await;
+            let batch = timeout(TIMEOUT, self.deliveries.recv()).await;
             self.read
                 .extend(batch.expect("a delivery in time").expect("a session"));
         }
@@ -402,7 +402,7 @@ impl Client {
 
     /// Why the session was asked to end.
     pub(super) async fn closed(&mut self) -> Close {
-        timeout(PATIENCE, self.closed.recv())
+        timeout(TIMEOUT, self.closed.recv())
             .await
             .expect("in time")
             .expect("a session")

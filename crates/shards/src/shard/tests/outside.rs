@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_accounts::Config;
-use rookery_delivery::{Credit, ForService, NotTaken, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{Credit, ServiceStanza, RejectedStanza, Service, ServiceInlet, Unreachable};
 use tokio::sync::Notify;
 
 use super::net::{Net, ONE, parse, run, taken};
@@ -13,7 +13,7 @@ use super::net::{Net, ONE, parse, run, taken};
 /// What the component was handed.
 #[derive(Debug, Default)]
 pub(super) struct Component {
-    taken: Mutex<VecDeque<ForService>>,
+    taken: Mutex<VecDeque<ServiceStanza>>,
     arrived: Notify,
     absent: AtomicBool,
 }
@@ -23,10 +23,10 @@ impl Service for Component {
         vec!["irc.example.com".to_owned()]
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         if self.absent.load(Ordering::SeqCst) {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         }
         self.taken.lock().push_back(outward);
         self.arrived.notify_one();
@@ -40,7 +40,7 @@ impl Service for Component {
 
 impl Component {
     /// The next stanza for it.
-    async fn next(&self) -> ForService {
+    async fn next(&self) -> ServiceStanza {
         loop {
             if let Some(outward) = self.taken.lock().pop_front() {
                 return outward;

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_accounts::Config;
-use rookery_delivery::{Close, Delivery, Refused, SessionPort};
+use rookery_delivery::{Close, Delivery, RejectedBatch, SessionPort};
 use rookery_extension::{
-    Answer, Asker, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, Results,
+    Answer, ResultSink, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, ResultStream,
     Scope, Spec,
 };
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaError};
 use rookery_xml::Element;
 use tokio::time::{Instant, timeout};
 
-use super::super::results::Reader;
+use super::super::results::ResultSender;
 use super::net::{Net, run};
 
 /// Answers `<results xmlns='test'/>` with two messages before the answer.
@@ -41,7 +41,7 @@ impl IqHandler for Telling {
 
     fn handle(&self, _: ResultsRequest, context: IqContext<'_>) -> Answer {
         let to = context.from.clone();
-        Answer::Results(Results::new(|mut asker| async move {
+        Answer::Results(ResultStream::new(|mut asker| async move {
             let mut results = (1..=2).map(|id: u8| numbered(id).with_to(to.clone()));
             asker.send(&mut results).await?;
             Ok(None)
@@ -116,7 +116,7 @@ impl Slow {
 }
 
 impl SessionPort for Slow {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         assert!(batch.iter().all(|it| it.custody.is_copy()));
         self.queued.fetch_add(bytes, Ordering::Relaxed);
@@ -147,7 +147,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 async fn results_wait_while_the_client_has_enough_to_read() {
     let slow = Arc::new(Slow::default());
     let port: Arc<dyn SessionPort> = slow.clone();
-    let mut reader = Reader::new(&port);
+    let mut reader = ResultSender::new(&port);
     let (mut messages, mut taken) = (kilobytes(400), 0);
     let mut sent = reader.send(&mut messages);
     let sent = loop {
@@ -167,7 +167,7 @@ async fn one_result_that_is_larger_than_the_mark_waits_until_little_is_left() {
     slow.queued.store(40 * 1024, Ordering::Relaxed);
     let body = Element::new("body", "jabber:client").with_text("x".repeat(200 * 1024));
     let large = Stanza::message(MessageType::Chat).with_payload(body);
-    let mut reader = Reader::new(&port);
+    let mut reader = ResultSender::new(&port);
     let mut large = [large].into_iter();
     let mut sent = reader.send(&mut large);
     assert!(timeout(Duration::from_secs(1), &mut sent).await.is_err());
@@ -181,7 +181,7 @@ async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_
     let slow = Arc::new(Slow::default());
     slow.is_away.store(true, Ordering::Relaxed);
     let port: Arc<dyn SessionPort> = slow.clone();
-    let mut reader = Reader::new(&port);
+    let mut reader = ResultSender::new(&port);
     let began = Instant::now();
     assert_eq!(reader.send(&mut kilobytes(250)).await, Ok(()));
     assert_eq!(slow.reads(), 250);
@@ -194,7 +194,7 @@ async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_
 async fn a_query_whose_client_reads_nothing_or_is_gone_is_given_up() {
     let slow: Arc<dyn SessionPort> = Arc::new(Slow::default());
     let began = Instant::now();
-    let mut reader = Reader::new(&slow);
+    let mut reader = ResultSender::new(&slow);
     let refused = reader.send(&mut kilobytes(400)).await.unwrap_err();
     assert_eq!(refused.condition, Condition::ResourceConstraint);
     assert!(began.elapsed() >= Duration::from_secs(30));

@@ -148,9 +148,9 @@ fn a_login_from_before_the_account_was_closed_gets_no_resource() {
     run(async {
         let net = Net::new(Config::default()).await;
         let account = net.account(0, 0);
-        let connected = |connected| BindTerms {
+        let connected = |connected| BindParams {
             connected: Some(connected),
-            ..BindTerms::default()
+            ..BindParams::default()
         };
         net.connect_by(&account, "orchard", connected(0))
             .await
@@ -176,9 +176,9 @@ fn what_becomes_durable_while_a_client_binds_reaches_it_by_xep0386_s3() {
         let item = "<iq type='set' id='s'><query xmlns='jabber:iq:roster'><item jid='a@example.com'/></query></iq>";
         // Both wait behind the store, and then for the log together.
         net.submit(&romeo, &[item, &chat(net.account(1, 0).as_str(), 1)]);
-        let terms = BindTerms {
+        let terms = BindParams {
             carbons: true,
-            ..BindTerms::default()
+            ..BindParams::default()
         };
         let open = async {
             net.router.sessions().await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
-    BindTerms, BoundResource, Delivery, Refusal, Registration, SessionId, SessionKey,
+    BindParams, BoundResource, Delivery, RejectReason, Registration, SessionId, SessionKey,
 };
 use rookery_extension::{
     Addressee, Answer, Feature, Features, Host, Hosts, IqContext, IqHandler, IqMethod, IqRequest,
@@ -26,8 +26,8 @@ use rookery_storage::{
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use super::super::{
-    Account, Bind, Cause, Change, Context, Debt, Effect, Home, Input, Next, PendingSteps, Rules,
-    Step, Then, Waiting,
+    Account, Bind, Cause, Change, Context, OwedSummary, Effect, Home, Input, Continuation, PendingSteps, AccountEnv,
+    Step, NextAction, QueuedInput,
 };
 use crate::config::Config;
 use crate::job::{Job, open_account};
@@ -48,11 +48,11 @@ struct Client {
     session: u64,
     received: Vec<Delivery>,
     /// Why it refuses everything.
-    refuses: Option<Refusal>,
+    refuses: Option<RejectReason>,
 }
 
-pub(super) struct World {
-    pub(super) rules: Rules,
+pub(super) struct TestServer {
+    pub(super) rules: AccountEnv,
     pub(super) store: Arc<MemoryStore>,
     pub(super) log: Arc<MemoryLog>,
     pub(super) ledger: Ledger,
@@ -113,7 +113,7 @@ pub(super) fn split_version(xml: &str) -> (u64, String) {
     (version.parse().unwrap(), without)
 }
 
-impl World {
+impl TestServer {
     /// A world with these accounts of `example.com`.
     pub(super) fn new(accounts: &[&str]) -> Self {
         Self::with(accounts, Config::default())
@@ -130,7 +130,7 @@ impl World {
             .unwrap()
             .unwrap();
         Self {
-            rules: Rules {
+            rules: AccountEnv {
                 config: Settings::new(config),
                 hosts: hosts(true),
                 features: features([]),
@@ -173,7 +173,7 @@ impl World {
 
     /// Asks for a resource; the number of the session.
     pub(super) fn bind(&mut self, account: &str, resource: Option<&str>) -> u64 {
-        self.bind_with(account, resource, BindTerms::default())
+        self.bind_with(account, resource, BindParams::default())
     }
 
     /// Asks for a resource by XEP-0386; the number of the session.
@@ -181,7 +181,7 @@ impl World {
         &mut self,
         account: &str,
         resource: Option<&str>,
-        terms: BindTerms,
+        terms: BindParams,
     ) -> u64 {
         self.sessions += 1;
         let session = self.sessions;
@@ -333,7 +333,7 @@ impl World {
     }
 
     /// From now on the client's session refuses what it is handed.
-    pub(super) fn refuse(&mut self, client: &str, why: Refusal) {
+    pub(super) fn refuse(&mut self, client: &str, why: RejectReason) {
         self.clients.get_mut(&jid(client)).unwrap().refuses = Some(why);
     }
 
@@ -411,7 +411,7 @@ impl World {
         let mut sessions = self.registrations(account);
         self.accounts.remove(&jid);
         let refused = held.into_iter().map(|(session, batch)| {
-            let why = Refusal::Gone;
+            let why = RejectReason::Gone;
             Input::Refused {
                 session,
                 why,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-impl World {
+impl TestServer {
     pub(super) fn handle(&mut self, jid: &BareJid, input: Input) {
         if !self.accounts.contains_key(jid) {
             if !input.concerns_absent() {
@@ -38,19 +38,19 @@ impl World {
         let kinds = self.rules.features.data_kinds();
         let entities = self.entities();
         let found = open_account(&entities, jid, Fence::NONE, kinds);
-        let (stored, debt) = match found.now_or_never().unwrap() {
-            Ok((Opening::Found(state, tail), debt)) => {
+        let (stored, owed_summary) = match found.now_or_never().unwrap() {
+            Ok((Opening::Found(state, tail), owed_summary)) => {
                 let kept = self.rules.features.keep(&state.data).unwrap();
-                (Some((state, kept, tail)), debt)
+                (Some((state, kept, tail)), owed_summary)
             }
-            Ok(_) => (None, Debt::default()),
+            Ok(_) => (None, OwedSummary::default()),
             Err(_) => return false,
         };
-        self.accounts.get_mut(jid).unwrap().loaded(stored, debt);
+        self.accounts.get_mut(jid).unwrap().loaded(stored, owed_summary);
         true
     }
 
-    pub(super) fn work(&mut self, jid: &BareJid, mut first: Option<Waiting>, steps: PendingSteps) {
+    pub(super) fn work(&mut self, jid: &BareJid, mut first: Option<QueuedInput>, steps: PendingSteps) {
         let home = self.accounts.get_mut(jid).unwrap();
         let mut turn = home
             .scheduler
@@ -75,10 +75,10 @@ impl World {
             self.perform_all(jid, step);
         }
         match self.accounts.get_mut(jid).unwrap().end(turn, first) {
-            Then::Write(steps) => self.write(jid, steps),
-            Then::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
-            Then::Open => self.not_loaded(jid),
-            Then::Wait | Then::Leave | Then::Rest => {}
+            NextAction::Write(steps) => self.write(jid, steps),
+            NextAction::Open if self.load(jid) => self.work(jid, None, PendingSteps::new()),
+            NextAction::Open => self.not_loaded(jid),
+            NextAction::Wait | NextAction::Leave | NextAction::Rest => {}
         }
     }
 
@@ -136,7 +136,7 @@ impl World {
                 count(&done.steps) + count(&done.unblocked),
                 done.answer.fenced,
             );
-            let Next {
+            let Continuation {
                 steps,
                 mut turn,
                 is_broken,
@@ -278,7 +278,7 @@ impl World {
                 ..
             }) => return received.push(delivery),
             Some(client) => client.refuses.unwrap(),
-            None => Refusal::Gone,
+            None => RejectReason::Gone,
         };
         let refused = Input::Refused {
             session,
@@ -343,7 +343,7 @@ impl World {
 
 #[test]
 fn a_panic_of_the_state_machine_is_reported_and_contained() {
-    let mut world = World::new(&["romeo"]);
+    let mut world = TestServer::new(&["romeo"]);
     world.login("romeo@example.com/orchard");
     let account = bare("romeo@example.com");
     let message = Stanza::message(rookery_stanza::MessageType::Chat).with_id("mistake");

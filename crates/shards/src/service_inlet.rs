@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
 use rookery_delivery::{
-    Bound, ForService, NotTaken, Permit, Routed, ServiceInlet, Stanzas, Unreachable,
+    BindStatus, ServiceStanza, RejectedStanza, Permit, Routed, ServiceInlet, Stanzas, Unreachable,
 };
 use rookery_homes::Accounting;
 use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};
@@ -21,11 +21,11 @@ type Hops = Vec<Vec<Routed>>;
 
 impl Shards {
     /// Hands a stanza to the service of its domain, on the node that owns its recipient.
-    pub(crate) fn hand_out(
+    pub(crate) fn send_to_service(
         &self,
-        outward: ForService,
+        outward: ServiceStanza,
         metrics: &Metrics,
-    ) -> Result<(), Box<NotTaken>> {
+    ) -> Result<(), Box<RejectedStanza>> {
         let messages = messages(outward.stanza.kind);
         metrics.in_flight.add(messages);
         let handed = match &self.service_router {
@@ -51,30 +51,30 @@ impl Router {
     }
 
     /// Looks up the session that is bound to a full JID.
-    async fn session_at(&self, client: Jid) -> Bound {
+    async fn session_at(&self, client: Jid) -> BindStatus {
         if !matches!(decide(&client, &self.hosts), Destination::Account) {
-            return Bound::Unknown;
+            return BindStatus::Unknown;
         }
         if let Some(nodes) = &self.shards.nodes {
             let mut sessions = nodes.sessions(&client.bare()).into_iter();
             let session = sessions.find(|(session, _)| session.jid == client);
             return match session {
-                Some((session, _)) => Bound::Session(session.id),
-                None if nodes.is_any_serving() => Bound::Nobody,
-                None => Bound::Unknown,
+                Some((session, _)) => BindStatus::Session(session.id),
+                None if nodes.is_any_serving() => BindStatus::Nobody,
+                None => BindStatus::Unknown,
             };
         }
         let Some(shard) = self.shards.of(&client) else {
-            return Bound::Unknown;
+            return BindStatus::Unknown;
         };
         match shard.send(SessionAt(client)).await {
-            Ok(session) => session.map_or(Bound::Nobody, Bound::Session),
-            Err(_) => Bound::Unknown,
+            Ok(session) => session.map_or(BindStatus::Nobody, BindStatus::Session),
+            Err(_) => BindStatus::Unknown,
         }
     }
 
     /// Routes a stanza from a service to a shard or another service, or bounces it.
-    fn pass_in(
+    fn route_inbound(
         &self,
         stanza: Stanza,
         ingress: Option<IngressId>,
@@ -95,7 +95,7 @@ impl Router {
                 }
             }
             Destination::Component => {
-                self.hand_out(ForService::new(stanza, ingress, permit.cloned()), hops);
+                self.send_to_service(ServiceStanza::new(stanza, ingress, permit.cloned()), hops);
             }
             Destination::Remote => {
                 let error = Condition::RemoteServerNotFound.into();
@@ -104,9 +104,9 @@ impl Router {
         }
     }
 
-    fn hand_out(&self, outward: ForService, hops: &mut Hops) {
-        if let Err(untaken) = self.shards.hand_out(outward, &self.metrics) {
-            let ForService { stanza, permit, .. } = untaken.outward;
+    fn send_to_service(&self, outward: ServiceStanza, hops: &mut Hops) {
+        if let Err(untaken) = self.shards.send_to_service(outward, &self.metrics) {
+            let ServiceStanza { stanza, permit, .. } = untaken.outward;
             self.bounce(&stanza, &untaken.why.error(), permit.as_ref(), hops);
         }
     }
@@ -127,7 +127,7 @@ impl Router {
         if let Kind::Message(_) = reply.kind {
             self.metrics.accept();
         }
-        self.pass_in(reply, None, permit, hops);
+        self.route_inbound(reply, None, permit, hops);
     }
 
     /// Sends each shard its batch. What a full mailbox refuses goes back to the component.
@@ -193,7 +193,7 @@ impl Router {
     }
 
     /// Routes a stanza with several recipients, once to each shard.
-    fn pass_in_many(
+    fn route_inbound_many(
         &self,
         stanza: &Stanza,
         to: Vec<Jid>,
@@ -207,7 +207,7 @@ impl Router {
             {
                 home.push(to);
             } else {
-                self.pass_in(stanza.clone().with_to(to), None, permit, hops);
+                self.route_inbound(stanza.clone().with_to(to), None, permit, hops);
             }
         }
         for (hop, to) in hops.iter_mut().zip(homes) {
@@ -233,7 +233,7 @@ impl ServiceInlet for Router {
             if let Kind::Message(_) = stanza.kind {
                 self.metrics.accept();
             }
-            self.pass_in(stanza, ingress, Some(&permit), &mut hops);
+            self.route_inbound(stanza, ingress, Some(&permit), &mut hops);
         }
         self.send(hops);
     }
@@ -245,10 +245,10 @@ impl ServiceInlet for Router {
             let permit = routed.permit;
             match routed.content {
                 Stanzas::One(stanza, ingress) => {
-                    self.pass_in(stanza, ingress, permit.as_ref(), &mut hops);
+                    self.route_inbound(stanza, ingress, permit.as_ref(), &mut hops);
                 }
                 Stanzas::Many(stanza, to) => {
-                    self.pass_in_many(&stanza, to, permit.as_ref(), &mut hops);
+                    self.route_inbound_many(&stanza, to, permit.as_ref(), &mut hops);
                 }
                 Stanzas::Probe(..) => {}
             }
@@ -258,13 +258,13 @@ impl ServiceInlet for Router {
         (!is_over).then(|| self.clone().tell(refused).boxed())
     }
 
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>> {
+    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
         let router = self.clone();
         async move {
             let mut bound = Vec::with_capacity(clients.len());
             for client in clients {
                 let mut session = router.session_at(client.clone()).await;
-                if session == Bound::Nobody {
+                if session == BindStatus::Nobody {
                     drop(router.shards.restoring.read().await);
                     session = router.session_at(client).await;
                 }
@@ -284,16 +284,16 @@ impl ServiceInlet for Router {
         self.shards.services.has_rooms(domain)
     }
 
-    fn not_owner(&self, batch: Vec<ForService>) {
+    fn not_owner(&self, batch: Vec<ServiceStanza>) {
         if let Some(router) = &self.shards.service_router {
             router.not_owner(batch);
         }
     }
 
-    fn returned(&self, batch: Vec<ForService>, why: Unreachable) -> BoxFuture<'static, ()> {
+    fn returned(&self, batch: Vec<ServiceStanza>, why: Unreachable) -> BoxFuture<'static, ()> {
         let mut hops = self.hops();
         let error = why.error();
-        for ForService { stanza, permit, .. } in batch {
+        for ServiceStanza { stanza, permit, .. } in batch {
             self.metrics.in_flight.add(-messages(stanza.kind));
             self.bounce(&stanza, &error, permit.as_ref(), &mut hops);
         }
@@ -314,7 +314,7 @@ impl Accounting for Router {
         self.metrics.settle(kind, Outcome::Node);
     }
 
-    fn bounce(&self, refused: NotTaken) -> BoxFuture<'static, ()> {
+    fn bounce(&self, refused: RejectedStanza) -> BoxFuture<'static, ()> {
         self.returned(vec![refused.outward], refused.why)
     }
 }

@@ -10,11 +10,11 @@ use rookery_storage::message_log::{Header, Span, Tail};
 
 use super::effect::{Change, Step, Write};
 use super::session::Session;
-use super::{Account, Context, Standing};
+use super::{Account, Context, Existence};
 
 /// The range of an account's archive, and its owed rows.
 #[derive(Debug)]
-pub(crate) struct Survey {
+pub(crate) struct LogSummary {
     /// The ends of the archive.
     pub(crate) span: Option<Span>,
     /// All rows that are owed.
@@ -38,12 +38,12 @@ impl Account {
     /// Whether there is an archive of the account.
     pub(super) fn is_archived(&self, cx: &Context<'_>) -> bool {
         let host = self.host(cx);
-        self.standing == Standing::Stored && host.is_some_and(|host| host.archive)
+        self.existence == Existence::Stored && host.is_some_and(|host| host.archive)
     }
 
     /// Confirms the archived offline messages, and answers the bind request with the archive's metadata.
-    pub(super) fn surveyed(&mut self, session: SessionKey, survey: Survey, step: &mut Step) {
-        let Survey { span, owed } = survey;
+    pub(super) fn finish_bind(&mut self, session: SessionKey, survey: LogSummary, step: &mut Step) {
+        let LogSummary { span, owed } = survey;
         if !self.sessions.iter().any(Session::is_behind) {
             let left = owed
                 .into_iter()
@@ -57,7 +57,7 @@ impl Account {
                 last: None,
                 owed: others.len() as u64,
             });
-            self.weigh(others.iter().map(|row| row.bytes as u64).sum());
+            self.set_owed_bytes(others.iter().map(|row| row.bytes as u64).sum());
         }
         step.now().bound(session, Some(metadata(span)));
     }

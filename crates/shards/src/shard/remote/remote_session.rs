@@ -7,18 +7,18 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Credit, Delivery, Envelope, Load, NodeId, Nodes, PeerMessage, Permit, Refusal, Refused,
+    Close, Credit, Delivery, Envelope, Load, NodeId, Nodes, PeerMessage, Permit, RejectReason, RejectedBatch,
     SessionKey, SessionPort, ToSession,
 };
 use rookery_lifecycle::Clock;
 
 /// Maximum bytes in transit to one session or queued there. More means that its node has been unresponsive for a long
 /// time.
-const BYTES: usize = 8 * 1024 * 1024;
+const MAX_QUEUED_BYTES: usize = 8 * 1024 * 1024;
 
 /// A handle to a session on another node.
 #[derive(Debug)]
-pub(in crate::shard) struct FarSession {
+pub(in crate::shard) struct RemoteSession {
     nodes: Arc<dyn Nodes>,
     pub(super) node: NodeId,
     pub(super) key: SessionKey,
@@ -33,7 +33,7 @@ pub(in crate::shard) struct FarSession {
 
 // === impl FarSession ===
 
-impl FarSession {
+impl RemoteSession {
     pub(super) fn new(
         nodes: &Arc<dyn Nodes>,
         node: NodeId,
@@ -47,7 +47,7 @@ impl FarSession {
             clock: clock.clone(),
             sent: Credit::new(Load {
                 stanzas: usize::MAX,
-                bytes: BYTES,
+                bytes: MAX_QUEUED_BYTES,
             }),
             waiting: AtomicUsize::new(0),
             state: Mutex::default(),
@@ -64,10 +64,10 @@ impl FarSession {
         &self,
         batch: Vec<Delivery>,
         mut permits: Vec<Permit>,
-    ) -> Result<(), Refused> {
-        if self.queued() >= BYTES {
-            let why = Refusal::Busy;
-            return Err(Refused { why, batch });
+    ) -> Result<(), RejectedBatch> {
+        if self.queued() >= MAX_QUEUED_BYTES {
+            let why = RejectReason::Busy;
+            return Err(RejectedBatch { why, batch });
         }
         let load = Load {
             stanzas: batch.len(),
@@ -79,23 +79,23 @@ impl FarSession {
         match posted.map_err(|envelope| envelope.message) {
             // Its node is down, which will be reported shortly.
             Err(PeerMessage::ToSession(_, ToSession::Deliver(batch))) => {
-                let why = Refusal::Gone;
-                Err(Refused { why, batch })
+                let why = RejectReason::Gone;
+                Err(RejectedBatch { why, batch })
             }
             _ => Ok(()),
         }
     }
 
     /// Sends the session a message.
-    pub(in crate::shard) fn tell(&self, told: ToSession, permit: Option<Permit>) {
-        if self.post(told, permit).is_err() {
+    pub(in crate::shard) fn tell(&self, to_session: ToSession, permit: Option<Permit>) {
+        if self.post(to_session, permit).is_err() {
             // Its node is gone, and it has ended.
             tracing::debug!(session = %self.key.jid, "message for a remote session dropped: its node is down");
         }
     }
 
-    fn post(&self, told: ToSession, permit: Option<Permit>) -> Result<u64, Box<Envelope>> {
-        let message = PeerMessage::ToSession(self.key.clone(), told);
+    fn post(&self, to_session: ToSession, permit: Option<Permit>) -> Result<u64, Box<Envelope>> {
+        let message = PeerMessage::ToSession(self.key.clone(), to_session);
         let envelope = Envelope {
             permit,
             ..message.into()
@@ -111,16 +111,16 @@ impl FarSession {
 
     /// Sends the session's state to its node, if it has changed.
     pub(in crate::shard) fn tell_state(&self, state: Bytes, permit: Option<Permit>) {
-        let mut told = self.state.lock();
-        if *told != state {
-            told.clone_from(&state);
+        let mut to_session = self.state.lock();
+        if *to_session != state {
+            to_session.clone_from(&state);
             self.tell(ToSession::State(state), permit);
         }
     }
 }
 
-impl SessionPort for FarSession {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+impl SessionPort for RemoteSession {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.hand_over(batch, Vec::new())
     }
 

@@ -1,7 +1,7 @@
 //! Delivers messages to sessions, immediately or once their rows are durable.
 
 use rookery_archive::{Content, Push, Treatment};
-use rookery_delivery::{Custody, Refusal, SessionId};
+use rookery_delivery::{Custody, RejectReason, SessionId};
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Condition, Kind, MessageType, RowId, Stanza, ns};
 use rookery_storage::message_log::Purpose;
@@ -23,7 +23,7 @@ impl Account {
     ) {
         if self.is_any_behind() {
             // Start the delivery of offline messages first, so that this one does not overtake them.
-            self.choose_heir();
+            self.choose_offline_recipient();
         }
         self.copy_received(
             (&stanza, Custody::Copy(None)),
@@ -33,7 +33,7 @@ impl Account {
             step.now(),
         );
         let Some((last, others)) = to.split_last() else {
-            return self.reach_nobody(stanza, step.now());
+            return self.bounce_or_drop(stanza, step.now());
         };
         // A room message concerns one session only, which reports it if it has no connection.
         let is_unseen = treatment.push != Push::No
@@ -65,7 +65,7 @@ impl Account {
     ///
     /// If only a hint (XEP-0334 §4) prevented storing it, it bounces (RFC 6121 §8.5.2.2.1), provided that its sender
     /// may see the account's presence.
-    fn reach_nobody(&self, stanza: Stanza, out: &mut Effects) {
+    fn bounce_or_drop(&self, stanza: Stanza, out: &mut Effects) {
         let is_missed = matches!(
             stanza.kind,
             Kind::Message(MessageType::Chat | MessageType::Normal)
@@ -111,7 +111,7 @@ impl Account {
                 Some(true) => is_to_come = true,
                 Some(false) if session.hand(stanza.clone(), row, step) => outcome = Outcome::Local,
                 Some(false) => {}
-                None => self.refused(*id, Refusal::Busy, Vec::new(), cx, step),
+                None => self.refused(*id, RejectReason::Busy, Vec::new(), cx, step),
             }
         }
         if outcome == Outcome::Offline && !is_to_come {
@@ -119,7 +119,7 @@ impl Account {
                 self.owed.expect(stanza.size());
             }
             self.leave(row);
-            self.read_on(step);
+            self.read_next_page(step);
         }
         outcome
     }
@@ -128,7 +128,7 @@ impl Account {
     /// that have it or may get it.
     pub(super) fn hand_from_log(&mut self, row: RowId, step: &mut Step) -> Vec<SessionId> {
         self.not_confirmed(row);
-        self.read_on(step);
+        self.read_next_page(step);
         let sessions = self
             .sessions
             .iter()

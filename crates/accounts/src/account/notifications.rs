@@ -35,8 +35,8 @@ impl Account {
         let unkept = readable.iter().filter(|(_, row)| row.is_none()).count();
         let count = LazyCell::new(|| self.waiting().saturating_add(unkept as u64).max(1));
         let is_new = |(stanza, row): &&(Stanza, Option<RowId>)| {
-            let waits = |row| is_call(stanza) || !self.is_near(row, cx);
-            row.is_none_or(|row| !self.owed.is_told(row) && waits(row))
+            let waits = |row| is_call(stanza) || !self.reaches_attended_client(row, cx);
+            row.is_none_or(|row| !self.owed.is_notified(row) && waits(row))
         };
         // Usually there is one message, and it needs no notification.
         let (mut told, mut rows) = (SmallVec::<[_; 1]>::new(), SmallVec::<[_; 1]>::new());
@@ -50,7 +50,7 @@ impl Account {
         for (stanza, row) in readable {
             let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
             let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
-            if row.is_some_and(|row| !is_handed(row) && self.is_near(row, cx)) && !is_expected() {
+            if row.is_some_and(|row| !is_handed(row) && self.reaches_attended_client(row, cx)) && !is_expected() {
                 self.owed.expected.push_front((stanza.clone(), *row));
                 self.owed.expected.truncate(MAX_EXPECTED);
             }
@@ -61,7 +61,7 @@ impl Account {
         let orders = cx.rules.features.waits(&told, self.view(cx));
         if !orders.is_empty() {
             self.owed.tell(rows);
-            self.obey(orders, None, cx, step);
+            self.run_orders(orders, None, cx, step);
         } else if self.sessions.len() > 1 {
             self.owed.leave_unseen(rows);
         }
@@ -76,7 +76,7 @@ impl Account {
     }
 
     /// Whether an attended client has this row, or is about to get it.
-    fn is_near(&self, row: RowId, cx: &Context<'_>) -> bool {
+    fn reaches_attended_client(&self, row: RowId, cx: &Context<'_>) -> bool {
         let takes = |session: &Session| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
         if self.sessions.have(row) {
@@ -123,7 +123,7 @@ impl Account {
         let view = self.view(cx);
         let features = &cx.rules.features;
         let orders = features.answered_from_outside(from, id, answer, view);
-        self.obey(orders, None, cx, step);
+        self.run_orders(orders, None, cx, step);
     }
 }
 
