@@ -1,4 +1,4 @@
-//! Makes Rust of the definitions in `proto/`, without any program beside cargo.
+//! Generates Rust from the definitions in `proto/`, without external tools.
 
 use std::error::Error;
 

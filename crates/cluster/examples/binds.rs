@@ -1,8 +1,7 @@
-//! Measures how many sessions come and go in the routing table of three processes whose logs are synced.
+//! Measures the bind and unbind throughput of the routing table, with three processes that sync their logs.
 //!
-//! `cargo run --release -p rookery-cluster --example binds -- SECONDS SESSIONS RATE`: so many sessions on each node bind and
-//! unbind, each again when the log has the last change; RATE is how many changes a second all of them make, 0 as many as
-//! they can.
+//! `cargo run --release -p rookery-cluster --example binds -- SECONDS SESSIONS RATE`: SESSIONS sessions on each node
+//! bind and unbind in a loop. RATE is the total number of changes per second; 0 means no limit.
 
 #![expect(clippy::print_stdout, reason = "that is what it is for")]
 
@@ -26,7 +25,7 @@ use tokio::time::Instant;
 
 const NODES: u64 = 3;
 
-/// What every process is told.
+/// The parameters of every process.
 #[derive(Clone, Copy)]
 struct Load {
     seconds: u64,
@@ -51,7 +50,7 @@ fn main() -> Result<()> {
     }
 }
 
-/// Starts the nodes, has them begin together, and shows what they say.
+/// Starts the nodes at the same time, and prints their output.
 fn all(load: Load) -> Result<()> {
     let founder = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let Load {
@@ -91,7 +90,7 @@ fn all(load: Load) -> Result<()> {
     Ok(())
 }
 
-/// A node with sessions that come and go.
+/// Runs a node whose sessions bind and unbind.
 async fn run(load: Load, listen: &str, founder: &str) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let listener = TcpListener::bind(listen).await?;
@@ -126,7 +125,7 @@ async fn measure(load: Load, node: u64, proposals: &Proposals) -> Result<String>
     ))
 }
 
-/// One session: how long its binds take, in microseconds.
+/// Runs one session, and returns its bind latencies in microseconds.
 async fn come_and_go(
     load: Load,
     (node, session): (u64, u64),

@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// As many sessions bind at once.
+/// Number of concurrent binds.
 const AT_ONCE: usize = 4096;
 
 #[tokio::main]
@@ -79,7 +79,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-/// Binds a session of an account of its own: how long that took.
+/// Binds a session of a new account, and returns the latency.
 async fn bind(proposals: &Proposals, session: u64) -> Result<Duration> {
     let named = SessionName {
         account: format!("user{session}@example.com").parse()?,

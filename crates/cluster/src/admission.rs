@@ -72,7 +72,11 @@ pub(crate) async fn forget_former(
     if !is_former {
         return Ok(Some(identity));
     }
-    tracing::warn!(member, directory = %directory.display(), "this node was removed from its cluster; its old files are archived and it joins as a new member");
+    tracing::warn!(
+        member,
+        directory = %directory.display(),
+        "this node was removed from its cluster; its old files are archived and it joins as a new member"
+    );
     identity.put_away(directory)?;
     Ok(None)
 }

@@ -83,7 +83,7 @@ impl Config {
             }
         }
         if self.listen.is_none() && (self.advertise.is_some() || !self.peers.is_empty()) {
-            let what = "is missing: set it to run in a cluster, or remove cluster.advertise and cluster.peers".to_owned();
+            let what = "is missing: cluster.advertise and cluster.peers require it".to_owned();
             return wrong("listen", what);
         }
         if let Some(listen) = self.listen {

@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    /// What is read in a directory, if it may be used.
+    /// Reads and checks the identity in a directory.
     fn read(path: &Path, log_is_empty: bool) -> Result<Option<Identity>, IdentityError> {
         let identity = Identity::read(path)?;
         Identity::check(identity.as_ref(), path, log_is_empty)?;

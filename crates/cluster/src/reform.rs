@@ -128,10 +128,18 @@ pub(crate) async fn part(
     identity.put_away(directory)?;
     let directory = directory.display();
     if founds {
-        tracing::warn!(%directory, cluster, "the cluster was marked as lost; this node archives its old files and founds a new cluster");
+        tracing::warn!(
+            %directory,
+            cluster,
+            "the cluster was marked as lost; this node archives its old files and founds a new cluster"
+        );
         return found(settings).map(Some);
     }
-    tracing::warn!(%directory, cluster, "the cluster was replaced; this node archives its old files and joins the new cluster");
+    tracing::warn!(
+        %directory,
+        cluster,
+        "the cluster was replaced; this node archives its old files and joins the new cluster"
+    );
     Ok(None)
 }
 

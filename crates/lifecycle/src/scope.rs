@@ -127,7 +127,11 @@ impl TaskScope {
             .await
             .is_err()
         {
-            tracing::info!(scope = self.name, running = self.running(), "cancelling tasks that outlasted the grace period");
+            tracing::info!(
+                scope = self.name,
+                running = self.running(),
+                "cancelling tasks that outlasted the grace period"
+            );
         }
         self.cancelled.cancel();
         self.tasks.wait().await;

@@ -134,7 +134,7 @@ fn end_a_run(node: &mut Node) {
     println!("its {swept} sessions swept in {:?}", began.elapsed());
 }
 
-/// People with a client each; every tenth has two.
+/// Accounts with one client each; every tenth has two.
 fn bind(number: u32) -> Change {
     let person = number - number / 10;
     let pick = |list: [&'static str; 4]| list.into_iter().cycle().nth((number % 4) as usize);

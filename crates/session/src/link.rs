@@ -138,7 +138,7 @@ pub struct RowsWritten(pub Vec<RowId>);
 pub struct ConnectionClosed {
     /// The sending connection.
     pub link: ConnectionId,
-    /// What the client did not get, in order.
+    /// The undelivered stanzas, in order.
     pub undelivered: Vec<Delivery>,
     /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
     /// (XEP-0198 §7).
@@ -194,7 +194,7 @@ impl Drop for SessionClaim {
             undelivered: Vec::new(),
             finished: false,
         };
-        // An address that nobody has used always has a place in the mailbox (actix grants each sender one).
+        // An unused address always has room in the mailbox (actix grants each sender one slot).
         if session.try_send(closed).is_err() {
             tracing::debug!("a resumed session ended before its connection took it");
         }

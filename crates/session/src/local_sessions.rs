@@ -81,7 +81,10 @@ impl LocalSessions for NodeSessions {
                 port: SessionActor::revive(saved, &self.0),
             }),
             Ok(_) => {
-                tracing::error!(jid = %session.jid, "incoming session dropped: its saved state belongs to a different session");
+                tracing::error!(
+                    jid = %session.jid,
+                    "incoming session dropped: its saved state belongs to a different session"
+                );
                 None
             }
             Err(error) => {

@@ -1,7 +1,7 @@
 //! Recognises room messages that come twice, by hashes of their ids (XEP-0359).
 //!
-//! [`LogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for rooms of other servers,
-//! and for sessions that move to or from a node whose version has no positions.
+//! [`LogPositions`](crate::positions::LogPositions) does this for the rooms of this server. The hashes remain for
+//! rooms of other servers, and for sessions that move to or from a node whose version has no positions.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};

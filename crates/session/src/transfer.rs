@@ -159,7 +159,10 @@ impl SessionActor {
         ctx.run_later(SUSPEND_TIMEOUT, |act, ctx| {
             let stage = act.leaving().map(|leaving| leaving.stage);
             if stage == Some(TransferStage::Suspending) {
-                tracing::warn!(session = act.session.id().0, "session move cancelled: its home did not suspend deliveries in time");
+                tracing::warn!(
+                    session = act.session.id().0,
+                    "session move cancelled: its home did not suspend deliveries in time"
+                );
                 act.stay(ctx);
             }
         });

@@ -1,4 +1,4 @@
-//! A node for measurements: it has a table and a log, and nobody's clients.
+//! A node for benchmarks, with a table and a log but no clients.
 
 use std::error::Error;
 use std::path::Path;

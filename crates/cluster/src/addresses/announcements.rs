@@ -138,7 +138,7 @@ async fn read(store: Arc<dyn ClaimStore>, wanted: Arc<Notify>, last: watch::Send
             }
             Err(error) => {
                 tracing::debug!(%error, "the addresses of the nodes were not read from the store");
-                // Lookups go on with the last read.
+                // Lookups continue with the last successful read.
                 last.send_modify(|_| {});
             }
         }

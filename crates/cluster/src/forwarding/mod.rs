@@ -222,7 +222,11 @@ impl Forwarder {
         let queue = Arc::new(PeerQueue::new(node, address, *settings, table, metrics));
         let task = sending::run(Arc::clone(&queue), Arc::clone(&self.shared));
         if let Err(closed) = scope.spawn("peer messages to another node", task) {
-            tracing::error!(node = node.0, %closed, "cannot start the forwarding task; messages to this node stay queued");
+            tracing::error!(
+                node = node.0,
+                %closed,
+                "cannot start the forwarding task; messages to this node stay queued"
+            );
         }
         forwarder.push(Arc::clone(&queue));
         Some(queue)

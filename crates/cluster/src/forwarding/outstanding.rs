@@ -54,7 +54,8 @@ pub(super) struct SendWindow {
 // === impl QueuedMessage ===
 
 impl QueuedMessage {
-    /// Takes out these items, and says whether nothing is left. Each account of a fan-out returns its item separately.
+    /// Removes these items, and returns whether the message is now empty. Each account of a fan-out returns its item
+    /// separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
             let before = self.taken.iter().filter(|taken| *taken < item).count();

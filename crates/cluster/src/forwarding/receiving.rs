@@ -184,7 +184,12 @@ impl Dispatcher {
                 }
                 Err(error) => {
                     // A retry would fail too, and would block all later messages.
-                    tracing::error!(node = self.from.0, number, %error, "dropped a peer message that cannot be decoded");
+                    tracing::error!(
+                        node = self.from.0,
+                        number,
+                        %error,
+                        "dropped a peer message that cannot be decoded"
+                    );
                     self.metrics.unreadable.increment();
                 }
             }

@@ -166,7 +166,7 @@ fn partitioned_run(
 mod tests {
     use super::*;
 
-    /// Who goes when node 1 leads and these runs do not reach each other.
+    /// The run to evict when node 1 leads and these runs do not reach each other.
     fn odd(reports: &[(u32, &[u32])]) -> Option<u32> {
         odd_while_joining(reports, &[])
     }

@@ -184,7 +184,7 @@ impl RenewalReplies {
         voters.iter().any(is_blocked)
     }
 
-    /// Says how many voters have granted the lease.
+    /// Describes how many voters have granted the lease.
     fn tally(&self, voters: &[BTreeSet<u64>]) -> String {
         let all: BTreeSet<&u64> = voters.iter().flatten().collect();
         let granted = all

@@ -117,7 +117,11 @@ impl ClusterHomes {
                 }
                 Ok(_) => return Err(Condition::ResourceConstraint.into()), // §7.6.2.1
                 Err(error) => {
-                    tracing::warn!(account = %request.account, %error, "resource binding failed: the cluster did not commit it");
+                    tracing::warn!(
+                        account = %request.account,
+                        %error,
+                        "resource binding failed: the cluster did not commit it"
+                    );
                     // It may be in the log all the same.
                     self.give_back(&key);
                     return Err(Condition::ResourceConstraint.into());

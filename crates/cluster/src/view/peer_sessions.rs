@@ -167,7 +167,11 @@ impl PeerSessions {
         };
         let taken = select(peers.take(member, &address, request), Box::pin(ended));
         if let (Err(status), _) = taken.await.factor_first() {
-            tracing::info!(session = %session.jid, %status, "the target node did not accept the session; it stays on this node");
+            tracing::info!(
+                session = %session.jid,
+                %status,
+                "the target node did not accept the session; it stays on this node"
+            );
             return Err(NotMoved::Stays);
         }
         loop {

@@ -1,4 +1,4 @@
-//! Who founds a cluster, and who comes back to one.
+//! Founding a cluster, and rejoining it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::running::{Plan, Running, new, start, wait_for_voters};
 
-/// So many nodes that may all found a cluster, know each other's addresses, and have one store. They start at once.
+/// Starts nodes at once that may all found a cluster, know each other's addresses, and share one store.
 async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<Running> {
     let plans = join_all(directories.into_iter().map(|one| Plan::new(one, &[]))).await;
     let addresses: Vec<String> = plans
@@ -77,7 +77,7 @@ async fn a_cluster_that_is_lost_for_good_is_replaced_only_when_somebody_says_so(
     plan.settings.directory = disk.path().to_owned();
     let waiting = tokio::time::timeout(Duration::from_secs(1), plan.start());
     assert!(waiting.await.is_err(), "it waits for the nodes of verona");
-    // The node is the same, and knows by now for whom it has waited.
+    // The same node, which now knows the cluster that it was waiting for.
     let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
     plan.settings.claims = store.clone();
     plan.settings.directory = disk.path().to_owned();

@@ -5,7 +5,7 @@ use rookery_routing::{Command, Outcome};
 
 use crate::running::{Running, new, start, wait_for_voters};
 
-/// Takes part no more, and says so before.
+/// Leaves the cluster, then stops.
 async fn leave(running: Running) -> tempfile::TempDir {
     running.node.leave().await.unwrap();
     running.stop().await

@@ -78,7 +78,7 @@ async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
     third.stop().await;
 }
 
-/// It never elects anybody, and the last leader that it knows of stays the last.
+/// A learner never starts an election, so it keeps its last known leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_only_listens_is_led_as_long_as_the_leader_speaks() {
     let first = new(&[]).await;
@@ -103,7 +103,7 @@ async fn who_only_listens_is_led_as_long_as_the_leader_speaks() {
     first.stop().await;
 }
 
-/// Removes the files in a directory that end so.
+/// Removes the files with this extension from a directory.
 fn remove(directory: &TempDir, ending: &str) {
     for file in std::fs::read_dir(directory.path()).unwrap() {
         let path = file.unwrap().path();
@@ -113,7 +113,7 @@ fn remove(directory: &TempDir, ending: &str) {
     }
 }
 
-/// On a busy machine the others may elect somebody else first.
+/// On a busy machine, another node may be elected first.
 async fn have_lead(asked: &Running, id: MemberId) {
     let led = || asked.node.until(|node| node.leader().is_some());
     led().await.unwrap();
@@ -136,7 +136,7 @@ async fn who_is_to_lead_does_while_others_go_on_changing_the_table() {
         }
     };
     let leading = async {
-        // Asked of the one that leads, of the one that is to lead, and of another.
+        // Send the request to the leader, to the successor, and to a third node.
         for (asked, successor) in [(&first, &second), (&third, &third), (&second, &first)] {
             have_lead(asked, successor.node.id()).await;
         }

@@ -1,4 +1,4 @@
-//! What operators see when something is wrong.
+//! The metrics that operators see during failures.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use rookery_routing::{Command, RunId};
 
 use crate::running::{Plan, Running, new};
 
-/// Waits until a metric is so large. It is looked at once a second.
+/// Waits until a metric reaches a value. Metrics are sampled once a second.
 async fn until(running: &Running, series: &str, least: f64) {
     let growing = async {
         while running.metric(series) < least {
@@ -19,7 +19,7 @@ async fn until(running: &Running, series: &str, least: f64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_says_who_is_silent_and_others_that_nobody_leads() {
-    // Nobody else can be elected.
+    // No other node can be elected.
     let mut founder = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
     founder.settings.max_voters = 1;
     let first = founder.start().await.unwrap();

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-/// A node, and what it leaves behind when it stops.
+/// A running node and its directory.
 pub(crate) struct Running {
     pub(crate) node: Node,
     pub(crate) proposals: Proposals,
@@ -66,7 +66,7 @@ impl Plan {
         }
     }
 
-    /// The others reach it by a wire.
+    /// Other nodes reach it through a test proxy.
     pub(crate) async fn behind_a_wire(&mut self) -> Wire {
         let wire = Wire::to(&self.settings.address).await.unwrap();
         self.settings.address = wire.address.to_string();
@@ -118,7 +118,7 @@ pub(crate) async fn new(peers: &[&str]) -> Running {
 }
 
 impl Running {
-    /// Ends it without a word to the others; its directory stays.
+    /// Stops it without notifying the others, and keeps its directory.
     pub(crate) async fn stop(self) -> TempDir {
         self.node.stop().await;
         self.scope.close(Duration::ZERO).await;
@@ -129,7 +129,7 @@ impl Running {
         self.proposals.change(bind(account, session)).await.unwrap()
     }
 
-    /// Makes the table so large that a slow wire takes long, and forgets how it came to be.
+    /// Makes the table large enough for a slow snapshot transfer, and purges the log.
     pub(crate) async fn fill_table(&self) {
         let names: Vec<String> = (0..2000)
             .map(|user| format!("user{user}@example.com"))
@@ -139,7 +139,7 @@ impl Running {
         self.node.forget_entries().await.unwrap();
     }
 
-    /// What a metric of this node is.
+    /// The value of one of this node's metrics.
     pub(crate) fn metric(&self, series: &str) -> f64 {
         let text = self.registry.render();
         let mut values = text.lines().filter_map(|line| line.strip_prefix(series));
@@ -151,7 +151,7 @@ impl Running {
             .unwrap_or_default()
     }
 
-    /// Waits until the table says so.
+    /// Waits until a condition holds for the table.
     pub(crate) async fn until(&self, what: &str, holds: impl Fn(&Table) -> bool) {
         let waiting = self.node.until(|node| holds(node.table()));
         let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await;
@@ -173,7 +173,7 @@ pub(crate) fn has(table: &Table, account: &str, session: u64) -> bool {
     found.is_some_and(|(place, _)| place.session.0 == session)
 }
 
-/// Waits until those who vote are these, as each of them knows.
+/// Waits until each of these nodes sees them as the voters.
 pub(crate) async fn wait_for_voters(nodes: &[&Running]) {
     let all: BTreeSet<_> = nodes.iter().map(|running| running.node.id()).collect();
     for running in nodes {

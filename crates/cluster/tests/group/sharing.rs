@@ -1,4 +1,4 @@
-//! Nodes that are behind one address, because somebody has given them the same settings.
+//! Nodes that advertise the same address by mistake.
 
 use std::future::pending;
 use std::pin::pin;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::running::{Plan, new};
 
-/// Passes connections on to where `behind` says when they come.
+/// Proxies each connection to the address currently in `behind`.
 async fn pass_on(front: TcpListener, behind: Arc<Mutex<String>>) {
     let mut connections = JoinSet::new();
     while let Ok((mut client, _)) = front.accept().await {

@@ -1,4 +1,4 @@
-//! What is long, and wires that are slow.
+//! Large transfers and slow links.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use tokio::time::Instant;
 
 use crate::running::{Plan, Running, new, wait_for_voters};
 
-/// As many bytes pass in a second, on each connection.
+/// Bandwidth of each connection, in bytes per second.
 const RATE: u32 = 10_000;
 
-/// A voter that has not heard its leader for so long has stood for election: 20 heartbeats.
+/// Time after which a voter without heartbeats has started an election: 20 heartbeats.
 const LONG: Duration = Duration::from_secs(4);
 
 /// Homes that take everything and do nothing.
@@ -134,7 +134,7 @@ async fn who_lacks_the_table_does_not_vote_and_holds_up_nobody() {
     }
 }
 
-/// The library between the nodes takes four megabytes by itself.
+/// The gRPC library's default message limit is four megabytes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_five_megabytes_reaches_every_node() {
     let heartbeat = Duration::from_secs(2);
@@ -154,7 +154,7 @@ async fn a_change_of_five_megabytes_reaches_every_node() {
         changes: vec![Change::Bind(named, OnConflict::Displace)],
     };
     let done = Answer::Changed(vec![Outcome::Done]);
-    // Its own table has it when it is answered: it went to the leader, and came back.
+    // The entry is applied locally before the answer, so it went to the leader and back.
     assert_eq!(second.node.propose(&long).await, Ok(done));
     second.stop().await;
     first.stop().await;

@@ -1,4 +1,4 @@
-//! Nodes that show each other certificates.
+//! Mutual TLS between nodes.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use crate::running::{Plan, Running};
 
 const CLUSTER: &str = "verona.example";
 
-/// How a node knows the others that has a certificate of this authority.
+/// TLS settings with a certificate from this authority.
 fn tls(authority: &Authority, directory: &Path) -> Option<NodeTls> {
     let issued = authority.issue(CLUSTER).unwrap();
     let write = |name: &str, text: String| {

@@ -1,4 +1,4 @@
-//! The table against a model that is too simple to be wrong, and what its parts promise.
+//! Tests of the table: a reference model, rules and formats.
 
 mod formats;
 mod model;
@@ -90,7 +90,7 @@ impl Cluster {
         std::mem::take(&mut self.events)
     }
 
-    /// Who has the resource: the run that acts, and the session.
+    /// The run and the session that hold the resource.
     fn owner(&self, jid: &str) -> Option<(u32, u64)> {
         let (account, resource) = parts(jid);
         let (place, acting) = self.table.session(&account, &resource)?;

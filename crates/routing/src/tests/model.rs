@@ -1,4 +1,4 @@
-//! Random histories, applied to the table and to a list of routes.
+//! Random command sequences, applied to the table and to a plain list of routes.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -19,14 +19,14 @@ const ACCOUNTS: [&str; 4] = [
 ];
 const RESOURCES: [&str; 3] = ["balcony", "orchard", ""];
 
-/// All that the table says of sessions, as one list in the order of binding.
+/// The model: all routes as one list in bind order.
 #[derive(Clone, Debug, Default)]
 struct Model {
     routes: Vec<(usize, Route)>,
     alive: Vec<u32>,
 }
 
-/// What a run asks for: which run, account, resource and session.
+/// The run, account, resource and session of a change.
 #[derive(Clone, Copy, Debug)]
 struct Whom {
     by: u32,
@@ -142,7 +142,7 @@ impl Model {
         })
     }
 
-    /// What the change is answered, and what it does.
+    /// Applies a change to the model, and returns its outcome.
     fn change(&mut self, step: &Step) -> Option<(Whom, Change, Outcome)> {
         match *step {
             Step::Bind(whom, conflict) => {

@@ -1,4 +1,4 @@
-//! What the table promises, one statement a test.
+//! The table's guarantees, one per test.
 
 use std::sync::Arc;
 
@@ -233,7 +233,7 @@ fn the_node_that_a_session_goes_to_hears_of_it() {
     assert_eq!(cluster.events(), [entrusted]);
 }
 
-/// An answer that got lost has a node ask once more.
+/// A lost answer makes a node propose again.
 #[test]
 fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
     let mut cluster = Cluster::of(2);

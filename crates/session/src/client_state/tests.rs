@@ -228,10 +228,10 @@ fn what_waits_when_the_connection_ends_is_not_lost_and_a_resumed_client_is_activ
     assert!(gate.is_open() && gate.open().is_empty());
 }
 
-/// What happens to a gate.
+/// An input to the gate.
 #[derive(Clone, Debug)]
 enum Event {
-    /// The home delivers stanzas: from whom, and what.
+    /// The home delivers stanzas, each with its sender and kind.
     Deliver(Vec<(u8, What)>),
     Indicate(ClientState),
     /// The connection is lost.

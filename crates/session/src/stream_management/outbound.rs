@@ -174,7 +174,7 @@ impl Outbound {
         }
     }
 
-    /// Whether the client has acknowledged so many before, as far as a count modulo 2^32 can tell.
+    /// Whether the count is older than the last acknowledged one, modulo 2^32.
     fn is_old(&self, handled: u32) -> bool {
         const HALF: u64 = 1 << 31;
         let behind = u64::from(wire(self.acknowledged).wrapping_sub(handled));

@@ -1,4 +1,4 @@
-//! Every message, byte by byte: what nodes of this version write, those of the versions beside it read.
+//! Golden bytes of every message, so that adjacent versions can read each other.
 //!
 //! A new field or message needs a line more here, and changes no other. A line that has to change needs another
 //! [`VERSION`](crate::VERSION): nodes of the two versions cannot work together.
@@ -266,7 +266,7 @@ fn delivery() -> Delivery {
     }
 }
 
-/// What peer messages are made of.
+/// The parts of peer messages.
 fn parts(lines: &mut Lines) {
     lines.add(child());
     lines.add(stanza());

@@ -1,4 +1,4 @@
-//! Peer messages are read as they were written, and always written in the same way.
+//! Round-trip and golden tests of the peer message encoding.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -244,7 +244,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
     .boxed()
 }
 
-/// A permit of something that was read so many microseconds ago.
+/// A permit for input that was read this many microseconds ago.
 fn permit(now: Instant, age: u64, is_awaited: bool) -> Permit {
     let nothing = Load {
         stanzas: 0,
@@ -287,7 +287,7 @@ proptest! {
     }
 }
 
-/// What nodes of other versions read and write.
+/// The encoding that other versions depend on.
 #[test]
 fn golden_bytes_are_written_and_read() {
     let now = now();

@@ -1,4 +1,4 @@
-//! Nodes that are nothing but queues, with a table that the test writes.
+//! Test nodes that have only queues, and a routing table that the test controls.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct End {
     pub(super) forwarder: Forwarder,
     pub(super) view: View,
     pub(super) registry: Registry,
-    /// What was handed in.
+    /// The messages that it has received.
     pub(super) received: mpsc::Receiver<Envelope>,
     pub(super) scope: TaskScope,
 }
@@ -70,7 +70,7 @@ impl View {
         self.applied.send_replace(index);
     }
 
-    /// This run of a node is there, or is over.
+    /// Adds or ends a run.
     pub(super) fn set(&self, node: NodeId, address: Option<&Arc<str>>) {
         let mut nodes = self.nodes.lock();
         match address {
@@ -187,7 +187,7 @@ impl End {
         (first, second)
     }
 
-    /// Lays a wire to a node, by which peer messages go there from now on.
+    /// Routes peer messages to a node through a test proxy.
     pub(super) async fn wire_to(&self, node: NodeId) -> Wire {
         let address = self.view.address(node).unwrap();
         let wire = Wire::to(&address).await.unwrap();
@@ -201,7 +201,7 @@ impl End {
         self.forwarder.shared.metrics.peer(&address).sent.get()
     }
 
-    /// What comes next, within a time that is far too long.
+    /// The next received message, with a generous timeout.
     pub(super) async fn next(&mut self) -> Envelope {
         soon(self.received.recv()).await.unwrap()
     }
@@ -224,7 +224,7 @@ pub(super) fn id(envelope: &Envelope) -> u64 {
     stanza.id.as_ref().unwrap().parse().unwrap()
 }
 
-/// Fails when something takes far too long.
+/// Applies a generous timeout.
 pub(super) async fn soon<T>(what: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(Duration::from_secs(30), what).await;
     waited.expect("it takes far too long")

@@ -1,4 +1,4 @@
-//! Peer messages over wires that fail, to nodes that take nothing, and peer messages that are long.
+//! Forwarding with failing links, stalled receivers and large messages.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::super::QueueLimits;
 use super::ends::{End, id, message};
 use super::{SECOND, credit, credited, until};
 
-/// As many bytes has a text that is long, but none that a client could not send.
+/// Size of a large text that a client could still send.
 const LONG: usize = 100 << 10;
 
 /// A peer message with a long message of this id.
@@ -51,7 +51,7 @@ async fn letters_go_by_another_connection_when_theirs_has_fallen_silent() {
     let envelope = second.next().await;
     assert_eq!(id(&envelope), 1);
     wire.fall_silent();
-    // Nobody hears that it is settled.
+    // The settlement report is lost.
     drop(envelope);
     for number in 2..=100 {
         first
@@ -59,7 +59,7 @@ async fn letters_go_by_another_connection_when_theirs_has_fallen_silent() {
             .post(SECOND, credited(number, &credit))
             .unwrap();
     }
-    // That takes ten seconds to notice. The clock does not wait for them.
+    // Detection takes ten seconds, which the test clock skips.
     tokio::time::pause();
     until("all arrive", || second.received.len() >= 99).await;
     for number in 2..=100 {
@@ -88,7 +88,7 @@ async fn a_node_that_takes_nothing_holds_up_nobody_and_little_is_on_the_way_to_i
     assert!(posted <= 1 + (16 << 20) / LONG as u64);
     first.forwarder.post(THIRD, message(1)).unwrap();
     assert_eq!(id(&third.next().await), 1);
-    // As many as can leave have left by then, or fewer.
+    // By then, at most a full window has been sent.
     tokio::time::sleep(Duration::from_millis(300)).await;
     let sent = first.sent_to(SECOND);
     assert!(

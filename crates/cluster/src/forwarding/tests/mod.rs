@@ -41,7 +41,7 @@ fn credited(id: u64, credit: &Arc<Credit>) -> Envelope {
     }
 }
 
-/// Waits until something is so that nobody tells of.
+/// Polls until a condition holds.
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !holds() {
@@ -137,7 +137,7 @@ async fn letters_arrive_once_however_often_the_connection_breaks() {
     let mut held = Vec::new();
     let mut posted = 0;
     for number in 1..=MESSAGES {
-        // Always some hundred are on their way.
+        // Keep a few hundred in flight.
         while posted < MESSAGES && posted < number + 700 {
             posted += 1;
             let posted = first.forwarder.post(SECOND, credited(posted, &credit));

@@ -1,4 +1,4 @@
-//! Messages that only show how long others take.
+//! Tests of the delivery probes.
 
 use super::super::{QueueLimits, TableView as _};
 use super::ends::End;

@@ -1,4 +1,4 @@
-//! The log against the library's own suite, and against crashes.
+//! Tests the log with openraft's storage suite, and against crashes.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -22,7 +22,7 @@ use crate::raft::{Group, StorageError};
 
 struct Builder;
 
-/// What has to live as long as a store under test.
+/// Resources that must outlive a store under test.
 type Guard = (TempDir, mpsc::Receiver<AppliedEntry>);
 
 impl StoreBuilder<Group, Log, Machine, Guard> for Builder {

@@ -45,20 +45,20 @@ pub(super) struct Group {
     _disks: Vec<Disk>,
 }
 
-/// What has to be there as long as a member.
+/// Resources that must outlive a member.
 pub(super) type Disk = (TempDir, mpsc::Receiver<AppliedEntry>);
 
-/// The way to the others: there is nothing in between.
+/// An in-process network.
 #[derive(Clone, Default)]
 struct Room(Arc<Mutex<BTreeMap<u64, (Raft, AppendLimiter)>>>);
 
-/// A member that is in the same room.
+/// An in-process client for one member.
 struct PeerSession {
     room: Room,
     member: u64,
 }
 
-/// A log whose syncs take so much longer.
+/// A log with delayed syncs.
 struct SlowLog {
     log: Log,
     sync: Duration,
@@ -202,7 +202,7 @@ impl SlowLog {
     }
 }
 
-/// Waits for a disk. The clock waits, too: when a test has stopped it, it runs ahead whenever nothing else is to be done.
+/// Simulates a slow disk. It also holds the paused test clock, which would otherwise skip ahead when idle.
 async fn sync<T>(time: Duration, work: impl Future<Output = T>) -> T {
     tokio::time::sleep(time).await;
     let (done, working) = std::sync::mpsc::channel::<()>();

@@ -1,4 +1,4 @@
-//! What the log does to the group when a disk is slow.
+//! Raft behaviour with slow disks.
 
 mod group;
 
@@ -16,12 +16,12 @@ use super::incoming::SnapshotReceiver;
 use super::snapshot_file;
 use group::Group;
 
-/// A command that changes nothing: nobody has had this run.
+/// A command without effect: this run never existed.
 fn nothing() -> bytes::Bytes {
     Command::Down(RunId(u32::MAX)).encode().into()
 }
 
-/// The library says nothing to anybody while it waits for a disk: many proposals, one sync after the other, are a long time.
+/// openraft sends no heartbeats while it waits for the disk, and many proposals synced one by one take long.
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_slow_disk_keeps_its_place_however_many_propose_at_once() {
     const NODES: usize = 20;
@@ -53,7 +53,7 @@ async fn a_follower_whose_disk_hangs_holds_up_nobody_and_elects_nobody() {
         most = most.max(group.scope.running());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    // The heartbeats of ten seconds may lie there, and not the entries that the leader sends again and again.
+    // Ten seconds of heartbeats may be queued, but not the entries that the leader keeps resending.
     assert!(most <= 40, "{most}");
     let now = leader.raft.metrics().borrow().clone();
     assert_eq!((now.current_term, now.current_leader), (term, Some(1)));

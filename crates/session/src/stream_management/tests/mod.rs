@@ -40,7 +40,7 @@ fn enabled() -> StreamManagement {
     management
 }
 
-/// Whose queue holds the messages 1 to `count`, all awaited.
+/// Stream management whose queue holds the messages 1 to `count`, all awaited.
 fn with_queue(count: u64) -> StreamManagement {
     let mut management = enabled();
     for number in 1..=count {
@@ -49,7 +49,7 @@ fn with_queue(count: u64) -> StreamManagement {
     management
 }
 
-/// What is written for an effect, for people.
+/// A readable form of an effect.
 fn shown(effects: &[Effect]) -> Vec<String> {
     let show = |effect: &Effect| match effect {
         Effect::Reply(reply) => {
@@ -405,7 +405,7 @@ fn a_request_that_was_answered_is_answered_by_nobody_else_rfc6120_s8_2_3() {
         management.sent(&ask(id).into(), 1);
     }
     management.answers(&ask("one").result_reply(None));
-    // Ids are those of whoever asks.
+    // The requester chooses the ids.
     let mut another = ask("two").result_reply(None);
     another.to = Some("nurse@example.net/orchard".parse().unwrap());
     management.answers(&another);

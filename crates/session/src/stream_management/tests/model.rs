@@ -1,6 +1,7 @@
-//! Random histories of a client and a server, with connections that are lost and sessions that are written
-//! down. What holds: each stanza that the server sent is handled by the client exactly once and in order;
-//! what the server takes for confirmed, the client has handled; what it tells the client to be handled, is.
+//! Random runs of a client and a server, with lost connections and saved sessions.
+//!
+//! Invariants: the client handles each of the server's stanzas exactly once and in order, and neither side's count
+//! covers a stanza that was not handled.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::super::{
 };
 use super::{delivery, enabled};
 
-/// What happens next.
+/// One step of a run.
 #[derive(Clone, Copy, Debug)]
 enum Event {
     /// The server sends a stanza, for which the store waits or not.
@@ -32,13 +33,13 @@ enum Event {
     Request,
     /// One of the stanzas that are under way is settled.
     Settle(prop::sample::Index),
-    /// The connection is lost with all that is on it, the session is written down if so, and resumed.
+    /// The connection is lost with everything in transit. The session is optionally saved, then resumed.
     Lose { written: bool },
     /// Time passes.
     Pass(u64),
 }
 
-/// What is on the wire towards the client.
+/// An element in transit to the client.
 #[derive(Clone, Copy, Debug)]
 enum OnWire {
     Stanza(u64),
