@@ -138,7 +138,7 @@ impl Job {
     }
 }
 
-// === impl Survey ===
+// === impl LogSummary ===
 
 impl LogSummary {
     /// Reads the range of an account's archive and the headers of all owed rows.

@@ -270,7 +270,7 @@ impl InFlight {
     }
 }
 
-// === impl Settling ===
+// === impl WeakInFlight ===
 
 impl WeakInFlight {
     /// Whether the route is unused and all its stanzas are settled.

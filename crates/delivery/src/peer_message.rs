@@ -205,7 +205,8 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// The bound sessions of an account, with their nodes.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
-    /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be binding.
+    /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be
+    /// binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
     /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.

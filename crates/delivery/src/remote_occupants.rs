@@ -34,7 +34,7 @@ impl RemoteOccupants {
         self.of(to).is_duplicate(stanza, |_| true)
     }
 
-    /// A stanza was not sent after all, and may come again.
+    /// Forgets a recipient's positions, because a stanza was not sent and may be retried.
     pub fn forget(&mut self, recipient: Option<&Jid>) {
         if let Some(recipient) = recipient {
             self.current.remove(recipient);

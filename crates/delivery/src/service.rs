@@ -56,7 +56,7 @@ pub enum Unreachable {
     NoServer,
     /// The server of the domain does not answer.
     NoAnswer,
-    /// It refuses the stream or the stanza, or its certificate is not trusted.
+    /// The remote server refuses the stream or the stanza, or its certificate is not trusted.
     Refused,
     /// The queue for this server, or for all remote servers, is full.
     Full,
@@ -184,7 +184,7 @@ pub trait ServiceInlet: Send + Sync + fmt::Debug {
     /// Reports that a stanza of this kind was written to its service.
     fn written(&self, kind: Kind);
 
-    /// These stanzas were taken and not started, and their home has moved. They go back to the outboxes that sent them.
+    /// Returns unprocessed stanzas, whose home has moved, to the outboxes that sent them.
     fn not_owner(&self, batch: Vec<ServiceStanza>);
 
     /// Bounces accepted stanzas that could not be written. The future resolves when all error replies are on their
@@ -203,7 +203,7 @@ pub struct Services {
     hosts: Arc<BTreeSet<String>>,
 }
 
-// === impl ForService ===
+// === impl ServiceStanza ===
 
 impl ServiceStanza {
     /// A stanza that has not passed an outbox yet.

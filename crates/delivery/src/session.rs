@@ -22,7 +22,7 @@ pub struct SessionKey {
 /// A stanza on its way from a home to a client.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// What the client receives.
+    /// The stanza for the client.
     pub stanza: Stanza,
     /// Who is responsible for the stanza if the client does not get it.
     pub custody: Custody,

@@ -92,7 +92,8 @@ pub trait Peers: SessionTransfer {
     /// assigned arrive.
     fn are_coming(&self) -> bool;
 
-    /// Enters a restored session in the routing table. False if its resource is taken or the nodes do not agree: then it has ended.
+    /// Enters a restored session in the routing table. False if its resource is taken or the nodes do not agree: then
+    /// it has ended.
     fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
 }
 

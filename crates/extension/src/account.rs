@@ -177,7 +177,7 @@ impl FeatureState {
     }
 }
 
-// === impl Keep ===
+// === impl StateUpdate ===
 
 impl StateUpdate {
     /// Sets or clears a feature's account data.

@@ -5,7 +5,7 @@ use rookery_stanza::{Jid, Stanza, StanzaError};
 use crate::account::AccountView;
 use crate::sessions::SessionView;
 
-/// What a filter decides about a stanza.
+/// A filter's decision about a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Pass the stanza on, with the filter's changes.
@@ -16,7 +16,7 @@ pub enum Verdict {
     Refuse(StanzaError),
 }
 
-/// Looks at the stanzas of an account, synchronously, in the order of the catalog.
+/// Filters the stanzas of an account. Filters run synchronously, in the order in which they were installed.
 ///
 /// A filter that panics fails closed: the stanza is refused with `internal-server-error`.
 pub trait StanzaFilter: Send + Sync + 'static {

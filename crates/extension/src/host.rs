@@ -42,7 +42,7 @@ pub struct Uploads {
     pub url: String,
 }
 
-/// One host.
+/// A virtual host and its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
     /// Its address: a bare JID that is only a domain.
@@ -63,7 +63,7 @@ pub struct Host {
     pub archive: bool,
     /// Whether its accounts may have privacy lists (XEP-0016).
     pub privacy_lists: bool,
-    /// URIs of documents that tell about outages (XEP-0455).
+    /// URIs of outage status documents (XEP-0455).
     pub outages: Vec<String>,
     /// Its upload settings, if uploads are enabled.
     pub uploads: Option<Uploads>,

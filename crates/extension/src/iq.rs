@@ -53,7 +53,7 @@ pub struct Scope {
     pub account: Option<Relation>,
 }
 
-/// What a handler knows of a request besides its payload.
+/// The context of an IQ request: its addresses, method and account.
 #[derive(Clone, Copy, Debug)]
 pub struct IqContext<'a> {
     /// Get or set.
@@ -87,10 +87,10 @@ pub enum Answer {
     Offline(OfflineHandler),
 }
 
-/// Makes an answer from the offline messages of an account: the rows that it is owed and that no client has, in their order.
+/// Makes an answer from the offline messages of an account: the rows that it is owed and that no client has, in their
+/// order.
 ///
-/// The log alone cannot tell which these are. It owes a row that a client was handed until that client confirms it, and for a
-/// moment longer.
+/// The log alone cannot identify these: a delivered row stays owed until shortly after the client confirms it.
 pub type OfflineHandler = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
 
 /// The payload of a request that a handler understands.
@@ -183,7 +183,7 @@ impl Scope {
     }
 }
 
-// === impl Erase ===
+// === impl ErasedHandler ===
 
 impl<H: IqHandler> ErasedIqHandler for ErasedHandler<H> {
     fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer> {

@@ -40,8 +40,8 @@ pub enum Order {
     Ask(ClientQuery),
     /// Report the newly discovered features of a session's client.
     Learned(Jid, Vec<Box<str>>),
-    /// Send a stanza of the account, with its `from` already set. A request for a subscription is noted in the roster, as if a
-    /// client had sent it.
+    /// Send a stanza of the account, with its `from` already set. A request for a subscription is noted in the
+    /// roster, as if a client had sent it.
     Send(Stanza),
     /// Send a message or presence of the account, with its `from` already set, to each of these addresses.
     SendToMany(Stanza, Vec<Jid>),

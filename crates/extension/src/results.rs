@@ -39,7 +39,7 @@ pub trait ResultSink: Send {
     ) -> BoxFuture<'a, Result<(), StanzaError>>;
 }
 
-// === impl Results ===
+// === impl ResultStream ===
 
 impl ResultStream {
     /// Wraps a function that sends the results and returns the answer.

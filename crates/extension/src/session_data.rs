@@ -38,7 +38,7 @@ pub(crate) struct Serializer {
 /// Provides the static serialiser for `T`.
 struct SerializerOf<T>(PhantomData<T>);
 
-// === impl WritingOf ===
+// === impl SerializerOf ===
 
 impl<T: SessionData> SerializerOf<T> {
     const SERIALIZER: &'static Serializer = &Serializer {

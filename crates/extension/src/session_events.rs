@@ -25,7 +25,8 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// A subscriber on another server sent the account available or unavailable presence from a client, or the result of a request.
+    /// A subscriber on another server sent the account available or unavailable presence from a client, or the result
+    /// of a request.
     fn heard_from_contact(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }

@@ -6,7 +6,7 @@ use rookery_stanza::{ClientId, Jid, Stanza};
 
 use crate::account::FeatureState;
 
-/// One session.
+/// A session, as features see it.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionView<'a> {
     /// Its full JID.
@@ -32,7 +32,8 @@ pub trait Sessions: Send + Sync + fmt::Debug {
         false
     }
 
-    /// The resource at the bare address of `room` to which any of them has sent presence: the account's nickname there.
+    /// The resource at the bare address of `room` to which any of them has sent presence: the account's nickname
+    /// there.
     fn nickname_in(&self, _room: &Jid) -> Option<&str> {
         None
     }

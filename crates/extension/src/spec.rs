@@ -1,4 +1,4 @@
-//! What a feature declares about itself.
+//! The metadata that a feature declares: standards and service discovery entries.
 
 use rookery_stanza::payload::data_form::Form;
 
@@ -44,7 +44,7 @@ pub struct Identity {
 /// Builds an optional data form that extends a host's disco#info (XEP-0128).
 pub type HostForm = fn(&Host) -> Option<Form>;
 
-/// What a feature declares: everything that is announced or documented about it comes from here.
+/// A feature's metadata, from which all its service discovery entries and protocol documentation are generated.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
     /// The feature's name; no two features have the same.

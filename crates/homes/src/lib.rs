@@ -9,8 +9,8 @@
 //!
 //! The owner runs each home on a [`Scheduler`]: opening, open with pending writes, leaving.
 //!
-//! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side, and for
-//! rooms and pubsub services [`ServiceHomes`] runs the owner's side.
+//! The account shards use these state machines directly. For all other keys [`ServiceRouter`] runs the sender's side,
+//! and for rooms and pubsub services [`ServiceHomes`] runs the owner's side.
 
 mod outbox;
 mod returns;

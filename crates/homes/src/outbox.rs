@@ -6,8 +6,9 @@ use rookery_delivery::NodeId;
 
 /// This node's outgoing stanzas for one key.
 ///
-/// While the owner stays the same, the outbox only notes the last peer message; the peer queue keeps the unsettled ones. When the
-/// owner changes, the outbox is *moving*: it recalls what the former owner has not started, and holds everything new.
+/// While the owner stays the same, the outbox only notes the last peer message; the peer queue keeps the unsettled
+/// ones. When the owner changes, the outbox is *moving*: it recalls what the former owner has not started, and holds
+/// everything new.
 #[derive(Debug)]
 pub struct Outbox<T> {
     owner: NodeId,
@@ -58,7 +59,7 @@ impl<T> Outbox<T> {
         self.owner
     }
 
-    /// Notes a peer message to the owner.
+    /// Records the number of a peer message sent to the owner.
     pub fn posted(&mut self, number: u64) {
         self.last = number;
     }
@@ -95,7 +96,7 @@ impl<T> Outbox<T> {
         is_due
     }
 
-    /// The former owner has looked at all peer messages up to this number.
+    /// Records that the former owner has examined all peer messages up to this number.
     pub fn answered(&mut self, upto: u64) {
         if let Some(moving) = &mut self.moving
             && moving.recall == RecallState::Posted

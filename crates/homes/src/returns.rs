@@ -28,7 +28,8 @@ struct Batch {
 // === impl Returns ===
 
 impl Returns {
-    /// Whether everything from this sender must go back, even if this node is the owner again: it would overtake a returned item.
+    /// Whether everything from this sender must go back, even if this node is the owner again: it would overtake a
+    /// returned item.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
         !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
     }

@@ -1,4 +1,4 @@
-//! What a chat message costs from the sender's session to the recipient's, through both homes.
+//! Measures routing a chat message from the sender's session to the recipient's, through both homes.
 #![expect(
     clippy::unwrap_used,
     reason = "a benchmark that cannot be set up ends there"
@@ -29,7 +29,7 @@ use tokio::sync::Notify;
 /// Stanzas that one read of a socket brings.
 const BATCH: usize = 64;
 
-/// Counts what it is handed.
+/// Counts its deliveries.
 #[derive(Debug, Default)]
 struct Port {
     stanzas: AtomicUsize,

@@ -39,7 +39,7 @@ pub(crate) struct RemovalNotifier {
     pub(crate) metrics: Metrics,
 }
 
-// === impl Removal ===
+// === impl RemovalNotifier ===
 
 impl RemovalNotifier {
     /// Has the account's home reload it. If it was removed, notifies its contacts and waits until the local ones have

@@ -20,7 +20,8 @@ pub struct SavedAccount {
     pub account: BareJid,
     /// The state of all its sessions, in the format of earlier versions.
     pub known: Bytes,
-    /// Its sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. One that is missing has ended.
+    /// Its sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. One that is
+    /// missing has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
 }
 

@@ -39,8 +39,9 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Accounts that are restored concurrently, so that the cluster can commit many in one round.
 const RESTORE_CONCURRENCY: usize = 1024;
 
-/// For this time after its start, a node does not refuse a resumption while another node may still restore the session. After a
-/// full stop the nodes return seconds apart. Less than the default of `stream.negotiation_timeout_seconds`.
+/// For this time after its start, a node does not refuse a resumption while another node may still restore the
+/// session. After a full stop the nodes return seconds apart. Less than the default of
+/// `stream.negotiation_timeout_seconds`.
 const RESTORE_WINDOW: Duration = Duration::from_secs(20);
 
 /// How long a start waits for homes on other nodes to learn of the restored sessions.
@@ -132,7 +133,8 @@ impl SavedSessions {
         );
     }
 
-    /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds apart.
+    /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds
+    /// apart.
     pub fn await_others(
         &self,
         expected: impl Send + 'static,

@@ -1,7 +1,7 @@
 //! Keeps anonymous logins from reaching other servers (XEP-0175, recommendation 2).
 //!
-//! Three checks cover all routes: stanzas of the client, stanzas that features send for the account, and remote requests.
-//! Refusing the requests means that no remote entity can subscribe to the account's presence or PEP nodes.
+//! Three checks cover all routes: stanzas of the client, stanzas that features send for the account, and remote
+//! requests. Refusing the requests means that no remote entity can subscribe to the account's presence or PEP nodes.
 
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError};
 use rookery_xml::Element;
@@ -23,8 +23,8 @@ const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomcon
 impl Account {
     /// Whether this is an anonymous login that may not federate.
     ///
-    /// The last messages of a session can arrive after its account was unloaded, so any account of an anonymous host that is
-    /// not in the store counts.
+    /// The last messages of a session can arrive after its account was unloaded, so any account of an anonymous host
+    /// that is not in the store counts.
     fn is_confined(&self, cx: &Context<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()
@@ -83,7 +83,8 @@ fn is_mediated_to_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
         .any(|to| is_remote(&to, cx))
 }
 
-/// Whether `stanza` gives a remote user an affiliation or a subscription, through which a room or node would write to that user.
+/// Whether `stanza` gives a remote user an affiliation or a subscription, through which a room or node would write to
+/// that user.
 fn enrolls_remote(stanza: &Stanza, cx: &Context<'_>) -> bool {
     if stanza.kind != Kind::Iq(IqType::Set) {
         return false;

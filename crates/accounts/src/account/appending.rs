@@ -56,7 +56,7 @@ pub struct IngressIds {
     pub(super) given: Option<IngressId>,
 }
 
-// === impl Ingress ===
+// === impl IngressIds ===
 
 impl IngressIds {
     /// Creates a generator with a globally unique prefix.

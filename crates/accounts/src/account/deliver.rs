@@ -124,8 +124,8 @@ impl Account {
         outcome
     }
 
-    /// Delivers a row that was appended before, if the log still owes it: a client may have confirmed it since. Returns the sessions
-    /// that have it or may get it.
+    /// Delivers a row that was appended before, if the log still owes it: a client may have confirmed it since.
+    /// Returns the sessions that have it or may get it.
     pub(super) fn hand_from_log(&mut self, row: RowId, step: &mut Step) -> Vec<SessionId> {
         self.not_confirmed(row);
         self.read_next_page(step);

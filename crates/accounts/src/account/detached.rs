@@ -44,8 +44,8 @@ impl Account {
         self.notify_of_expected(cx, step);
     }
 
-    /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send nothing more
-    /// until the client joins again.
+    /// Lets features wake the client of a session that ended without a connection while it was in rooms. Rooms send
+    /// nothing more until the client joins again.
     pub(super) fn wake_to_rejoin(&mut self, ended: &Session, cx: &Context<'_>, step: &mut Step) {
         let is_replaced = self.pending.iter().any(|next| next.jid == ended.key.jid);
         if ended.is_detached() && !is_replaced && ended.shared.iter().any(Jid::is_full) {

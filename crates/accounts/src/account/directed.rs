@@ -12,14 +12,15 @@ use rookery_storage::{DataUpdate, DataWrite, Datum};
 use super::effect::{Change, Step, Write};
 use super::{Account, Context, LostSession};
 
-/// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between them.
+/// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between
+/// them.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
 /// Pairs of a session's full JID and a recipient of its directed presence. A pair may be out of date.
 #[derive(Debug, Default)]
 pub(super) struct DirectedPresence(BTreeSet<(Jid, Jid)>);
 
-// === impl Directed ===
+// === impl DirectedPresence ===
 
 impl DirectedPresence {
     /// Builds the set from the records of an account.

@@ -140,7 +140,8 @@ pub struct Step {
     pub effects: Effects,
     /// The writes in order, each with the effects that follow it.
     pub writes: Vec<(Write, Effects)>,
-    /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in order.
+    /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in
+    /// order.
     pub(crate) redo: Option<Box<Input>>,
 }
 

@@ -93,7 +93,7 @@ impl Home {
         let mut handled = Vec::new();
         for (input, cause) in left {
             if !cx.is_only_home && !self.account.is_loaded() {
-                // It is for sessions that are not known yet.
+                // Keep it until the account's sessions are known.
                 self.waiting.push_back((input, cause));
                 continue;
             }
@@ -136,8 +136,8 @@ impl Home {
         next
     }
 
-    /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted inputs can go back
-    /// to their senders in order. What sessions report about themselves is still handled.
+    /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted
+    /// inputs can go back to their senders in order. What sessions report about themselves is still handled.
     fn next_while_paused(&mut self, turn: &Turn, first: &mut Option<QueuedInput>) -> Option<QueuedInput> {
         if let Some(first) = first.take() {
             self.waiting.push_front(first);
@@ -261,8 +261,8 @@ impl Home {
     }
 }
 
-/// Removes the effects that need not wait for earlier writes: confirmations, which later reads must see, and outgoing messages
-/// unless an earlier step `sends`.
+/// Removes the effects that need not wait for earlier writes: confirmations, which later reads must see, and outgoing
+/// messages unless an earlier step `sends`.
 fn take_unordered(step: &mut Step, mut sends: bool) -> Vec<Effect> {
     let passes = |effect: &mut Effect| match effect {
         Effect::Confirm(_) => true,

@@ -67,7 +67,7 @@ pub enum Input {
     },
     /// A closed or vanished session has reached its deadline to unbind.
     Expired(SessionId),
-    /// These sessions were bound before: they register with this home.
+    /// Existing sessions register with this home.
     Registered(Vec<Registration>),
     /// Another node waits until all its earlier inputs have been started or returned.
     Recall,
@@ -127,8 +127,8 @@ impl Input {
 
     /// Whether it must not be handled while earlier writes are pending, because the log may still refuse those.
     ///
-    /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be rerouted
-    /// together, in order (RFC 6120 §10.1).
+    /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be
+    /// rerouted together, in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {

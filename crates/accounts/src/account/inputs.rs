@@ -46,7 +46,7 @@ impl From<Option<Permit>> for Cause {
     }
 }
 
-// === impl Inputs ===
+// === impl InputQueue ===
 
 impl InputQueue {
     /// Whether one more input fits within these limits. An oversized input fits into an empty queue.

@@ -22,7 +22,7 @@ impl Account {
         }
     }
 
-    /// RFC 6121 §8.5.3.
+    /// Delivers an IQ to a full JID (RFC 6121 §8.5.3).
     fn iq_to_full(&mut self, stanza: Stanza, kind: IqType, cx: &Context<'_>, out: &mut Effects) {
         let allowed = match cx.rules.config.get().iq_from_strangers {
             StrangersRequests::Deliver => true,
@@ -62,7 +62,7 @@ impl Account {
         self.carry_out(stanza, answer, cx, step);
     }
 
-    /// Answers a request to the account as a feature says.
+    /// Processes a feature's answer to a request.
     pub(super) fn carry_out(
         &mut self,
         request: Stanza,

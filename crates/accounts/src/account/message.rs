@@ -109,7 +109,7 @@ impl Account {
     }
 }
 
-/// §8.5.1
+/// Handles a message to a nonexistent account (§8.5.1).
 fn no_such_user(stanza: Stanza, kind: MessageType, out: &mut Effects) {
     match kind {
         MessageType::Normal | MessageType::Chat | MessageType::Groupchat => {

@@ -269,7 +269,8 @@ impl Account {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.suspend();
                 }
-                // The next home opens as soon as the session has left, and would hand over again what the log still owes.
+                // The next home opens as soon as the session has left, and would hand over again what the log still
+                // owes.
                 step.write(Write::new(Change::AwaitConfirmations));
                 step.now().push(Effect::Suspended(id));
             }

@@ -67,7 +67,8 @@ impl Account {
         }
     }
 
-    /// A session has ended or lost its connection: messages that it was about to get may need a notification after all.
+    /// A session has ended or lost its connection: messages that it was about to get may need a notification after
+    /// all.
     pub(super) fn notify_of_expected(&mut self, cx: &Context<'_>, step: &mut Step) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {

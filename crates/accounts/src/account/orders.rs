@@ -38,7 +38,8 @@ impl Account {
         step.now().route(stanza);
     }
 
-    /// Removes the recipients to whom the account may not send this stanza, such as those it has blocked (XEP-0191 §3.3).
+    /// Removes the recipients to whom the account may not send this stanza, such as those it has blocked
+    /// (XEP-0191 §3.3).
     fn retain_allowed(&self, stanza: &Stanza, recipients: &mut Vec<Jid>, cx: &Context<'_>) {
         let mut copy = stanza.clone();
         recipients.retain(|to| {

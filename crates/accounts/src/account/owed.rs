@@ -59,7 +59,8 @@ pub(super) struct OwedRows {
     /// Rows that no user saw and that caused no notification, because all devices seemed connected. A device that
     /// turns out to be disconnected is notified, even if another client has them.
     pub(super) unseen: BTreeSet<RowId>,
-    /// The latest messages that notified no device because an attended client was about to get them. It may end before that.
+    /// The latest messages that notified no device because an attended client was about to get them. It may end
+    /// before that.
     pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
     /// Rows that clients have confirmed, but whose confirmation is not persisted yet.
     pub(super) unnoted: BTreeSet<RowId>,
@@ -74,7 +75,7 @@ pub struct OwedSummary {
     quiet: BTreeSet<RowId>,
 }
 
-// === impl Debt ===
+// === impl OwedSummary ===
 
 impl OwedSummary {
     /// A summary with only the total size.
@@ -99,7 +100,7 @@ impl OwedSummary {
     }
 }
 
-// === impl Unconfirmed ===
+// === impl UnconfirmedRows ===
 
 impl UnconfirmedRows {
     /// The rows, in order.
@@ -145,7 +146,7 @@ impl UnconfirmedRows {
     }
 }
 
-// === impl Owed ===
+// === impl OwedRows ===
 
 impl OwedRows {
     /// Updates the counts from the tail of the log.

@@ -21,7 +21,7 @@ struct EndedPresence {
     kept: FeatureState,
 }
 
-// === impl Ended ===
+// === impl EndedPresence ===
 
 impl EndedPresence {
     fn of(session: &mut Session) -> Self {

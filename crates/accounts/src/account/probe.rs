@@ -104,7 +104,7 @@ fn empty_presence(kind: PresenceType, from: &Jid, to: &Jid) -> Stanza {
         .with_to(to.clone())
 }
 
-/// §4.3.2.1
+/// Copies the probe's id to the answer (§4.3.2.1).
 fn mirror_id(mut answer: Stanza, probe: &Stanza) -> Stanza {
     answer.id.clone_from(&probe.id);
     answer

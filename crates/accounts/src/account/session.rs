@@ -304,7 +304,7 @@ impl HeldDeliveries {
     }
 }
 
-// === impl Dialogue ===
+// === impl SessionFeatures ===
 
 impl SessionFeatures {
     /// Subscribes the session to pushes about a topic.

@@ -23,7 +23,7 @@ pub(super) struct UnloggedQueue {
     bytes: usize,
 }
 
-// === impl Unlogged ===
+// === impl UnloggedQueue ===
 
 impl UnloggedQueue {
     /// Restores a saved queue.

@@ -1,7 +1,7 @@
 //! The jobs that the store is running for one home, and the steps that wait for them.
 //!
-//! Jobs that only append run side by side: the log takes them in order, and one sync may cover several. Any other job starts when
-//! all of those are done, so a read sees every earlier write.
+//! Jobs that only append run side by side: the log takes them in order, and one sync may cover several. Any other job
+//! starts when all of those are done, so a read sees every earlier write.
 
 use std::collections::VecDeque;
 

@@ -3,10 +3,11 @@
 //! A home is *opening*, *open* with or without running store jobs, or *leaving*. Its shell works in turns:
 //!
 //! 1. [`Scheduler::begin`] a turn.
-//! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the step at once if it
-//!    has no writes and nothing [waits](Turn::is_waiting) before it. Otherwise [`Turn::hold`] it.
+//! 2. While the scheduler [`admits`](Scheduler::admits) an input, let the entity turn it into a step. Perform the
+//!    step at once if it has no writes and nothing [waits](Turn::is_waiting) before it. Otherwise [`Turn::hold`] it.
 //! 3. [`Scheduler::end`] the turn, and do what [`NextAction`] says.
-//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`Scheduler::take_done`], and begin the next turn.
+//! 4. When the store has [`answered`](Scheduler::answered), perform the steps of [`Scheduler::take_done`], and begin
+//!    the next turn.
 
 mod jobs;
 #[cfg(test)]

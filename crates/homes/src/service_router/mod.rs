@@ -1,7 +1,7 @@
 //! Routes stanzas to rooms, pubsub services, remote domains and components in a cluster.
 //!
-//! An outbox turns to the next owner when the former one has answered the recall and has settled or returned every stanza. So the
-//! effects of one sender's stanzas keep their order too, such as pubsub notifications.
+//! An outbox turns to the next owner when the former one has answered the recall and has settled or returned every
+//! stanza. So the effects of one sender's stanzas keep their order too, such as pubsub notifications.
 
 mod moving;
 mod receiving;

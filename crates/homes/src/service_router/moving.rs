@@ -24,7 +24,7 @@ const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often moving outboxes are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-// === impl Held ===
+// === impl HeldStanza ===
 
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {

@@ -143,8 +143,8 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// A node is down, and has not settled these peer messages. Requests bounce, because they may have been carried out; the rest
-    /// is resent.
+    /// A node is down, and has not settled these peer messages. Requests bounce, because they may have been carried
+    /// out; the rest is resent.
     pub fn node_down(self: &Arc<Self>, node: NodeId, unsettled: Vec<Envelope>) {
         let state = &mut *self.state.lock();
         state.returns.forget(node);

@@ -35,7 +35,7 @@ struct ExistingAccounts {
     hasher: RandomState,
 }
 
-// === impl Known ===
+// === impl ExistingAccounts ===
 
 impl ExistingAccounts {
     fn has(&self, account: &BareJid) -> bool {

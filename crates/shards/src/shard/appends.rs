@@ -42,7 +42,8 @@ struct BatchPart {
 }
 
 impl StoreJobs {
-    /// Has the log append the messages of a job together with those of other accounts. Returns the failure if that cannot start.
+    /// Has the log append the messages of a job together with those of other accounts. Returns the failure if that
+    /// cannot start.
     pub(super) fn append(
         &self,
         place: SlotIndex,

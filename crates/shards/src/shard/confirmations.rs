@@ -39,7 +39,7 @@ struct PendingConfirmation {
     _confirming: Option<OwnedRwLockReadGuard<()>>,
 }
 
-// === impl Gathered ===
+// === impl ConfirmationBatch ===
 
 impl ConfirmationBatch {
     /// Flushes the batch early, because a read waits for it.
@@ -144,7 +144,7 @@ impl LocalHomes {
     }
 }
 
-// === impl Noting ===
+// === impl PendingConfirmation ===
 
 impl PendingConfirmation {
     fn new(slot: &mut Slot, rows: Vec<RowId>, again: bool) -> Self {
@@ -180,7 +180,7 @@ impl PendingConfirmation {
     }
 }
 
-// === impl Noted ===
+// === impl ConfirmationResult ===
 
 impl ConfirmationResult {
     fn not(account: BareJid, rows: Vec<RowId>) -> Self {

@@ -54,7 +54,7 @@ pub(super) struct UniqueNumbers {
     count: u64,
 }
 
-// === impl Numbers ===
+// === impl UniqueNumbers ===
 
 impl UniqueNumbers {
     pub(super) fn next(&mut self) -> u64 {

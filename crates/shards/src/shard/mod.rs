@@ -10,7 +10,7 @@
 //!   * `Sessions`: the ports and batches of sessions;
 //!   * `Dispatcher`: routing to other accounts, shards and services;
 //!   * `StoreJobs`: reads and writes in the background;
-//!   * `ClusterState`: the cluster state.
+//!   * `ClusterState`: remote homes, moves and failed nodes.
 
 mod absent;
 mod appends;

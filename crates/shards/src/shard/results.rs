@@ -104,7 +104,7 @@ impl LocalHomes {
     }
 }
 
-// === impl Reader ===
+// === impl ResultSender ===
 
 impl ResultSender {
     pub(super) fn new(port: &Arc<dyn SessionPort>) -> Self {

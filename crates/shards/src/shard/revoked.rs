@@ -16,7 +16,7 @@ const MAX_CLOCK_SKEW_MILLIS: u64 = 250;
 #[derive(Debug, Default)]
 pub(super) struct RevokedLogins(HashMap<BareJid, u64>);
 
-// === impl Revoked ===
+// === impl RevokedLogins ===
 
 impl RevokedLogins {
     /// Revokes the logins of this account that began before `now`.

@@ -68,8 +68,8 @@ impl Slots {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Takes out the stanzas that still wait, and were read before a moment that depends on their source and on whether their
-    /// home waits for other nodes.
+    /// Takes out the stanzas that still wait, and were read before a moment that depends on their source and on
+    /// whether their home waits for other nodes.
     pub(super) fn take_overdue(
         &mut self,
         before: impl Fn(bool, Source) -> Instant,

@@ -27,7 +27,7 @@ impl Tasks {
         self.count(self.scope.spawn(name, task).is_ok())
     }
 
-    /// The same for a task that stays on this thread.
+    /// Like [`Self::spawn`], for a task that stays on this thread.
     pub(super) fn spawn_here(
         &self,
         name: &'static str,

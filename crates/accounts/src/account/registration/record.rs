@@ -170,7 +170,7 @@ impl From<RowMessage> for RowId {
     }
 }
 
-// === impl KeptMessage ===
+// === impl FeatureStateMessage ===
 
 impl FeatureStateMessage {
     /// Serialises the feature state that is not in the store.

@@ -302,7 +302,7 @@ impl Roster {
     }
 }
 
-// === impl Changed ===
+// === impl RosterChange ===
 
 impl RosterChange<'_> {
     fn version(&self) -> u64 {

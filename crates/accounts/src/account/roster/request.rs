@@ -40,7 +40,7 @@ impl Account {
         }
     }
 
-    /// §2.1.4, §2.2, §2.6.3.
+    /// Answers a roster get (§2.1.4, §2.2, §2.6.3).
     fn roster_get(&mut self, request: Stanza, query: &Element, out: &mut Effects) {
         // §2.1.3. Other children are extensions, such as <annotate/> (XEP-0405), and are ignored.
         if query.child("item", ns::ROSTER).is_some() {
@@ -83,7 +83,7 @@ impl Account {
         }
     }
 
-    /// §2.3, §2.4.
+    /// Adds or updates a contact (§2.3, §2.4).
     fn roster_put(
         &mut self,
         request: Stanza,
@@ -148,7 +148,7 @@ impl Account {
         self.note_approval(Some(&item), &blank(item.jid.clone()), step);
     }
 
-    /// §2.5.2.
+    /// Ends the subscriptions with a removed contact (§2.5.2).
     fn end_subscriptions(&self, item: &RosterItem, out: &mut Effects) {
         let tell = |kind: PresenceType| {
             Stanza::presence(kind)

@@ -14,7 +14,8 @@ const UNIQUE_BIT: u64 = 1 << 52;
 /// Bits of the number of the home.
 const HOME_BITS: u32 = 10;
 
-/// The version of a change at this time, in unix milliseconds, by the home with this number; it is greater than `before`.
+/// The version of a change at this time, in unix milliseconds, by the home with this number; it is greater than
+/// `before`.
 pub(super) fn next(before: u64, now: u64, home: u64) -> u64 {
     let made = (now << HOME_BITS) | (home & ((1 << HOME_BITS) - 1));
     let made = UNIQUE_BIT | (made & (UNIQUE_BIT - 1));

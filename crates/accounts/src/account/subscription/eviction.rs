@@ -1,4 +1,5 @@
-//! Makes room for a subscription request when `router.subscription_requests` are pending, so that spam cannot lock out others.
+//! Makes room for a subscription request when `router.subscription_requests` are pending, so that spam cannot lock
+//! out others.
 //!
 //! An evicted request is dropped without a reply. Its sender's server can send it again (RFC 6121 §3.1.2).
 
@@ -41,7 +42,8 @@ impl Account {
     }
 }
 
-/// Picks a requester from the largest group of domains, unless that leaves the group smaller than the one of `newcomer`.
+/// Picks a requester from the largest group of domains, unless that leaves the group smaller than the one of
+/// `newcomer`.
 ///
 /// `newcomer` is `None` for a sender that takes precedence over all requesters.
 fn over_fair_share<'a>(

@@ -1,4 +1,4 @@
-//! Messages in the logs of both sides (XEP-0313 §6.1, XEP-0359), before anybody gets them.
+//! Messages are appended to the logs of both parties before delivery (XEP-0313 §6.1, XEP-0359).
 
 use futures_util::FutureExt;
 use rookery_delivery::Delivery;
@@ -23,7 +23,7 @@ fn chat(to: &str, body: &str) -> String {
     format!("<message to='{to}' type='chat' id='{body}'><body>{body}</body></message>")
 }
 
-/// What stands in an account's archive.
+/// The contents of an account's archive.
 fn archive(world: &TestServer, account: &str) -> Vec<Row> {
     let query = PageQuery {
         limit: 1000,

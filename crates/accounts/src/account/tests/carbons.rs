@@ -30,7 +30,7 @@ fn chat(to: &str, payload: &str) -> String {
     format!("<message to='{to}' type='chat' id='1'>{payload}</message>")
 }
 
-/// The copies that a client got: which way the message went, and the message.
+/// The carbons that a client got, each with its direction.
 fn copies(world: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
     let deliveries = world.deliveries(client);
     let copy = |delivery: &Delivery| {

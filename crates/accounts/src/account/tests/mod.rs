@@ -19,7 +19,7 @@ mod survey;
 mod waiting;
 mod world;
 
-/// A mistake in the state machine, for tests of what it costs: fails on a stanza with the id `mistake`.
+/// Panics on a stanza with the id `mistake`, to test panic recovery.
 pub(super) fn mistake(input: &super::Input) {
     if let super::Input::Received(stanza, _) = input
         && !stanza.is_error()

@@ -23,7 +23,7 @@ fn send(world: &mut TestServer, body: usize) {
     ));
 }
 
-/// One that is in no log.
+/// Sends a message that is not logged.
 fn send_loose(world: &mut TestServer, body: usize) {
     let hint = "<no-store xmlns='urn:xmpp:hints'/>";
     world.send(ROMEO, &format!(

@@ -47,7 +47,7 @@ fn address() -> impl Strategy<Value = String> {
     ]
 }
 
-/// What the feature in `points` takes: whom to shun, what to spread, answers to what it asked.
+/// Stanzas for the feature in `points`: blocks, broadcasts and replies to its queries.
 fn for_feature() -> impl Strategy<Value = String> {
     let name = prop::sample::select(vec!["a", "b", "c", "nobody"]);
     prop_oneof![
@@ -120,7 +120,7 @@ fn moves(with_failures: bool) -> impl Strategy<Value = Vec<Move>> {
     prop::collection::vec(one, 1..80)
 }
 
-/// What stands in `xml` after the first `start`, as far as the next `end`.
+/// The text of `xml` between the first `start` and the next `end`.
 fn between(xml: &str, start: &str, end: &str) -> Option<String> {
     let (inner, _) = xml.split_once(start)?.1.split_once(end)?;
     Some(inner.to_owned())
@@ -137,8 +137,8 @@ struct Request {
     asker: String,
     asked: Option<String>,
     answers: usize,
-    /// It reached another client, which may stay silent; or the asker went, or wants to hear nothing more of
-    /// whom it asked.
+    /// No answer is due: the request reached a client that may stay silent, or the requester left or blocked the
+    /// recipient.
     excused: bool,
 }
 
@@ -178,7 +178,7 @@ impl Requests {
         }
     }
 
-    /// An account that shuns another does not hear its answers either.
+    /// An account that blocks another does not get its answers either.
     fn shunned(&mut self, client: &str, name: &str) {
         for request in self.sent.values_mut() {
             let is_own = request.asker.split('/').next() == client.split('/').next();
@@ -265,7 +265,7 @@ impl Play {
         }
     }
 
-    /// What it returns it never had, and what it had it may leave unanswered.
+    /// Disconnects a client. Returned stanzas count as undelivered, and delivered requests may stay unanswered.
     fn disconnect(&mut self, client: &str, returned: usize) {
         let mut deliveries = self.world.deliveries(client);
         let undelivered = deliveries.split_off(deliveries.len().saturating_sub(returned));
@@ -288,8 +288,7 @@ impl Play {
         deliveries
     }
 
-    /// What is held for a session that refuses goes its way when the session ends; then every request has
-    /// its answer.
+    /// Ends the sessions, which reroutes held deliveries. After that every request has its answer.
     fn end(mut self) -> TestServer {
         for client in std::mem::take(&mut self.refusing) {
             self.read(&client);
@@ -355,7 +354,7 @@ fn agree(world: &mut TestServer) {
     }
 }
 
-/// A home that begins counts its pushes again when no session has seen one: their numbers say nothing.
+/// Removes push ids, because a new home restarts their count if no session has seen one.
 fn without_numbers(told: Vec<String>) -> Vec<String> {
     let without = |one: String| {
         let mut parts = one.split("id='push-");
@@ -367,7 +366,7 @@ fn without_numbers(told: Vec<String>) -> Vec<String> {
     told.into_iter().map(without).collect()
 }
 
-/// What sessions are told when those of `moves` are made that count, and when some of them are not.
+/// The sessions' output when all effective `moves` are made, and when some are skipped.
 fn told(
     mut moves: Vec<Move>,
     counts: impl Fn(&Move) -> bool,
@@ -393,7 +392,7 @@ proptest! {
         agree(&mut play(TestServer::new(&ACCOUNTS), moves));
     }
 
-    /// But who refuses what he is handed: the next home tries once more.
+    /// Except for a session that rejects deliveries: the next home retries them.
     #[test]
     fn nobody_sees_that_a_home_has_moved(moves in moves(true)) {
         let others =
@@ -402,7 +401,7 @@ proptest! {
         prop_assert_eq!(without_numbers(moved), without_numbers(stayed));
     }
 
-    /// But who refuses what he is handed: he may see less of it.
+    /// Except for a session that rejects deliveries: it may see fewer.
     #[test]
     fn nobody_sees_that_a_home_was_fenced_off(moves in moves(true)) {
         let others = |one: &Move| !matches!(one, Move::FailStore(_) | Move::Refuse(_));

@@ -1,4 +1,4 @@
-//! Sessions that register with a new home of their account. That nobody sees anything of it is tried in `random`.
+//! Sessions register with a new home of their account. `random` tests that clients notice nothing.
 
 use proptest::prelude::*;
 use rookery_delivery::SessionId;

@@ -20,7 +20,7 @@ fn world() -> TestServer {
     world
 }
 
-/// Romeo's account is removed: juliet has a note of it, and her home is told.
+/// Removes romeo's account: stores juliet's removal record and notifies her home.
 fn remove_romeo(world: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
     let note = DataUpdate {
@@ -46,7 +46,7 @@ fn remove_romeo(world: &mut TestServer) {
     world.input(&juliet, Input::Received(notice, None));
 }
 
-/// What the store has of juliet's account.
+/// Juliet's account in the store.
 fn juliets(world: &TestServer) -> AccountState {
     let (juliet, kinds) = (
         bare("juliet@example.com"),
@@ -56,7 +56,7 @@ fn juliets(world: &TestServer) -> AccountState {
     stored.unwrap().unwrap().unwrap()
 }
 
-/// What juliet's account knows of romeo.
+/// Romeo's item in juliet's roster.
 fn romeo(world: &TestServer) -> Option<RosterItem> {
     let mut items = juliets(world).roster.items.into_iter();
     items.find(|item| item.jid == bare("romeo@example.com"))

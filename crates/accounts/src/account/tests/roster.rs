@@ -24,7 +24,7 @@ fn result(id: &str) -> String {
     format!("<iq to='{JULIET}' id='{id}' type='result'/>")
 }
 
-/// What a client received: the versions, where there are any, and the stanzas without them.
+/// A client's received stanzas, split into roster versions and the stanzas without them.
 fn received(world: &mut TestServer, client: &str) -> (Vec<u64>, Vec<String>) {
     let received = world.received(client);
     let (mut versions, stanzas): (Vec<_>, Vec<_>) =
@@ -264,9 +264,9 @@ fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
     world.send(JULIET, &get(""));
     change(&mut world, "<item jid='a@example.com'/>");
     let last = change(&mut world, "<item jid='b@example.com'/>");
-    // Of an earlier account, or of this one after a backup was made: there is no such change here.
+    // Versions from an earlier account, or from after a restored backup, which this roster never had.
     let others = [last - 4, last + 2].map(|version| version.to_string());
-    // Of earlier versions of this server, and of other ones.
+    // Versions from earlier releases and from other servers.
     let others = others.iter().map(String::as_str);
     for version in others.chain(["", "0", "1", "2", "ver14"]) {
         world.send(JULIET, &get(&format!(" ver='{version}'")));

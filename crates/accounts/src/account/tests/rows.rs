@@ -1,5 +1,5 @@
-//! Whatever becomes of clients and of the home: what was accepted reaches somebody, under one id, in order, and
-//! not again once it was confirmed.
+//! Under any client or home failure, an accepted message is delivered with one id, in order, and never after its
+//! confirmation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ const RESOURCES: [&str; 3] = ["1", "2", "3"];
 
 #[derive(Clone, Debug)]
 enum Move {
-    /// So many messages are sent.
+    /// Send this many messages.
     Send(usize),
     /// A client connects, with this priority.
     Connect(String, i8),
@@ -60,10 +60,10 @@ fn row(delivery: &Delivery) -> Option<(usize, RowId)> {
 struct Play {
     world: TestServer,
     sent: usize,
-    /// The id of each message that somebody got.
+    /// The id of each delivered message.
     ids: BTreeMap<usize, RowId>,
     confirmed: BTreeSet<RowId>,
-    /// What each client was handed and has not confirmed.
+    /// Each client's unconfirmed rows.
     unconfirmed: BTreeMap<String, Vec<RowId>>,
     /// The last row that each client got at once.
     last: BTreeMap<String, RowId>,
@@ -125,7 +125,7 @@ impl Play {
         }
     }
 
-    /// A client goes: what it was handed and has not read.
+    /// Disconnects a client, and returns its unread deliveries.
     fn gone(&mut self, client: &str) -> Vec<Delivery> {
         self.unconfirmed.remove(client);
         self.last.remove(client);
@@ -157,7 +157,7 @@ impl Play {
         if let Some(before) = self.ids.insert(number, row) {
             assert_eq!(before, row, "one id for {number}");
         } else if !delivery.stanza.has("delay", ns::DELAY) {
-            // What was left to another client, and comes here since that went, may be older.
+            // Messages rerouted from a disconnected client may be older.
             let before = self.last.insert(client.to_owned(), row);
             assert!(before < Some(row), "{number} is out of order");
         }

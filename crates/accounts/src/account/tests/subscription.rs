@@ -13,7 +13,7 @@ fn world() -> TestServer {
     world
 }
 
-/// What is between `<item ` and the end of the item in a push.
+/// The text between `<item ` and the end of the item in a push.
 fn item(push: &str) -> &str {
     let (_, item) = push.split_once("<item ").unwrap();
     item.split_once("/></query>").unwrap().0

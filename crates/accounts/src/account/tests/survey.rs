@@ -38,7 +38,7 @@ fn send_for_once(world: &mut TestServer, body: &str) {
     send(world, body, "<no-permanent-store xmlns='urn:xmpp:hints'/>");
 }
 
-/// Binds a resource by XEP-0386; what its client is told of the archive.
+/// Binds a resource with XEP-0386, and returns the archive metadata that the client gets.
 fn bind(world: &mut TestServer, resource: &str) -> Option<Metadata> {
     let session = world.bind_with(JULIET, Some(resource), BIND2);
     assert!(world.bound[&session].is_ok());

@@ -1,4 +1,4 @@
-//! Messages that wait, as a feature hears of them that calls clients (XEP-0357).
+//! Pending messages, as a push notification feature sees them (XEP-0357).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::config::Config;
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-/// What a feature heard, and whether it has nobody to call.
+/// Records the reported messages, and whether there is no device to notify.
 #[derive(Clone, Debug, Default)]
 struct Listener(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
@@ -65,7 +65,7 @@ impl Listener {
         std::mem::take(&mut self.0.lock())
     }
 
-    /// From now on it calls somebody, or has nobody to call.
+    /// Sets whether there is a device to notify.
     fn calls(&self, calls: bool) {
         self.1.store(!calls, Ordering::Relaxed);
     }
@@ -196,7 +196,7 @@ fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
     rows.collect()
 }
 
-/// The client sends a message, and whoever gets it has lost its connection: what its session says then.
+/// Sends a message to a detached session, which then reports it as pending.
 fn handed_in_vain(world: &mut TestServer, client: &str, id: &str) {
     world.send(ROMEO, &message(id));
     let handed = world.deliveries(client);
@@ -420,7 +420,7 @@ fn what_is_not_kept_and_only_a_client_has_that_goes_away_is_told() {
     assert_eq!(listener.heard(), ["1 of 1"]);
 }
 
-/// Somebody else writes, and juliet's only client gets it: whether her other devices are called.
+/// Sends a message to juliet's only client, and returns whether her other devices are notified.
 fn is_called(world: &mut TestServer, listener: &Listener) -> bool {
     world.send(ROMEO, &message("1"));
     let handed = rows(&world.deliveries(JULIET));

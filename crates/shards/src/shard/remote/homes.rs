@@ -19,7 +19,8 @@ pub(super) struct RemoteHome {
     pub(super) outbox: Outbox<QueuedInput>,
     /// The sessions of the account that live here.
     pub(super) sessions: Vec<SessionId>,
-    /// Those whose end was sent there and is not confirmed. If it comes back, the next home needs their state to announce it.
+    /// Sessions whose unbind is unconfirmed. If it is returned, the next home needs their state to announce their
+    /// end.
     pub(super) ended: Vec<Registration>,
     /// Counts their stanzas in flight to that home.
     pub(super) sent: InFlight,
@@ -48,7 +49,7 @@ impl RemoteHome {
     }
 }
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     /// The destination of a local input, if this shard has sent to a remote home of the account before.

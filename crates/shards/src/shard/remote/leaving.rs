@@ -17,7 +17,7 @@ use crate::metrics::{HomeMove, Outcome};
 /// A session's unsent deliveries with their permits, which stay unsettled until the next home has them.
 type UnsentDeliveries = (Vec<Delivery>, Vec<Permit>);
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     pub(super) fn mark_if_leaving(&mut self, account: &BareJid, slots: &mut Slots) {

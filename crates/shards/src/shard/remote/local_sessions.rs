@@ -16,7 +16,7 @@ use crate::metrics::StaleAction;
 /// Bytes queued for a client at which its remote home is informed, for backpressure.
 const BACKPRESSURE_BYTES: usize = 64 * 1024;
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     /// Starts to watch a local session with a long queue, if its home is remote.

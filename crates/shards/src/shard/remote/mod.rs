@@ -104,7 +104,7 @@ enum Location {
     Back,
 }
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     /// Creates the state. `ingress` must be globally unique.

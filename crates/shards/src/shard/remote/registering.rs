@@ -15,7 +15,7 @@ use crate::metrics::HomeMove;
 /// How long a home waits for a session that has moved to register, in milliseconds.
 const ARRIVAL_TIMEOUT: u64 = 20_000;
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     /// Ends the wait of the homes whose sessions have all registered, or have ended.

@@ -8,7 +8,8 @@ use rookery_stanza::{BareJid, Jid, Stanza};
 use super::{RemoteSession, ClusterState};
 use crate::shard::slots::Slots;
 
-/// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in milliseconds.
+/// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in
+/// milliseconds.
 const DEPARTURE_TIMEOUT: u64 = 3000;
 
 /// An unbound session whose resource is not freed yet.
@@ -53,8 +54,9 @@ impl ClusterState {
         });
     }
 
-    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with a permit that delays the
-    /// release of its resource: the next session may have another home, whose joins would overtake this presence.
+    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with a permit
+    /// that delays the release of its resource: the next session may have another home, whose joins would overtake
+    /// this presence.
     pub(in crate::shard) fn take_rooms(
         &self,
         presence: &Stanza,

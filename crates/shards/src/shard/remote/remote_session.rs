@@ -31,7 +31,7 @@ pub(in crate::shard) struct RemoteSession {
     state: Mutex<Bytes>,
 }
 
-// === impl FarSession ===
+// === impl RemoteSession ===
 
 impl RemoteSession {
     pub(super) fn new(

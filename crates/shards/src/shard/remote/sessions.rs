@@ -12,7 +12,7 @@ use super::super::slot::Slot;
 use super::ClusterState;
 use super::remote_session::RemoteSession;
 
-// === impl Remote ===
+// === impl ClusterState ===
 
 impl ClusterState {
     /// Creates a handle to a session on another node.

@@ -43,7 +43,7 @@ pub(super) struct Sessions {
 
 /// The result of handing a session its batch.
 pub(super) enum FlushResult {
-    /// It has none, or is suspended.
+    /// The session has no batch, or is suspended.
     Nothing,
     Taken,
     /// The session rejected the batch. Includes the permits of the unlogged stanzas.

@@ -174,7 +174,8 @@ impl Sessions {
         }
     }
 
-    /// A session registers with its home on this node. `remote_port` is set if it is on another node. Its pending batch follows it.
+    /// A session registers with its home on this node. `remote_port` is set if it is on another node. Its pending
+    /// batch follows it.
     pub(in crate::shard) fn connect(&mut self, key: &SessionKey, remote_port: Option<Arc<RemoteSession>>) {
         let Some(remote_port) = remote_port else {
             if let Some(port) = self.ports.get_mut(&key.id) {

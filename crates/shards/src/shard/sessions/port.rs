@@ -35,7 +35,8 @@ pub(in crate::shard) struct Port {
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
 
-/// A session's requests to be suspended. It may give up a move and begin another before the home has answered the first.
+/// A session's requests to be suspended. It may give up a move and begin another before the home has answered the
+/// first.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Suspension {
     pub(in crate::shard) unanswered: usize,
@@ -72,7 +73,7 @@ pub(in crate::shard) enum BindReply {
     There(Arc<RemoteSession>),
 }
 
-// === impl Binding ===
+// === impl BindingSession ===
 
 impl BindingSession {
     /// A pending bind of a session on another node.

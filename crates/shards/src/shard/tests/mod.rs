@@ -259,7 +259,7 @@ fn what_a_client_has_is_noted_when_the_log_works_again() {
             .fail(Some(StoreError::Unavailable("test".to_owned())));
         let row = owed[0].id;
         net.router.confirmed(&juliet.key, vec![row]).unwrap();
-        // What clients have is gathered for a moment.
+        // Confirmations are batched briefly.
         tokio::time::sleep(Duration::from_millis(100)).await;
         net.router.sessions().await;
         net.log.fail(None);

@@ -61,7 +61,7 @@ pub(super) struct Net {
     later: Arc<Notify>,
 }
 
-/// A client, with what its session was handed.
+/// A test client with its session's deliveries.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) key: SessionKey,
@@ -77,7 +77,7 @@ struct Port {
     closed: mpsc::Sender<Close>,
 }
 
-/// Answers `<later xmlns='test'/>` when it is told to.
+/// Answers `<later xmlns='test'/>` when notified.
 struct Later(Arc<Notify>);
 
 struct LaterRequest;
@@ -377,7 +377,7 @@ impl Client {
         written(&self.next_delivery().await)
     }
 
-    /// What the session was handed next.
+    /// The session's next delivery.
     pub(super) async fn next_delivery(&mut self) -> Delivery {
         while self.read.is_empty() {
             let batch = timeout(TIMEOUT, self.deliveries.recv()).await;

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::net::{Net, ONE, parse, run, taken};
 
-/// What the component was handed.
+/// A test component that records its stanzas.
 #[derive(Debug, Default)]
 pub(super) struct Component {
     taken: Mutex<VecDeque<ServiceStanza>>,

@@ -9,7 +9,7 @@ use rookery_storage::{
 
 use super::net::{Client, Net, run};
 
-/// Somebody has this contact, each subscribed to the other.
+/// Creates a mutual subscription between an account and a contact.
 pub(super) async fn befriend(net: &Net, account: &BareJid, contact: &BareJid) {
     let item = RosterItem {
         jid: contact.clone(),
@@ -64,7 +64,7 @@ pub(super) async fn subscription(net: &Net, account: &BareJid) -> Subscription {
     stored.unwrap().roster.items[0].subscription
 }
 
-/// Whether somebody hears both ends of a subscription.
+/// Whether a client receives both `unsubscribe` and `unsubscribed`.
 pub(super) async fn is_told(client: &mut Client) -> bool {
     let told = [client.next().await, client.next().await];
     told[0].contains("type='unsubscribed'") && told[1].contains("type='unsubscribe'")
@@ -99,7 +99,7 @@ fn a_contact_whose_home_heard_nothing_loses_a_removed_account_with_the_next_logi
         let (romeo, juliet) = (net.account(0, 0), net.account(1, 0));
         befriend(&net, &juliet, &romeo).await;
         remove(&net, &romeo, &[&juliet]).await;
-        // Somebody else has the name by now.
+        // The name has a new owner by now.
         net.create(&romeo).await;
         let mut client = net.connect(&juliet, "balcony").await;
         net.submit(&client, &[ROSTER]);
@@ -154,7 +154,7 @@ fn a_contact_that_is_away_stays_one() {
             net.submit(&juliet, &["<presence/>"]);
             juliet.next().await;
         }
-        // Whoever asks for presence has been answered when the next has.
+        // A probe has been answered once the next one has.
         net.router.close_account(&away).await;
         assert_eq!(subscription(&net, &account).await, Subscription::Both);
     });

@@ -1,4 +1,4 @@
-//! Answers that come with messages of their own.
+//! IQ answers that are preceded by result messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -100,7 +100,7 @@ fn nobody_else_gets_results_of_an_account() {
     });
 }
 
-/// A session whose client reads when it is told to.
+/// A session whose client reads only on demand.
 #[derive(Debug, Default)]
 struct Slow {
     queued: AtomicUsize,

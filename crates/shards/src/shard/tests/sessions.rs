@@ -1,4 +1,4 @@
-//! Sessions that are counted, displaced, closed, or fall with their account.
+//! Sessions that are counted, replaced, closed, or lost when their account panics.
 
 use rookery_delivery::BindRefused;
 use rookery_stanza::Condition;
@@ -25,7 +25,7 @@ fn a_mistake_costs_an_account_its_sessions_and_nobody_else_anything() {
         assert!(nurse.next().await.contains("<body>1</body>"));
         assert_eq!(juliet.closed().await, Close::Internal);
         net.router.unbind(&juliet.key, vec![]).unwrap();
-        // The account goes on with what the store has.
+        // The account continues from its stored state.
         let account = net.account(1, 0);
         let mut back = net.connect(&account, "balcony").await;
         net.submit(&romeo, &[&to_juliet("well")]);
@@ -97,7 +97,7 @@ fn what_a_session_did_not_get_comes_before_what_was_sent_when_it_was_gone_s10_1(
             let message = note(juliet.key.jid.bare().as_str(), number);
             net.submit_with(&romeo, &[&message], taken(&credit));
         };
-        // Whatever happens to her account waits behind this.
+        // All further inputs of her account queue behind this.
         net.store.close();
         let item = "<item jid='nurse@example.com'/>";
         let change =
@@ -211,7 +211,7 @@ fn a_session_that_does_not_end_is_asked_again_and_one_that_waits_is_asked_too() 
             net.router.close_account(&account).await;
             assert_eq!(closed.recv().await, Some(Close::NotAuthorized));
             while old.closed().await != Close::NotAuthorized {}
-            // It may not have heard of it.
+            // It may have missed the close request.
             old.closed().await;
             net.router.unbind(&old.key, vec![]).unwrap();
         };

@@ -42,7 +42,7 @@ pub(super) struct Ledger {
     pub(super) lost: i64,
 }
 
-/// What a client received, each stanza as it would be written.
+/// A test client with the stanzas that it has received.
 #[derive(Debug, Default)]
 struct Client {
     session: u64,
@@ -62,7 +62,7 @@ pub(super) struct TestServer {
     pub(super) closed: BTreeSet<u64>,
     /// Answers to requests to bind.
     pub(super) bound: BTreeMap<u64, Result<Jid, StanzaError>>,
-    /// What sessions were told of the archive.
+    /// The archive metadata that each session got.
     pub(super) archives: BTreeMap<u64, Metadata>,
     todo: VecDeque<(BareJid, Input)>,
     failing: bool,
@@ -72,12 +72,12 @@ pub(super) struct TestServer {
     pub(super) uncopied: usize,
     sessions: u64,
     homes: u64,
-    /// What sessions were told, in order, without the ids of rows.
+    /// All output to sessions, in order, without row ids.
     pub(super) told: Vec<String>,
     /// How often kept messages were asked for.
     pub(super) reads: usize,
     pub(super) now: u64,
-    /// Senders may be told that what they send is settled.
+    /// Senders may get acknowledgements for their stanzas.
     pub(super) promised: bool,
     /// There are no other nodes.
     is_only_home: bool,
@@ -102,7 +102,7 @@ pub(super) fn write(stanza: &Stanza) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// The version of a roster in a stanza, and the stanza without it: whoever makes one makes another.
+/// Splits the roster version, which differs between runs, off a stanza.
 pub(super) fn split_version(xml: &str) -> (u64, String) {
     const VERSION: &str = "<query xmlns='jabber:iq:roster' ver='";
     let Some((before, rest)) = xml.split_once(VERSION) else {
@@ -239,7 +239,7 @@ impl TestServer {
             .retain(|client, _| client.bare().as_str() != account);
     }
 
-    /// Both accounts subscribe to each other; everybody forgets what that brought.
+    /// Subscribes two accounts to each other, and discards the resulting stanzas.
     pub(super) fn befriend(&mut self, one: &str, other: &str) {
         for (from, to) in [(one, other), (other, one)] {
             let to_bare = jid(to).bare();
@@ -261,7 +261,7 @@ impl TestServer {
         self.send_at_once(client, &[xml]);
     }
 
-    /// What a client sends in one go: all of it comes to the account before anything that it causes.
+    /// Sends a batch, all of which reaches the account before any of its effects.
     pub(super) fn send_at_once(&mut self, client: &str, stanzas: &[&str]) {
         let client = jid(client);
         let id = SessionId(self.clients.get(&client).map_or(0, |client| client.session));
@@ -311,7 +311,7 @@ impl TestServer {
         self.indicate(client, ClientState::Active);
     }
 
-    /// Somebody begins or ceases to look at the client.
+    /// Sets the client's state to active or inactive.
     pub(super) fn indicate(&mut self, client: &str, state: ClientState) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
@@ -332,12 +332,12 @@ impl TestServer {
         owed.now_or_never().unwrap().unwrap()
     }
 
-    /// From now on the client's session refuses what it is handed.
+    /// Makes the client's session reject further deliveries.
     pub(super) fn refuse(&mut self, client: &str, why: RejectReason) {
         self.clients.get_mut(&jid(client)).unwrap().refuses = Some(why);
     }
 
-    /// What the client received since the last time, as text, without the ids of rows.
+    /// The stanzas that the client received since the last call, as text without row ids.
     pub(super) fn received(&mut self, client: &str) -> Vec<String> {
         let deliveries = self.deliveries(client).into_iter();
         let without_id = deliveries.map(|mut delivery| {
@@ -349,7 +349,7 @@ impl TestServer {
         without_id.collect()
     }
 
-    /// What the client received since the last time.
+    /// The client's deliveries since the last call.
     pub(super) fn deliveries(&mut self, client: &str) -> Vec<Delivery> {
         let client = self.clients.get_mut(&jid(client));
         client
@@ -357,7 +357,7 @@ impl TestServer {
             .unwrap_or_default()
     }
 
-    /// Forgets what everybody received.
+    /// Discards all received stanzas.
     pub(super) fn forget(&mut self) {
         for client in self.clients.values_mut() {
             client.received.clear();
@@ -376,7 +376,7 @@ impl TestServer {
         self.store.fail(failure);
     }
 
-    /// The account is let go, as a shard lets idle ones go.
+    /// Unloads the account, as a shard does with idle ones.
     pub(super) fn let_go(&mut self, account: &str) {
         self.accounts.remove(&bare(account));
     }
@@ -397,7 +397,8 @@ impl TestServer {
         home.sessions.iter().map(registration).collect()
     }
 
-    /// Another node is the home of the account from now on, if it has one and the store works. Its sessions register there.
+    /// Another node is the home of the account from now on, if it has one and the store works. Its sessions register
+    /// there.
     pub(super) fn move_home(&mut self, account: &str) {
         self.is_only_home = false;
         let jid = bare(account);
@@ -425,7 +426,7 @@ impl TestServer {
         }
         if self.accounts.contains_key(&jid) {
             let mut again = self.registrations(account);
-            // One that is about to end may be handed once more what it has refused.
+            // A closing session may get its rejected deliveries again.
             for registered in [&mut sessions, &mut again] {
                 registered.retain(|session| !takes_nothing.contains(&session.key.id));
             }
@@ -442,7 +443,7 @@ impl TestServer {
         drop(self.log.open(&account, epoch).now_or_never().unwrap());
     }
 
-    /// All of it comes to the account while the store works for the first.
+    /// Queues all inputs while the store works on the first.
     pub(super) fn input_together<const N: usize>(&mut self, account: &str, inputs: [Input; N]) {
         let account = bare(account);
         let home = self.accounts.get_mut(&account).unwrap();

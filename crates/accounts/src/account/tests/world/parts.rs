@@ -1,4 +1,4 @@
-//! What it is made of.
+//! The features of the test server.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How it hands inputs to accounts, and does what they want done.
+//! Feeds inputs to the test server's accounts, and performs their effects.
 
 use super::*;
 
@@ -187,7 +187,7 @@ impl TestServer {
             Effect::Deliver(session, delivery) => self.deliver(account, session, delivery),
             Effect::Route(stanza) | Effect::Introduce(stanza, _) => self.route(stanza, None),
             Effect::PassOn(stanza, ingress) => self.route(stanza, Some(ingress)),
-            // What cannot be confirmed is handed over once more.
+            // Rows whose confirmation fails are delivered again.
             Effect::Confirm(rows) => drop(self.log.confirm(account, rows).now_or_never().unwrap()),
             Effect::FanOut { stanza, to } => {
                 for to in to {
