@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Condition, Jid, StreamCondition};
 use rookery_stream::{
-    Config, Effect, Grants, Inline, Input, Mechanisms, Negotiation, Offer, SaslCondition,
+    Config, Effect, LoginGrants, Inline, Input, Mechanisms, Negotiation, Offer, SaslCondition,
     SaslReply, SaslRequest, Security, Service, Stage, StartTls, TlsFacts, write_features,
 };
 use rookery_xml::{Element, Limits, Scanner};
@@ -272,7 +272,7 @@ impl Play {
             Some(jid) => SaslReply::Success {
                 data: None,
                 jid,
-                grants: Grants::default(),
+                grants: LoginGrants::default(),
             },
             None => SaslReply::Failure {
                 condition: SaslCondition::NotAuthorized,

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use rookery_auth::{
-    Context, Entropy, Exchange, FoundKeys, HostConfig, Mechanism, Offer, Outcome, Salts, Strings,
+    Context, Entropy, Exchange, FoundKeys, HostConfig, Mechanism, Offer, Outcome, Salts, StringUse,
     Success, TlsFacts, derive, saslprep,
 };
 use rookery_stanza::BareJid;
@@ -168,7 +168,7 @@ impl Play {
                 assert_eq!(success.account.local(), Some(USER));
                 let text = String::from_utf8_lossy(last);
                 let password = text.rsplit('\0').next().unwrap_or_default();
-                let prepared = saslprep(password, Strings::Query);
+                let prepared = saslprep(password, StringUse::Query);
                 assert_eq!(prepared.ok().as_deref(), Some(PASSWORD), "another password");
                 let authzid = text.split('\0').next().unwrap_or_default();
                 let is_own = BareJid::parse(authzid).is_ok_and(|jid| jid == success.account);

@@ -55,5 +55,5 @@ class Ends(Meeting):
         config = self.montague.folder / "rookery.toml"
         config.write_text(config.read_text() + 'require_certificate = ["capulet.example"]\n')
         await self.start_again(self.montague)
-        for server, other, reason in ((self.capulet, self.montague, "not-authorized"), (self.montague, self.capulet, "nothing else counts")):
+        for server, other, reason in ((self.capulet, self.montague, "not-authorized"), (self.montague, self.capulet, "dialback is not allowed")):
             self.assertIn(reason, (await asyncio.to_thread(server.check, other.domain)).stderr)

@@ -386,7 +386,7 @@ class Interop(Meeting):
         self.names.place(f"pubsub.{OURS}", self.server.servers)
         self.names.place(GUESTS, stranger.port)
         for local, status, words in (
-            (OURS, 0, f"way back: {OURS} leads to this server"),
+            (OURS, 0, f"return path: {OURS} leads to this server"),
             (SECOND, 0, "lacks the extended key usage clientAuth"),
             (f"pubsub.{OURS}", 0, "servers that require a valid certificate cannot reach"),
             (f"conference.{OURS}", 1, f"check the SRV record _xmpp-server._tcp.conference.{OURS}"),

@@ -108,5 +108,5 @@ class Lists(Meeting):
         listed = await asyncio.to_thread(self.capulet.ask, "s2s", "list", "montague.example")
         self.assertRegex(listed, r"montague.example +out +0 +127.0.0.1:\d+ +capulet.example")
         closed = await asyncio.to_thread(self.capulet.ask, "s2s", "close", "montague.example")
-        self.assertRegex(closed, r"^(1 stream ends|2 streams end)")
+        self.assertRegex(closed, r"^closing (1 stream|2 streams)")
         self.assertIsNone(await self.says(juliet, romeo))

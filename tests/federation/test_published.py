@@ -76,4 +76,4 @@ class Published(Meeting):
         self.names.place("seen.example", peer.port)
         self.names.publish("seen.example", peer.port, "3 1 1 " + "00" * 32)
         checked = await asyncio.to_thread(self.servers[1].check, "seen.example")
-        self.assertIn("none of those that the domain publishes", checked.stderr)
+        self.assertIn("none of the domain's TLSA records", checked.stderr)

@@ -130,7 +130,7 @@ class Servers(Meeting):
         self.assertIn("by our certificate", capulet.stdout)
         refused = await asyncio.to_thread(self.montague.check, "verona.example")
         self.assertEqual(refused.returncode, 1)
-        self.assertIn("does not believe who we are", refused.stderr)
+        self.assertIn("refused to authenticate our domain", refused.stderr)
 
     async def test_nobody_is_looked_for_in_private_networks(self):
         await asyncio.to_thread(self.capulet.ask, "s2s", "close", "verona.example")

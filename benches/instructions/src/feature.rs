@@ -8,7 +8,7 @@ use rookery_extension::{
     AccountView, Addressee, Answer, EmptyRoster, FeatureState, Features, Host, Hosts, IqContext,
     IqMethod, NoSessions, Registry, Verdict,
 };
-use rookery_features::{Config, Parts, catalog};
+use rookery_features::{Config, FeatureContext, catalog};
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::Fence;
@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 pub(crate) fn installed() -> Features {
     let store = Arc::new(MemoryStore::new());
     let runtime = Runtime::new().unwrap();
-    let parts = Parts {
+    let parts = FeatureContext {
         clock: Clock::system(),
         store: store.clone(),
         log: Arc::new(MemoryLog::new()),

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use actix_rt::{Arbiter, System, SystemRunner};
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRequest, BindTerms, Close, Credit, Delivery, Homes, Load, Refused, SessionId, SessionKey,
+    BindRequest, BindParams, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId, SessionKey,
     SessionPort,
 };
 use rookery_extension::{Host, Hosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{Parts, Router};
+use rookery_shards::{RouterDeps, Router};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryLog, MessageLog};
@@ -37,7 +37,7 @@ struct Port {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.stanzas.fetch_add(batch.len(), Ordering::Relaxed);
         self.changed.notify_one();
         Ok(())
@@ -80,7 +80,7 @@ impl Net {
         system.block_on(fill(&store));
         let log = Arc::new(MemoryLog::new());
         let runtime = system.runtime().tokio_runtime().handle().clone();
-        let parts = Parts {
+        let parts = RouterDeps {
             config: Config::default(),
             hosts: Hosts::new([host]),
             services: rookery_delivery::Services::default(),
@@ -115,7 +115,7 @@ impl Net {
             resource: None,
             session: id,
             port: self.port.clone(),
-            terms: BindTerms::default(),
+            terms: BindParams::default(),
         };
         let bound = self.system.block_on(self.router.bind(request)).unwrap();
         let jid = bound.jid;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid};
 use rookery_stream::{
-    Config, Effect, Grants, Inline, Input, Mechanisms, Negotiation, Offer, SaslReply, Security,
+    Config, Effect, LoginGrants, Inline, Input, Mechanisms, Negotiation, Offer, SaslReply, Security,
     Service, Stage, StartTls, TlsFacts,
 };
 
@@ -59,7 +59,7 @@ fn bound(clock: &Clock) -> Negotiation {
     let success = Input::Sasl(SaslReply::Success {
         data: None,
         jid,
-        grants: Grants::default(),
+        grants: LoginGrants::default(),
     });
     stream.handle(success, now, &mut effects);
     let bind = "<iq id='b' type='set'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/></iq>";

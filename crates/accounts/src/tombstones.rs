@@ -4,7 +4,7 @@ use rookery_archive::tombstone::{retracts, tombstone};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{
-    Filter, LogReads as _, MessageLog, Origin, PageQuery, Paged, Row, RowId,
+    Filter, LogReads as _, MessageLog, Origin, PageQuery, PageResult, Row, RowId,
 };
 
 use crate::account::Append;
@@ -74,7 +74,7 @@ impl Retraction {
             limit: MAX_LATER_MESSAGES,
             ..PageQuery::default()
         };
-        if let Paged::Page(page) = log.page(account, later).await? {
+        if let PageResult::Page(page) = log.page(account, later).await? {
             for row in page.rows {
                 self.replace(row, log, account).await?;
             }

@@ -9,7 +9,7 @@ use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{
-    Belongings, Created, Credentials, DataUpdate, DataWrite, Fence, Store, StoreError, removal,
+    ExternalAccountData, Created, Credentials, DataUpdate, DataWrite, Fence, Store, StoreError, removal,
 };
 use zeroize::Zeroizing;
 
@@ -34,7 +34,7 @@ pub struct Accounts {
     store: Arc<dyn Store>,
     log: Option<Arc<dyn MessageLog>>,
     /// Account data that is kept outside the store.
-    belongings: Option<Arc<dyn Belongings>>,
+    belongings: Option<Arc<dyn ExternalAccountData>>,
     hashing: Hashing,
     iterations: u32,
     parallel: usize,
@@ -147,7 +147,7 @@ impl Accounts {
 
     /// Sets the holder of account data outside the store, so that this data is removed with the account.
     #[must_use]
-    pub fn with_belongings(self, belongings: Arc<dyn Belongings>) -> Self {
+    pub fn with_belongings(self, belongings: Arc<dyn ExternalAccountData>) -> Self {
         let belongings = Some(belongings);
         Self { belongings, ..self }
     }

@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::proxy::{self, Proxied, ProxyProtocol};
 use rookery_lifecycle::{
-    Accepting, DrainSignal, ListenError, ScopeClosed, Settings, TaskScope, accepted,
+    ListenerOptions, DrainSignal, ListenError, ScopeClosed, Settings, TaskScope, accepted,
 };
 use rookery_stanza::{StreamCondition, StreamError};
 use rookery_stream::{Effect, Input, Negotiation, Security, StartTls};
@@ -26,7 +26,7 @@ use crate::login_limit::LoginPermit;
 use crate::metrics::{Listener, Rejection};
 use crate::{socket, transport};
 
-const ACCEPTING: Accepting = Accepting {
+const ACCEPTING: ListenerOptions = ListenerOptions {
     backlog: 4096,
     keepalive: Duration::from_secs(120),
 };

@@ -8,7 +8,7 @@ use std::task::Waker;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, Placement, Service, Unreachable};
 use rookery_stanza::{Jid, Kind};
 use rookery_telemetry::Registry;
 use tokio::sync::watch;
@@ -216,7 +216,7 @@ impl Components {
     }
 
     /// Detaches a closed connection. Returns the undelivered stanzas, unless a newer connection has taken over.
-    pub(crate) fn leave(&self, component: &str, connection: ConnectionId) -> Vec<ForService> {
+    pub(crate) fn leave(&self, component: &str, connection: ConnectionId) -> Vec<ServiceStanza> {
         let left = self.with(component, |link| {
             if link.queue.owner() != Some(connection) {
                 return Vec::new();
@@ -238,7 +238,7 @@ impl Components {
     }
 
     /// Counts bounced stanzas.
-    fn count(&self, component: &str, why: BounceReason, batch: &[ForService]) {
+    fn count(&self, component: &str, why: BounceReason, batch: &[ServiceStanza]) {
         let returned = self.metrics().returned.of(component);
         for _ in batch {
             returned.of(why).increment();
@@ -267,10 +267,10 @@ impl Service for Components {
         self.inner.draining.send_replace(is_draining);
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let absent = |outward| {
             let why = Unreachable::Absent;
-            Err(Box::new(NotTaken { outward, why }))
+            Err(Box::new(RejectedStanza { outward, why }))
         };
         let to = outward.stanza.to.as_ref();
         let Some((name, component)) =
@@ -287,7 +287,7 @@ impl Service for Components {
         if !link.queue.has_room(outward.stanza.size()) {
             returned.of(BounceReason::QueueFull).increment();
             let why = Unreachable::Unread;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         }
         let was_empty = link.queue.is_empty();
         link.queue.push(outward);
@@ -298,7 +298,7 @@ impl Service for Components {
         Ok(())
     }
 
-    fn take_overdue(&self, before: Instant) -> Vec<ForService> {
+    fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let mut overdue = Vec::new();
         for name in self.names() {
             let late = self.with(name, |link| {

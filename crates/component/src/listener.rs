@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rookery_lifecycle::{Accepting, ListenError, accepted};
+use rookery_lifecycle::{ListenerOptions, ListenError, accepted};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::connection;
 use crate::edge::ListenerContext;
 
-const LISTENER_OPTIONS: Accepting = Accepting {
+const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 64,
     keepalive: Duration::from_secs(60),
 };

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use rookery_delivery::ForService;
+use rookery_delivery::ServiceStanza;
 use rookery_stanza::Kind;
 
 /// The limits of a queue.
@@ -25,9 +25,9 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 pub(crate) struct Queue {
     room: QueueLimits,
     owner: Option<ConnectionId>,
-    waiting: VecDeque<ForService>,
+    waiting: VecDeque<ServiceStanza>,
     /// Stanzas in the owner's write buffer, each with the offset at which it ends.
-    handed: VecDeque<(u64, ForService)>,
+    handed: VecDeque<(u64, ServiceStanza)>,
     /// Total size of `waiting` and `handed`.
     bytes: usize,
 }
@@ -67,7 +67,7 @@ impl Queue {
         fits && stanzas < self.room.stanzas
     }
 
-    pub(crate) fn push(&mut self, outward: ForService) {
+    pub(crate) fn push(&mut self, outward: ServiceStanza) {
         self.bytes += outward.stanza.size();
         self.waiting.push_back(outward);
     }
@@ -109,16 +109,16 @@ impl Queue {
 
     /// Removes queued stanzas that entered the server before this time. Those already in the owner's buffer only
     /// return their sender's credit.
-    pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
+    pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let handed = self.handed.iter_mut().map(|(_, outward)| outward);
-        let overdue = ForService::take_overdue(&mut self.waiting, handed, before);
+        let overdue = ServiceStanza::take_overdue(&mut self.waiting, handed, before);
         let bytes = overdue.iter().map(|outward| outward.stanza.size());
         self.bytes = self.bytes.saturating_sub(bytes.sum());
         overdue
     }
 
     /// Removes the owner, and returns the undelivered stanzas in order.
-    pub(crate) fn abandon(&mut self) -> Vec<ForService> {
+    pub(crate) fn abandon(&mut self) -> Vec<ServiceStanza> {
         self.owner = None;
         self.bytes = 0;
         let handed = std::mem::take(&mut self.handed).into_iter();
@@ -142,16 +142,16 @@ mod tests {
         bytes: 1_000,
     };
 
-    fn message(id: usize) -> ForService {
-        ForService::new(
+    fn message(id: usize) -> ServiceStanza {
+        ServiceStanza::new(
             Stanza::message(MessageType::Chat).with_id(id.to_string()),
             None,
             None,
         )
     }
 
-    fn ids(batch: &[ForService]) -> Vec<usize> {
-        let id = |outward: &ForService| outward.stanza.id.as_deref().unwrap().parse().unwrap();
+    fn ids(batch: &[ServiceStanza]) -> Vec<usize> {
+        let id = |outward: &ServiceStanza| outward.stanza.id.as_deref().unwrap().parse().unwrap();
         batch.iter().map(id).collect()
     }
 

@@ -16,7 +16,7 @@ use actix::Arbiter;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use rookery_component::{Components, Credentials, Listener, ListenerHandle, Secret, ListenerDependencies, listen};
-use rookery_delivery::{Bound, ForService, Permit, Routed, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{BindStatus, ServiceStanza, Permit, Routed, Service, ServiceInlet, Unreachable};
 use rookery_lifecycle::{Clock, Lease, TaskScope};
 use rookery_stanza::{IngressId, Jid, Kind, MessageType, Stanza};
 use rookery_telemetry::Registry;
@@ -34,7 +34,7 @@ const SECRET: &str = "correct horse";
 enum Event {
     Submitted(Vec<Stanza>, Permit),
     Written(Kind),
-    Returned(Vec<ForService>),
+    Returned(Vec<ServiceStanza>),
 }
 
 #[derive(Debug)]
@@ -48,7 +48,7 @@ impl FakeHomes {
 }
 
 impl ServiceInlet for FakeHomes {
-    fn not_owner(&self, batch: Vec<ForService>) {
+    fn not_owner(&self, batch: Vec<ServiceStanza>) {
         assert!(batch.is_empty(), "a component has no home that could move");
     }
 
@@ -61,15 +61,15 @@ impl ServiceInlet for FakeHomes {
         None // Components do not use it.
     }
 
-    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<Bound>> {
-        ready(vec![Bound::Unknown; clients.len()]).boxed()
+    fn bound(&self, clients: Vec<Jid>) -> BoxFuture<'static, Vec<BindStatus>> {
+        ready(vec![BindStatus::Unknown; clients.len()]).boxed()
     }
 
     fn written(&self, kind: Kind) {
         self.tell(Event::Written(kind));
     }
 
-    fn returned(&self, batch: Vec<ForService>, _why: Unreachable) -> BoxFuture<'static, ()> {
+    fn returned(&self, batch: Vec<ServiceStanza>, _why: Unreachable) -> BoxFuture<'static, ()> {
         self.tell(Event::Returned(batch));
         ready(()).boxed()
     }
@@ -172,7 +172,7 @@ impl Fixture {
             .with_id(id.to_string())
             .with_from(Jid::parse("romeo@example.com/orchard").unwrap())
             .with_to(Jid::parse(&format!("#verona@{NAME}")).unwrap());
-        let outward = ForService::new(stanza, None, None);
+        let outward = ServiceStanza::new(stanza, None, None);
         let delivered = self.components.deliver(outward);
         delivered.map_err(|untaken| untaken.why)
     }

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_extension::{
-    AccountView, Addressee, Answer, Asker, ContactKind, Contacts, EmptyRoster, FeatureState,
+    AccountView, Addressee, Answer, ResultSink, ContactKind, Contacts, EmptyRoster, FeatureState,
     Features, Host, Hosts, IqContext, IqMethod, NoSessions, Order, Outcome, PresenceEvent,
     Registry, Relation, Verdict, WaitingMessage,
 };
@@ -51,7 +51,7 @@ struct Home {
 /// The requesting session.
 struct Reader(Arc<Mutex<Vec<Stanza>>>);
 
-impl Asker for Reader {
+impl ResultSink for Reader {
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),

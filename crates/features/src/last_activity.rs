@@ -6,7 +6,7 @@
 use prost::Message;
 use rookery_extension::{
     AccountData, AccountView, Addressee, Answer, Feature, IqContext, IqHandler, IqMethod,
-    IqRequest, Keep, Order, PresenceEvent, Registry, Relation, Scope, SessionEvents, Spec,
+    IqRequest, StateUpdate, Order, PresenceEvent, Registry, Relation, Scope, SessionEvents, Spec,
     Standard, Status,
 };
 use rookery_lifecycle::Clock;
@@ -167,14 +167,14 @@ impl SessionEvents for LogoutRecorder {
                     writes: vec![departure.write()],
                     limit: u64::MAX, // one small record, which no client chooses to have
                 };
-                let kept = Keep::new(Some(departure));
+                let kept = StateUpdate::new(Some(departure));
                 vec![Order::Keep(kept), Order::Store(update)]
             }
             // An online account does not need its departure in memory.
             Kind::Presence(PresenceType::Available)
                 if account.kept.get::<LastLogout>().is_some() =>
             {
-                vec![Order::Keep(Keep::new(None::<LastLogout>))]
+                vec![Order::Keep(StateUpdate::new(None::<LastLogout>))]
             }
             _ => Vec::new(),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rookery_extension::{
-    AccountData, AccountView, Feature, Hosts, Keep, Order, Registry, SessionEvents, Spec,
+    AccountData, AccountView, Feature, Hosts, StateUpdate, Order, Registry, SessionEvents, Spec,
     StanzaFilter, Verdict,
 };
 use rookery_lifecycle::Settings;
@@ -154,7 +154,7 @@ impl SessionEvents for Strangers {
             limit: self.settings.get().bytes_per_account,
         };
         vec![
-            Order::Keep(Keep::new(Some(correspondents))),
+            Order::Keep(StateUpdate::new(Some(correspondents))),
             Order::Store(update),
         ]
     }

@@ -5,7 +5,7 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Addressee, Answer, ContactKind, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest, Keep,
+    Addressee, Answer, ContactKind, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest, StateUpdate,
     Order, Registry, Relation, Scope, Spec, Standard, Status,
 };
 use rookery_lifecycle::Settings;
@@ -160,7 +160,7 @@ impl VCard {
         }
         let besides = SideEffects {
             writes: vec![write(vcard), vcard_avatar::write(photo.as_ref())],
-            orders: vec![Order::Keep(Keep::new(photo))],
+            orders: vec![Order::Keep(StateUpdate::new(photo))],
             is_complete: true,
         };
         self.eventing.make(context.account, changes, besides)

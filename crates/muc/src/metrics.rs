@@ -1,13 +1,13 @@
 //! MUC metrics.
 
-use rookery_telemetry::{Counter, Gauge, Histogram, Numbers, Registry};
+use rookery_telemetry::{Counter, Gauge, Histogram, CountHistogram, Registry};
 
 /// The metrics of this crate.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     rooms: Gauge,
     occupants: Gauge,
-    pub(crate) recipients: Numbers,
+    pub(crate) recipients: CountHistogram,
     pub(crate) loading: Histogram,
     pub(crate) failed: Counter,
 }
@@ -24,7 +24,7 @@ pub(crate) struct GaugeShare {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
-        let recipients = registry.family::<Numbers, ()>(
+        let recipients = registry.family::<CountHistogram, ()>(
             "muc_fanout_recipients",
             "Clients that each room message is sent to.",
         );

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::ready;
-use rookery_delivery::{ForService, Routed, Stanzas};
-use rookery_homes::{Entity, Opened, Output, Pending, Usage};
+use rookery_delivery::{ServiceStanza, Routed, Stanzas};
+use rookery_homes::{Entity, OpenedEntity, Output, StoreFuture, Usage};
 use rookery_pubsub::{
     Requester, Change, ChangeResult, Create, NodeLimits, NODES, Nodes, Notice, OWNER, OwnerRequest, PUBSUB,
     Profile, ItemRead, Request, Service, NoContacts, Work,
@@ -168,7 +168,7 @@ impl Domain {
         writes
     }
 
-    fn change(&self, change: Change) -> Pending<JobResult> {
+    fn change(&self, change: Change) -> StoreFuture<JobResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         let is_stored = self.is_stored;
         Box::pin(async move {
@@ -195,7 +195,7 @@ impl Entity for Domain {
     const RECORDS: &'static [&'static str] = &[NODES, removal::REMOVED];
     const MAX_QUEUED: usize = 4096;
 
-    fn open(shared: Arc<SharedState>, opened: Opened) -> Pending<(Self, Vec<Step>)> {
+    fn open(shared: Arc<SharedState>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<Step>)> {
         let open = || {
             let stopped = || StoreError::Unavailable("the node is not running".to_owned());
             let records = shared.running.get().ok_or_else(stopped)?.records.clone();
@@ -221,7 +221,7 @@ impl Entity for Domain {
         ready(open()).boxed()
     }
 
-    fn handle(&mut self, arrived: &ForService) -> Step {
+    fn handle(&mut self, arrived: &ServiceStanza) -> Step {
         let Some(from) = &arrived.stanza.from else {
             return Step::Answer(Err(Condition::BadRequest.into()));
         };
@@ -246,7 +246,7 @@ impl Entity for Domain {
     }
 
     /// Each step with a job ends its batch, so there is only one.
-    fn write(&mut self, steps: Vec<&mut Step>) -> Pending<JobResult> {
+    fn write(&mut self, steps: Vec<&mut Step>) -> StoreFuture<JobResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
             .into_iter()
@@ -282,7 +282,7 @@ impl Entity for Domain {
         }
     }
 
-    fn perform(&mut self, step: Step, cause: Option<&ForService>, output: &mut Output<Self>) {
+    fn perform(&mut self, step: Step, cause: Option<&ServiceStanza>, output: &mut Output<Self>) {
         if let (Step::Answer(answer), Some(cause)) = (step, cause) {
             reply(&self.shared, cause, answer, output);
         }
@@ -291,10 +291,10 @@ impl Entity for Domain {
     /// Dropping the notice of a deleted account is safe: the store has a record of the deletion.
     fn refuse(
         shared: &SharedState,
-        arrived: ForService,
+        arrived: ServiceStanza,
         error: &StoreError,
         output: &mut Output<Self>,
-    ) -> Option<ForService> {
+    ) -> Option<ServiceStanza> {
         reply(shared, &arrived, Err(records::refusal(error)), output);
         None
     }
@@ -319,11 +319,11 @@ fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
 /// Sends the reply to a stanza, and the notifications.
 fn reply(
     shared: &SharedState,
-    cause: &ForService,
+    cause: &ServiceStanza,
     answer: Result<(Option<Element>, Vec<Notice>), StanzaError>,
     output: &mut Output<Domain>,
 ) {
-    let ForService { stanza, permit, .. } = cause;
+    let ServiceStanza { stanza, permit, .. } = cause;
     let (reply, notices) = match answer {
         Ok((payload, notices)) => {
             let reply = stanza.is_request().then(|| stanza.result_reply(payload));

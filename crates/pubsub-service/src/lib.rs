@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
-use rookery_delivery::{ForService, NotTaken, Placement, Service, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, Placement, Service, Unreachable};
 use rookery_homes::{Environment, ServiceHomes};
 use rookery_lifecycle::{Clock, Settings};
 use rookery_pubsub::Config;
@@ -103,11 +103,11 @@ impl Service for Pubsub {
         self.shared.domains.clone()
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let domain = outward.stanza.to.as_ref().and_then(domain_of);
         let (Some(running), Some(domain)) = (self.shared.running.get(), domain) else {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         };
         running.homes.deliver(&self.shared, domain, outward)
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{
-    Accepting, AddressLimiter, DrainSignal, ListenError, Rate, Settings, TaskScope, TokenBucket,
+    ListenerOptions, AddressLimiter, DrainSignal, ListenError, Rate, Settings, TaskScope, TokenBucket,
     accepted,
 };
 use rookery_telemetry::{Counter, Gauge, Registry};
@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::config::Config;
 use crate::socks5;
 
-const LISTENER_OPTIONS: Accepting = Accepting {
+const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
     keepalive: Duration::from_secs(120),
 };

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use data_encoding::HEXLOWER;
-use rookery_delivery::{ForService, NotTaken, Routed, Service, ServiceInlet, Stanzas, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, Routed, Service, ServiceInlet, Stanzas, Unreachable};
 use rookery_lifecycle::TaskScope;
 use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
 use rookery_xml::Element;
@@ -128,12 +128,12 @@ impl Service for RelayService {
         self.shared.places.keys().cloned().collect()
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some((inlet, scope)) = self.shared.running.get() else {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         };
-        let ForService { stanza, permit, .. } = outward;
+        let ServiceStanza { stanza, permit, .. } = outward;
         let reply = match (&stanza.from, &stanza.to) {
             _ if !stanza.is_request() => None,
             (Some(from), Some(to)) if to.local().is_none() => {

@@ -8,7 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use hickory_resolver::net::NetError;
 use rookery_delivery::Unreachable;
 use rookery_stanza::{Condition, StreamCondition};
-use rookery_tls::{ServerIdentity, Unproven};
+use rookery_tls::{ServerIdentity, IdentityError};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -71,7 +71,7 @@ pub(crate) enum ConnectError {
     #[error("TLS handshake failed: {0}")]
     Tls(io::Error),
     #[error("its certificate: {0}")]
-    Unpublished(Unproven),
+    Unpublished(IdentityError),
     #[error(transparent)]
     Refused(#[from] NegotiationError),
     #[error("the connection broke: {0}")]

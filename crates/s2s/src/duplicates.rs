@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{InFlight, Settling};
+use rookery_delivery::{InFlight, WeakInFlight};
 use rookery_stanza::{IngressId, Kind, Stanza};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
@@ -42,12 +42,12 @@ struct SeenMessage {
     at: Instant,
     by: Option<u64>,
     before: u64,
-    settling: Settling,
+    settling: WeakInFlight,
 }
 
 /// The stanzas to dispatch, and the originals of dropped duplicates, which must settle before the batch is
 /// acknowledged.
-pub(crate) type FilteredBatch = (Vec<(Stanza, Option<IngressId>)>, Vec<Settling>);
+pub(crate) type FilteredBatch = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlight>);
 
 // === impl DuplicateFilter ===
 
@@ -142,7 +142,7 @@ impl RecentMessages {
         message: u64,
         tracker: &InFlight,
         (by, now): (u64, Instant),
-    ) -> Result<u64, Settling> {
+    ) -> Result<u64, WeakInFlight> {
         self.used = now;
         let earlier = self.messages.get_mut(&message);
         if let Some(earlier) = earlier {

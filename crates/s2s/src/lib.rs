@@ -56,7 +56,7 @@ use std::time::Duration;
 
 use rookery_delivery::{Nodes, ServiceInlet};
 use rookery_lifecycle::{
-    Accepting, Clock, ListenError, ScopeClosed, Settings, TaskScope, watch_files,
+    ListenerOptions, Clock, ListenError, ScopeClosed, Settings, TaskScope, watch_files,
 };
 use rookery_telemetry::{FileKind, Registry, Reloads};
 use rookery_tls::ServerTls;
@@ -77,7 +77,7 @@ use resolver::Resolver;
 use bidi::BidiStreams;
 use context::{Connector, S2sContext};
 
-const LISTENER_OPTIONS: Accepting = Accepting {
+const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
     keepalive: Duration::from_secs(180),
 };

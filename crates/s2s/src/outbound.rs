@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ForService, Routed, Stanzas, Unreachable};
+use rookery_delivery::{ServiceStanza, Routed, Stanzas, Unreachable};
 use rookery_stanza::{Condition, IqType, Kind, StreamCondition, StreamError, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::{Notify, oneshot};
@@ -242,7 +242,7 @@ impl OutboundHalf {
     }
 
     /// Bounces stanzas that the peer does not accept.
-    fn bounce(&self, refused: Vec<ForService>, why: Unreachable) {
+    fn bounce(&self, refused: Vec<ServiceStanza>, why: Unreachable) {
         let (servers, context) = (self.order.servers.clone(), Arc::clone(&self.context));
         let stanzas = refused.iter().map(|outward| &outward.stanza);
         let results = stanzas.filter(|stanza| stanza.kind == Kind::Iq(IqType::Result));
@@ -376,13 +376,13 @@ impl OutboundHalf {
     }
 
     /// Counts these stanzas as delivered.
-    fn through(&mut self, stanzas: &[ForService]) {
+    fn through(&mut self, stanzas: &[ServiceStanza]) {
         if !stanzas.is_empty() {
             self.end = End::Progress;
         }
         let metrics = &self.context.metrics;
         metrics.queued.add(-count(stanzas.len()));
-        for ForService { stanza, .. } in stanzas {
+        for ServiceStanza { stanza, .. } in stanzas {
             let sent = metrics.stanzas.of(Direction::Out, stanza.kind.into());
             sent.increment();
             self.context.inlet.written(stanza.kind);

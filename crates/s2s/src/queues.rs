@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rookery_delivery::{ForService, NotTaken, RemoteOccupants, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, RemoteOccupants, Unreachable};
 use tokio::time::Instant;
 
 use crate::config::Federation;
@@ -62,11 +62,11 @@ impl Queues {
     pub(crate) fn push(
         &mut self,
         route: &Route,
-        outward: ForService,
+        outward: ServiceStanza,
         limits: &Federation,
         now: Instant,
-    ) -> Result<bool, Box<NotTaken>> {
-        let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
+    ) -> Result<bool, Box<RejectedStanza>> {
+        let refused = |outward, why| Err(Box::new(RejectedStanza { outward, why }));
         let is_new = !self.links.contains_key(route);
         if self.is_closed {
             return refused(outward, Unreachable::NoAnswer);
@@ -138,9 +138,9 @@ impl Queues {
     }
 
     /// Empties the links that are still connecting, and whose domain has moved to another node.
-    pub(crate) fn take_unstarted(&mut self, has_moved: impl Fn(&str) -> bool) -> Vec<ForService> {
+    pub(crate) fn take_unstarted(&mut self, has_moved: impl Fn(&str) -> bool) -> Vec<ServiceStanza> {
         let taken = self.each(|route, link| has_moved(&route.remote).then(|| link.take_unstarted()));
-        let taken: Vec<ForService> = taken.into_iter().flatten().flatten().collect();
+        let taken: Vec<ServiceStanza> = taken.into_iter().flatten().flatten().collect();
         for stanza in &taken {
             self.occupants.forget(stanza.stanza.to.as_ref());
         }
@@ -171,7 +171,7 @@ mod tests {
 
     fn push(queues: &mut Queues, remote: &str, limits: &Federation) -> bool {
         let route = route(remote);
-        let outward = ForService::new(Stanza::message(MessageType::Chat), None, None);
+        let outward = ServiceStanza::new(Stanza::message(MessageType::Chat), None, None);
         queues.push(&route, outward, limits, Instant::now()).is_ok()
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::Settling;
+use rookery_delivery::WeakInFlight;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -31,7 +31,7 @@ pub(crate) struct ReceivedStanzas {
     /// How many of them, from the first on, are settled.
     settled: u32,
     /// Unsettled batches: the count after each, and what it waits for.
-    pending: VecDeque<(u32, Vec<Settling>)>,
+    pending: VecDeque<(u32, Vec<WeakInFlight>)>,
     /// The stanza count at each unanswered ack request.
     asked: VecDeque<u32>,
     /// Another connection has resumed the stream; `taken` notifies the previous one.
@@ -69,7 +69,7 @@ impl ReceivedStanzas {
 
     /// Counts a dispatched batch, which is settled once all of `settling` is. False if the stream was resumed
     /// elsewhere.
-    pub(crate) fn take(&mut self, stanzas: usize, settling: Vec<Settling>) -> bool {
+    pub(crate) fn take(&mut self, stanzas: usize, settling: Vec<WeakInFlight>) -> bool {
         if self.is_taken {
             return false;
         }
@@ -130,7 +130,7 @@ impl ReceivedStanzas {
     /// Number of settled stanzas, which can be acknowledged without risk of loss.
     pub(crate) fn settled(&mut self) -> u32 {
         while let Some((count, settling)) = self.pending.front()
-            && settling.iter().all(Settling::is_over)
+            && settling.iter().all(WeakInFlight::is_over)
         {
             self.settled = *count;
             self.pending.pop_front();

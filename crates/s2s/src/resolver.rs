@@ -17,7 +17,7 @@ use hickory_resolver::net::{DnsError, NetError};
 use hickory_resolver::proto::dnssec::TrustAnchors;
 use hickory_resolver::proto::rr::{RData, Record, RecordType};
 use rookery_lifecycle::AddressRange;
-use rookery_tls::Association;
+use rookery_tls::TlsaRecord;
 use tokio::time::timeout;
 
 use crate::config::Federation;
@@ -84,7 +84,7 @@ pub(crate) struct Target {
     /// The SRV target's host name, if DNSSEC authenticated the record.
     pub(crate) host: Option<Arc<str>>,
     /// TLSA records; if there are any, the certificate must match one (RFC 7673 §4).
-    pub(crate) published: Arc<[Association]>,
+    pub(crate) published: Arc<[TlsaRecord]>,
 }
 
 /// A record of type SRV (RFC 2782).
@@ -309,7 +309,7 @@ impl Resolver {
     }
 
     /// Looks up TLSA records (RFC 7673 §3.3). If that fails, the target is not used.
-    async fn published(&self, service: &SrvRecord) -> Result<Arc<[Association]>, NetError> {
+    async fn published(&self, service: &SrvRecord) -> Result<Arc<[TlsaRecord]>, NetError> {
         let name = format!("_{}._tcp.{}", service.port, service.host);
         let found = match self.dns.tlsa_lookup(name).await {
             Ok(found) => found,
@@ -329,7 +329,7 @@ impl Resolver {
                 record.selector.into(),
                 record.matching.into(),
             ];
-            Association::new(means, &record.cert_data)
+            TlsaRecord::new(means, &record.cert_data)
         });
         Ok(published.collect())
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ForService, Unreachable};
+use rookery_delivery::{ServiceStanza, Unreachable};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -184,7 +184,7 @@ impl Servers {
         }
     }
 
-    pub(crate) async fn bounce(&self, context: &S2sContext, left: Vec<ForService>, why: Unreachable) {
+    pub(crate) async fn bounce(&self, context: &S2sContext, left: Vec<ServiceStanza>, why: Unreachable) {
         if left.is_empty() {
             return;
         }

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, NotTaken, Notice, Placement, Service, Unreachable};
+use rookery_delivery::{ServiceStanza, RejectedStanza, Notice, Placement, Service, Unreachable};
 use rookery_lifecycle::{Drain, DrainSignal, Settings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use tokio::time::{Instant, sleep};
@@ -106,8 +106,8 @@ impl Service for Servers {
         Vec::new()
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
-        let refused = |outward, why| Err(Box::new(NotTaken { outward, why }));
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+        let refused = |outward, why| Err(Box::new(RejectedStanza { outward, why }));
         let (Some(context), Some(from), Some(to)) = (
             self.shared.running.get(),
             &outward.stanza.from,
@@ -195,7 +195,7 @@ impl Service for Servers {
         }
     }
 
-    fn take_overdue(&self, before: std::time::Instant) -> Vec<ForService> {
+    fn take_overdue(&self, before: std::time::Instant) -> Vec<ServiceStanza> {
         let mut queues = self.shared.queues.lock();
         let overdue = queues.each(|_, link| link.take_overdue(before));
         drop(queues);

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_backup::{Backup, Only, Target, restore};
+use rookery_backup::{Backup, RestoreScope, Target, restore};
 use rookery_storage::backup::{AccountCopy, ExportAccounts, ExportLogs, RowCopy};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryLog;
@@ -196,7 +196,7 @@ async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> 
         files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
-    restore(backup, target, &Only::All, |_| ()).await.unwrap();
+    restore(backup, target, &RestoreScope::All, |_| ()).await.unwrap();
     let mut contents = BTreeMap::new();
     for account in store.accounts("localhost", None, 100).await.unwrap() {
         let copy = store.account(&account).await.unwrap().unwrap();
@@ -265,7 +265,7 @@ async fn a_backup_leads_from_one_store_to_another_and_back() {
     for (config, anew) in [(&in_redis, "store.redis.prefix"), (&in_files, "move")] {
         let (code, text) = command(config, "restore", first);
         assert!(
-            code == 3 && text.contains("to begin anew") && text.contains(anew),
+            code == 3 && text.contains("to start afresh") && text.contains(anew),
             "{text}"
         );
     }

@@ -203,7 +203,7 @@ async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_wh
     verona.options.data = Some(padua.nodes[0].data().to_owned());
     let words = refused(&mut verona).await;
     let own =
-        format!("this node belongs to cluster {theirs}, and those in cluster.peers to {ours}");
+        format!("this node belongs to cluster {theirs}, but the nodes in cluster.peers belong to {ours}");
     assert!(words.contains(&own), "{words}");
 
     let last = &mut verona.nodes[1];
@@ -216,7 +216,7 @@ async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_wh
     }
     let words = last.restart().await.unwrap_err().to_string();
     assert!(
-        words.contains("its log is missing: remove the directory"),
+        words.contains("its Raft log is missing: remove the directory"),
         "{words}"
     );
 }

@@ -211,7 +211,7 @@ fn documents_are_printed_without_leaving_anything_behind() {
 fn accounts_live_in_the_store_when_no_server_runs() {
     let place = Place::with_cheap_passwords();
     let add = ["user", "add", "alice@localhost", "--password", "one"];
-    assert_eq!(place.run(&add).done(), "alice@localhost is made\n");
+    assert_eq!(place.run(&add).done(), "alice@localhost created\n");
     assert!(place.run(&add).failed(3).contains("exists already"));
     place
         .run_with_input(&["user", "add", "bob@localhost"], "two\n")

@@ -142,7 +142,7 @@ async fn an_import_stops_at_a_full_disk_and_goes_on_when_there_is_room() {
         (1, "accounts made: 0; lines refused: 0\n"),
         "{err}"
     );
-    assert!(err.contains("the same command goes on"), "{err}");
+    assert!(err.contains("run the same command again"), "{err}");
     disk.set_full(false).unwrap();
     let (code, out, err) = import();
     let done = "accounts made: 2; lines refused: 0; there already: 1\n";
@@ -228,6 +228,6 @@ fn the_readme_leads_to_a_server() {
     assert_eq!(code, 0, "{err}");
     assert_eq!(
         out,
-        "rookery.toml: all is well\nalice@example.org is made\n"
+        "rookery.toml: all is well\nalice@example.org created\n"
     );
 }

@@ -109,7 +109,7 @@ async fn a_lost_node_is_taken_out_and_the_majority_is_never_given_away() {
     let problem = refused(first, &["cluster", "check"]);
     assert!(problem.contains("one more stops the cluster"), "{problem}");
     let words = refused(first, &["node", "decommission", &ids[1], "--yes"]);
-    assert!(words.contains("would stand still"), "{words}");
+    assert!(words.contains("would lose its quorum"), "{words}");
     let words = done(first, &["node", "decommission", &ids[2], "--yes"]);
     assert!(words.contains("none of them may be lost"), "{words}");
     assert_eq!(numbers(first), ids[..2]);
@@ -145,7 +145,7 @@ async fn until_one_votes(server: &Server) -> String {
 async fn a_server_that_is_alone_says_so() {
     let server = Server::start(Options::default()).await.unwrap();
     let words = refused(&server, &["cluster", "status"]);
-    assert!(words.contains("this server is alone"), "{words}");
+    assert!(words.contains("this server is standalone"), "{words}");
     let mut server = server;
     server.terminate().await.unwrap();
     let (code, words) = ran(&server, &["node", "list"]);

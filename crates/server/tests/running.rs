@@ -181,13 +181,13 @@ async fn a_second_signal_ends_at_once() {
     // It does not close its side, so the server waits for it.
     let _alice = server.log_in("alice", "phone").await.unwrap();
     server.signal("TERM").unwrap();
-    while !server.log().contains("ending; a second signal") {
+    while !server.log().contains("shutting down; a second signal") {
         tokio::task::yield_now().await;
     }
     server.signal("INT").unwrap();
     let status = server.exited().await.unwrap();
     assert_eq!(status.code(), Some(1), "{}", server.log());
-    assert!(server.log().contains("ended at once"), "{}", server.log());
+    assert!(server.log().contains("stopped at once by a second signal"), "{}", server.log());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -225,7 +225,7 @@ async fn a_hangup_reloads_settings_and_certificates() {
     while !server.log().contains("certificates reloaded") {
         tokio::task::yield_now().await;
     }
-    assert!(server.log().contains("the configuration was read again"));
+    assert!(server.log().contains("configuration reloaded"));
     assert_eq!(server.get("/readyz").await.unwrap().0, 200);
 }
 
@@ -348,5 +348,5 @@ async fn a_server_runs_without_traces_when_their_headers_are_missing() {
     };
     let server = Server::start(options).await.unwrap();
     let log = server.log();
-    assert!(log.contains("nothing is traced"), "{log}");
+    assert!(log.contains("tracing is disabled"), "{log}");
 }

@@ -250,9 +250,9 @@ async fn a_reload_does_not_log_what_it_cannot_read() {
         until_logged(&server, "certificates reloaded", count + 1).await;
     }
     let log = server.log();
-    assert!(log.contains("new files are bad"), "{log}");
+    assert!(log.contains("cannot reload TLS files"), "{log}");
     assert!(
-        log.contains("the changed configuration is not used"),
+        log.contains("the changed configuration is rejected"),
         "{log}"
     );
     silent(&log, "a reload");

@@ -116,7 +116,7 @@ async fn the_swap_of_a_kubernetes_volume_is_followed_and_what_needs_a_restart_is
     server.log_in("alice", "laptop").await.unwrap_err();
     let log = server.log();
     assert!(
-        log.contains("hold only after a restart keys=\"muc.domains\""),
+        log.contains("take effect only after a restart keys=\"muc.domains\""),
         "{log}"
     );
     let (code, text) = differences(&server);

@@ -18,7 +18,7 @@ async fn too_few_files_are_told_and_the_store_keeps_its_own() {
     };
     let server = Server::start(options).await.unwrap();
     assert!(
-        server.log().contains("may open too few files"),
+        server.log().contains("the open-file limit is too low"),
         "{}",
         server.log()
     );

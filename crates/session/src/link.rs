@@ -2,7 +2,7 @@
 
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
-use rookery_delivery::{BindRefused, BindTerms, Budget, Close, Delivery, Permit};
+use rookery_delivery::{BindRefused, BindParams, Budget, Close, Delivery, Permit};
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StreamError};
 use rookery_xml::Element;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct BindParameters {
     /// the resource is bound.
     pub enable: Option<Element>,
     /// Further options of the bind.
-    pub terms: BindTerms,
+    pub terms: BindParams,
 }
 
 /// The result of a successful bind.

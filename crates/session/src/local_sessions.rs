@@ -7,7 +7,7 @@ use actix::{Actor, Addr, AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Budget, LocalSessions, MoveReason, NodeId, NotMoved, ReceivedSession, SessionKey, SessionPort,
+    Budget, LocalSessions, MoveReason, NodeId, MoveError, ReceivedSession, SessionKey, SessionPort,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
@@ -51,7 +51,7 @@ impl LocalSessions for NodeSessions {
         stream: &str,
         to: NodeId,
         why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         let asker = Requester {
             account: Some(account),
             bound: false,
@@ -62,13 +62,13 @@ impl LocalSessions for NodeSessions {
             // A fresh clone of an address always has a place in the mailbox (actix grants each sender one).
             Ok(Some(session)) => session
                 .try_send(Leave { to, why, answer })
-                .map_err(|_| NotMoved::Unknown),
-            Ok(None) => Err(NotMoved::Unknown),
-            Err(failed) => Err(failed.handled.map_or(NotMoved::Unknown, NotMoved::Over)),
+                .map_err(|_| MoveError::Unknown),
+            Ok(None) => Err(MoveError::Unknown),
+            Err(failed) => Err(failed.handled.map_or(MoveError::Unknown, MoveError::Over)),
         };
         async move {
             sent?;
-            answered.await.unwrap_or(Err(NotMoved::Unknown))
+            answered.await.unwrap_or(Err(MoveError::Unknown))
         }
         .boxed()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::Addr;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use rookery_delivery::NotMoved;
+use rookery_delivery::MoveError;
 use rookery_stanza::{Condition, StreamCondition, StreamError};
 use tokio::time::timeout;
 
@@ -58,7 +58,7 @@ impl SessionContext {
                 fetched = session_transfer.fetch(&account, id.as_str()) => match fetched {
                     Ok(()) => {
                         let session = timeout(ARRIVAL_TIMEOUT, expected.session()).await;
-                        session.ok().flatten().ok_or(NotMoved::Stays)
+                        session.ok().flatten().ok_or(MoveError::Stays)
                     }
                     Err(error) => Err(error),
                 }
@@ -67,12 +67,12 @@ impl SessionContext {
                 tracing::debug!(%account, %error, "cannot fetch the session from another node");
                 let (origin, how, handled) = match error {
                     // No node has it.
-                    NotMoved::Unknown => (Origin::SameNode, ResumeResult::NotFound, None),
-                    NotMoved::Over(handled) => (Origin::OtherNode, ResumeResult::Expired, Some(handled)),
-                    NotMoved::Stays => (Origin::OtherNode, ResumeResult::HandoverFailed, None),
+                    MoveError::Unknown => (Origin::SameNode, ResumeResult::NotFound, None),
+                    MoveError::Over(handled) => (Origin::OtherNode, ResumeResult::Expired, Some(handled)),
+                    MoveError::Stays => (Origin::OtherNode, ResumeResult::HandoverFailed, None),
                 };
                 metrics.resumed(origin, how);
-                if error == NotMoved::Stays {
+                if error == MoveError::Stays {
                     // The session still exists, so the client must not start a new one or resend stanzas that are in
                     // flight.
                     let error = StreamError::new(StreamCondition::ResourceConstraint);

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::Addr;
 use actix::dev::SendError;
 use bytes::Bytes;
-use rookery_delivery::{Budget, Close, Delivery, Refusal, Refused, SessionPort};
+use rookery_delivery::{Budget, Close, Delivery, RejectReason, RejectedBatch, SessionPort};
 
 use crate::actor::{Deliver, End, Released, SessionActor};
 use crate::transfer::Suspended;
@@ -51,32 +51,32 @@ impl Port {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         if self.budget.is_closed() {
-            let why = Refusal::Gone;
-            return Err(Refused { why, batch });
+            let why = RejectReason::Gone;
+            return Err(RejectedBatch { why, batch });
         }
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         if self.is_overrun.load(Ordering::Relaxed) || !self.budget.take(bytes) {
             self.metrics.limited.of(Limiter::OutgoingBytes).increment();
             self.overrun();
-            return Err(Refused {
-                why: Refusal::Busy,
+            return Err(RejectedBatch {
+                why: RejectReason::Busy,
                 batch,
             });
         }
         let refused = match self.session.try_send(Deliver(batch)) {
             Ok(()) => return Ok(()),
-            Err(SendError::Full(Deliver(batch))) => Refused {
-                why: Refusal::Busy,
+            Err(SendError::Full(Deliver(batch))) => RejectedBatch {
+                why: RejectReason::Busy,
                 batch,
             },
-            Err(SendError::Closed(Deliver(batch))) => Refused {
-                why: Refusal::Gone,
+            Err(SendError::Closed(Deliver(batch))) => RejectedBatch {
+                why: RejectReason::Gone,
                 batch,
             },
         };
-        if refused.why == Refusal::Busy {
+        if refused.why == RejectReason::Busy {
             self.overrun();
         }
         self.budget.give_back(bytes);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message};
 use bytes::Bytes;
-use rookery_delivery::{Close, MoveReason, NodeId, NotMoved};
+use rookery_delivery::{Close, MoveReason, NodeId, MoveError};
 use rookery_storage::record::Record;
 use tokio::sync::oneshot;
 
@@ -28,7 +28,7 @@ pub(crate) struct Transfer {
     /// Why the session would have ended during the move. If the reason is only this node's shutdown, it continues on
     /// the new node.
     end: Option<DetachedEnd>,
-    answers: Vec<oneshot::Sender<Result<(), NotMoved>>>,
+    answers: Vec<oneshot::Sender<Result<(), MoveError>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,7 +49,7 @@ enum TransferStage {
 pub(crate) struct Leave {
     pub(crate) to: NodeId,
     pub(crate) why: MoveReason,
-    pub(crate) answer: oneshot::Sender<Result<(), NotMoved>>,
+    pub(crate) answer: oneshot::Sender<Result<(), MoveError>>,
 }
 
 /// The home has suspended deliveries. Carries the home's state for this session.
@@ -60,7 +60,7 @@ pub(crate) struct Suspended(pub(crate) Bytes);
 // === impl Transfer ===
 
 impl Transfer {
-    fn answer(self, answer: Result<(), NotMoved>) {
+    fn answer(self, answer: Result<(), MoveError>) {
         for waiting in self.answers {
             if waiting.send(answer).is_err() {
                 tracing::debug!("the requester of a session move stopped waiting");
@@ -90,9 +90,9 @@ impl SessionActor {
         let refusal = match &self.managed {
             Some(managed) if is_here && is_bound && managed.core.id().is_some() => {
                 let is_wanted = managed.leaving.is_some() || managed.takeover.is_some();
-                is_wanted.then_some(NotMoved::Stays)
+                is_wanted.then_some(MoveError::Stays)
             }
-            _ => Some(NotMoved::Unknown),
+            _ => Some(MoveError::Unknown),
         };
         if refusal.is_none() {
             // Close any open connection: it was replaced, or its client should reconnect elsewhere.
@@ -116,7 +116,7 @@ impl SessionActor {
                 self.continue_transfer(ctx);
             }
             // The limits of detached sessions were reached, so it has ended.
-            (refusal, _) => leaving.answer(Err(refusal.unwrap_or(NotMoved::Unknown))),
+            (refusal, _) => leaving.answer(Err(refusal.unwrap_or(MoveError::Unknown))),
         }
     }
 
@@ -268,7 +268,7 @@ impl SessionActor {
             return;
         };
         let end = leaving.end.take();
-        leaving.answer(Err(NotMoved::Stays));
+        leaving.answer(Err(MoveError::Stays));
         let late = mem::take(&mut self.late);
         self.keep(late, ctx);
         if let Some(end) = end {

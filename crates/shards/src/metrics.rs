@@ -6,7 +6,7 @@ use rookery_delivery::StanzaKind;
 use rookery_extension::Hosts;
 use rookery_stanza::Kind;
 use rookery_telemetry::{
-    ByName, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Highest, Histogram,
+    ByName, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, MaxGauge, Histogram,
     Registry, label,
 };
 
@@ -118,7 +118,7 @@ pub(crate) struct Metrics {
     pub(crate) actors: GaugeFamily<Actor>,
     pub(crate) waiting: GaugeFamily<Mailbox>,
     /// The longest input queue of any account; sampled once a second.
-    pub(crate) most_waiting: Highest,
+    pub(crate) most_waiting: MaxGauge,
     /// The time to handle one actor message, including its follow-up work.
     pub(crate) handling: Histogram,
     pub(crate) routed: CounterFamily2<StanzaKind, Outcome>,
@@ -150,7 +150,7 @@ impl Metrics {
             actors: registry.gauges("actors", "Accounts loaded in memory."),
             waiting: registry.gauges("mailbox_messages", "Items in the server's internal queues."),
             most_waiting: registry
-                .family::<Highest, (Actor,)>(
+                .family::<MaxGauge, (Actor,)>(
                     "mailbox_messages_max",
                     "Length of the longest account queue, rounded up to a power of two.",
                 )

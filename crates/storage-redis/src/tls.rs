@@ -4,7 +4,7 @@ use std::path::Path;
 
 use redis::{Client, ClientTlsConfig, ConnectionInfo, RedisError, TlsCertificates};
 
-use rookery_tls::{Wanted, clean_pem};
+use rookery_tls::{PemKind, clean_pem};
 
 use crate::config::Tls;
 use crate::dial::{OpenError, file};
@@ -12,13 +12,13 @@ use crate::dial::{OpenError, file};
 /// Reads the CA file and the client certificate and key.
 pub(crate) async fn certificates(tls: &Tls) -> Result<TlsCertificates, OpenError> {
     let root_cert = match &tls.ca {
-        Some(path) => Some(pem("tls.ca", path, Wanted::Certificate).await?),
+        Some(path) => Some(pem("tls.ca", path, PemKind::Certificate).await?),
         None => None,
     };
     let client_tls = match (&tls.certificate, &tls.key) {
         (Some(certificate), Some(key)) => Some(ClientTlsConfig {
-            client_cert: pem("tls.certificate", certificate, Wanted::Certificate).await?,
-            client_key: pem("tls.key", key, Wanted::Key).await?,
+            client_cert: pem("tls.certificate", certificate, PemKind::Certificate).await?,
+            client_key: pem("tls.key", key, PemKind::Key).await?,
         }),
         _ => None,
     };
@@ -29,7 +29,7 @@ pub(crate) async fn certificates(tls: &Tls) -> Result<TlsCertificates, OpenError
 }
 
 /// Reads a PEM file, tolerating the ways in which editors save it.
-async fn pem(key: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, OpenError> {
+async fn pem(key: &'static str, path: &Path, wanted: PemKind) -> Result<Vec<u8>, OpenError> {
     let bytes = file(key, path).await?;
     let pem = clean_pem(path, &bytes, wanted).map_err(|_| OpenError::File {
         key,
@@ -39,9 +39,9 @@ async fn pem(key: &'static str, path: &Path, wanted: Wanted) -> Result<Vec<u8>, 
     Ok(pem.as_bytes().to_vec())
 }
 
-fn must_have(wanted: Wanted) -> &'static str {
+fn must_have(wanted: PemKind) -> &'static str {
     match wanted {
-        Wanted::Key => "must have a key in PEM, without a passphrase",
+        PemKind::Key => "must have a key in PEM, without a passphrase",
         _ => "must have certificates in PEM",
     }
 }
@@ -59,11 +59,11 @@ pub(crate) fn client(
 fn unusable(tls: &Tls, error: &RedisError) -> OpenError {
     let said = error.to_string();
     let (key, path, wanted) = if said.contains("private key") {
-        ("tls.key", &tls.key, Wanted::Key)
+        ("tls.key", &tls.key, PemKind::Key)
     } else if said.contains("client certificate") {
-        ("tls.certificate", &tls.certificate, Wanted::Certificate)
+        ("tls.certificate", &tls.certificate, PemKind::Certificate)
     } else {
-        ("tls.ca", &tls.ca, Wanted::Certificate)
+        ("tls.ca", &tls.ca, PemKind::Certificate)
     };
     OpenError::File {
         key,

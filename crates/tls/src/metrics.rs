@@ -1,6 +1,6 @@
 //! Certificate metrics, and the labels for TLS handshake results.
 
-use rookery_telemetry::{CounterFamily, FileKind, Gauge, Growing, Registry, Reloads, label};
+use rookery_telemetry::{CounterFamily, FileKind, Gauge, DynamicFamily, Registry, Reloads, label};
 
 label! {
     /// How a handshake ended.
@@ -35,7 +35,7 @@ label! {
 /// Handles to the metrics of certificates.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
-    not_after: Growing<Gauge, ()>,
+    not_after: DynamicFamily<Gauge, ()>,
     pub(crate) reloads: CounterFamily<ReloadResult>,
     files: Reloads,
 }

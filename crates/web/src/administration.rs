@@ -9,7 +9,7 @@ use actix_web::dev::Extensions;
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::rt::net::UnixStream;
 use actix_web::{HttpRequest, HttpResponse, web};
-use rookery_admin::http::{LONGEST_BODY, Operation, PATH};
+use rookery_admin::http::{MAX_BODY_BYTES, Operation, PATH};
 use rookery_admin::{Actor, Operations, Request, Response, Tokens, openapi};
 use rookery_lifecycle::{ScopeClosed, Settings, TaskScope, WaitStatus};
 use rookery_telemetry::{CounterFamily, Registry, label};
@@ -213,9 +213,9 @@ async fn ask(
 
 /// Reads the parameters of a mutating operation from the JSON body.
 async fn body(payload: web::Payload) -> Result<Map<String, Value>, String> {
-    let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(LONGEST_BODY)).await;
+    let read = tokio::time::timeout(BODY_TIMEOUT, payload.to_bytes_limited(MAX_BODY_BYTES)).await;
     let read = read.map_err(|_| "the request did not arrive in time".to_owned())?;
-    let read = read.map_err(|_| format!("the request has more than {LONGEST_BODY} bytes"))?;
+    let read = read.map_err(|_| format!("the request has more than {MAX_BODY_BYTES} bytes"))?;
     let bytes = read.map_err(|error| error.to_string())?;
     if bytes.is_empty() {
         return Ok(Map::new());

@@ -17,7 +17,7 @@ use async_trait::async_trait;
 use rookery_admin::access::{Token, new_token};
 use rookery_admin::cluster::{Cluster, Nodes, State};
 use rookery_admin::{
-    Client, MOST_USERS, NewUser, Operations, Request, Response, Role, Secret, Sessions, Tokens,
+    Client, MAX_USERS_PER_BATCH, NewUser, Operations, Request, Response, Role, Secret, Sessions, Tokens,
 };
 use rookery_auth::{Accounts, Authenticator, Services};
 use rookery_lifecycle::{Clock, TaskScope};
@@ -301,7 +301,7 @@ fn an_import_says_what_became_of_each_line_and_a_list_pages() {
         after: None,
     };
     assert!(refused(ask(elsewhere)).contains("not served here"));
-    let too_many = vec![user("x@example.org"); MOST_USERS + 1];
+    let too_many = vec![user("x@example.org"); MAX_USERS_PER_BATCH + 1];
     assert!(refused(ask(Request::ImportUsers { users: too_many })).contains("at most"));
 }
 

@@ -156,6 +156,6 @@ fn stopping_gives_the_address_back() {
     node.runtime
         .block_on(node.scope.close(Duration::from_secs(5)));
     let (again, _) = (node.listen(address), Handle::try_current());
-    assert_eq!(again.unwrap_err().to_string(), "the scope has ended");
+    assert_eq!(again.unwrap_err().to_string(), "the task scope is closed");
     TcpStream::connect(address).unwrap_err();
 }

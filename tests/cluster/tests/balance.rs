@@ -77,7 +77,7 @@ async fn new_nodes_get_sessions_of_a_full_one_and_nothing_is_lost_doubled_or_out
     }
     rebalance(&cluster, &["--stop"]).await;
     let said = slow.await.unwrap();
-    assert!(said.contains("sessions are still to go"), "{said}");
+    assert!(said.contains("sessions are still to move"), "{said}");
     let moved = full.metric(MOVED).await.unwrap();
     assert!(moved < Some(10.0), "{moved:?}");
 

@@ -116,7 +116,7 @@ async fn a_trusted_address_without_a_header_is_refused() {
     server.until_metric(refused, 1.0).await.unwrap();
     let log = server.log();
     assert!(
-        log.contains("a proxy does not say whom it speaks for"),
+        log.contains("the proxy sent no valid PROXY protocol header"),
         "{log}"
     );
 }

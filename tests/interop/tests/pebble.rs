@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::process::Process;
 
-const ISSUED: &str = "there is a new certificate";
+const ISSUED: &str = "new certificate issued";
 
 /// Programs that `.ci/setup test` builds where it can.
 fn program(name: &str) -> PathBuf {
@@ -162,7 +162,7 @@ async fn the_log_gives_the_reason_for_a_failed_validation_rfc_8555_section_8() {
     };
     let data = tempfile::tempdir().unwrap();
     let server = pebble.server(http, data.path(), &[]).await;
-    let failed = log_line(&server, "there is no new certificate", 1).await;
+    let failed = log_line(&server, "certificate order failed", 1).await;
     for text in [
         "acme:error:connection",
         &pebble.directory,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_extension::{AccountView, Feature, Order, Registry, Spec, Waiting, WaitingMessage};
+use rookery_extension::{AccountView, Feature, Order, Registry, Spec, WaitingMessageHandler, WaitingMessage};
 use rookery_stanza::{Jid, StanzaError};
 
 use crate::hazard::Hazard;
@@ -39,7 +39,7 @@ impl Feature for Calls {
     }
 }
 
-impl Waiting for Calls {
+impl WaitingMessageHandler for Calls {
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         if self.life.is_over() {
             return Vec::new();

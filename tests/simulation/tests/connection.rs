@@ -9,10 +9,10 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{Budget, Close, Credit, Delivery, Load};
-use rookery_session::stream_management::{Asker, Failed, Origin, Resume, SmId};
+use rookery_session::stream_management::{Requester, Failed, Origin, Resume, SmId};
 use rookery_session::{
-    Aside, ConnectionClosed, FromClient, Link, NotResumed, Resumed, Said, SessionActor,
-    SessionContext, SessionLocation, Takeover, ToConnection, Written,
+    PositionedInput, ConnectionClosed, FromClient, ConnectionId, NotResumed, Resumed, ClientInput, SessionActor,
+    SessionContext, SessionLocation, Takeover, ToConnection, RowsWritten,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
@@ -83,7 +83,7 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 struct Session {
     address: Addr<SessionActor>,
-    link: Link,
+    link: ConnectionId,
     budget: Arc<Budget>,
 }
 
@@ -118,7 +118,7 @@ impl Connection {
     }
 
     /// There is a session behind it from now on.
-    pub(crate) fn attach(&mut self, address: Addr<SessionActor>, link: Link, budget: Arc<Budget>) {
+    pub(crate) fn attach(&mut self, address: Addr<SessionActor>, link: ConnectionId, budget: Arc<Budget>) {
         self.session = Some(Session {
             address,
             link,
@@ -139,9 +139,9 @@ impl Connection {
         for one in written {
             match one {
                 Up::Stanza(stanza) => stanzas.push(stanza),
-                Up::Nonza(element) => asides.push(Aside {
+                Up::Nonza(element) => asides.push(PositionedInput {
                     behind: stanzas.len(),
-                    what: Said::Nonza(element),
+                    what: ClientInput::Nonza(element),
                 }),
                 _ => {}
             }
@@ -176,7 +176,7 @@ impl Connection {
         };
         session.budget.give_back(delivery.stanza.size());
         if let Some(row) = delivery.custody.row() {
-            tell(&session.address, Written(vec![row]));
+            tell(&session.address, RowsWritten(vec![row]));
         }
     }
 
@@ -273,7 +273,7 @@ pub(crate) fn look_for(connection: &Rc<RefCell<Connection>>, request: Resume) {
     let Some((account, sessions)) = guard.asker.clone() else {
         return;
     };
-    let asker = Asker {
+    let asker = Requester {
         account: Some(&account),
         bound: false,
     };

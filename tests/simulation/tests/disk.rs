@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rookery_stanza::{BareJid, RowId, Stanza};
 use rookery_storage::message_log::{
-    Appended, LogReads as _, MemoryLog, MessageLog as _, NewRow, PageQuery, Paged, Row,
+    Appended, LogReads as _, MemoryLog, MessageLog as _, NewRow, PageQuery, PageResult, Row,
 };
 
 use crate::reading;
@@ -98,7 +98,7 @@ impl Disk {
             limit: usize::MAX,
             ..PageQuery::default()
         };
-        let Paged::Page(page) = now(self.log().page(room, all)) else {
+        let PageResult::Page(page) = now(self.log().page(room, all)) else {
             return Vec::new();
         };
         let numbered = |row: Row| {

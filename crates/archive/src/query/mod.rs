@@ -13,7 +13,7 @@ use bytes::Bytes;
 use rookery_stanza::payload::archive::Query;
 use rookery_stanza::payload::result_set::PagePosition;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
-use rookery_storage::message_log::{End, Filter, PageQuery, Paged, Row, RowId};
+use rookery_storage::message_log::{End, Filter, PageQuery, PageResult, Row, RowId};
 
 pub use results::{Results, metadata};
 
@@ -82,7 +82,7 @@ pub enum LogReadResult {
     /// The result of [`LogRead::Rows`].
     Rows(Vec<Option<Row>>),
     /// The result of [`LogRead::Page`].
-    Page(Paged),
+    Page(PageResult),
     /// The result of [`LogRead::Count`].
     Count(usize),
 }
@@ -211,13 +211,13 @@ impl ArchiveQuery {
                 rows.sort_by_key(|row| row.id);
                 Ok(QueryStep::Send(results.with_page(rows, complete)))
             }
-            (State::Paging, LogReadResult::Page(Paged::Page(page))) => {
+            (State::Paging, LogReadResult::Page(PageResult::Page(page))) => {
                 Ok(QueryStep::Send(results.with_page(page.rows, page.complete)))
             }
-            (State::Paging | State::Probing(_), LogReadResult::Page(Paged::NoSuchRow(_))) => {
+            (State::Paging | State::Probing(_), LogReadResult::Page(PageResult::NoSuchRow(_))) => {
                 Err(Condition::ItemNotFound.into())
             }
-            (State::Probing(filter), LogReadResult::Page(Paged::Page(page))) => {
+            (State::Probing(filter), LogReadResult::Page(PageResult::Page(page))) => {
                 let query = Self {
                     results,
                     state: State::Counting(page.rows.is_empty()),

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
-use rookery_delivery::{BindRefused, BindTerms, Budget, Close, Credit, Delivery, Load, SessionId};
-use rookery_session::{Bound, Claim, ConnectionClosed, Link, SessionActor, Wanted};
+use rookery_delivery::{BindRefused, BindParams, Budget, Close, Credit, Delivery, Load, SessionId};
+use rookery_session::{Bound, SessionClaim, ConnectionClosed, ConnectionId, SessionActor, BindParameters};
 use rookery_stanza::{Condition, IqType, Kind, StanzaError};
 use rookery_stream::{BindOptions, Input};
 use rookery_telemetry::span;
@@ -19,7 +19,7 @@ use crate::security::SessionGauge;
 pub(super) struct AttachedSession {
     pub(super) session: Addr<SessionActor>,
     /// Identifies this connection among the session's successive connections.
-    pub(super) link: Link,
+    pub(super) link: ConnectionId,
     pub(super) budget: Arc<Budget>,
     pub(super) credit: Arc<Credit>,
     /// Whether the client has been sent its bound resource.
@@ -38,7 +38,7 @@ impl AttachedSession {
     /// Attaches `session` to this connection, with fresh credit.
     fn new(
         session: Addr<SessionActor>,
-        link: Link,
+        link: ConnectionId,
         budget: Arc<Budget>,
         context: &ConnectionContext,
     ) -> Self {
@@ -60,7 +60,7 @@ impl AttachedSession {
 
     /// A session that was resumed here (XEP-0198 §5).
     pub(super) fn resumed(
-        claim: Claim,
+        claim: SessionClaim,
         budget: Arc<Budget>,
         context: &ConnectionContext,
     ) -> Option<Self> {
@@ -106,10 +106,10 @@ impl Connection {
             self.info.accepted.elapsed(),
         );
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        let wanted = Wanted {
+        let wanted = BindParameters {
             account,
             resource: wish.resource,
-            terms: BindTerms {
+            terms: BindParams {
                 connected: Some(now.saturating_sub(age)),
                 client: wish.client,
                 carbons: wish.bind2.as_ref().is_some_and(|bind2| bind2.carbons),
@@ -124,7 +124,7 @@ impl Connection {
         let session = span::under(self.info.login_span.as_ref(), || {
             SessionActor::launch(session, wanted, connection, Arc::clone(&budget), sessions)
         });
-        let link = Link::default();
+        let link = ConnectionId::default();
         self.attached = Some(AttachedSession::new(session, link, budget, &self.context));
     }
 

@@ -2,7 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::Load;
-use rookery_session::{Aside, FromClient, Said};
+use rookery_session::{PositionedInput, FromClient, ClientInput};
 use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError};
 use rookery_stream::{Effect, Ending, Input};
 use rookery_telemetry::Span;
@@ -15,7 +15,7 @@ use crate::metrics::CloseReason;
 #[derive(Default)]
 struct SessionBatch {
     stanzas: Vec<Stanza>,
-    asides: Vec<Aside>,
+    asides: Vec<PositionedInput>,
 }
 
 impl SessionBatch {
@@ -27,9 +27,9 @@ impl SessionBatch {
         self.stanzas.push(stanza);
     }
 
-    fn aside(&mut self, what: Said) {
+    fn aside(&mut self, what: ClientInput) {
         let behind = self.stanzas.len();
-        self.asides.push(Aside { behind, what });
+        self.asides.push(PositionedInput { behind, what });
     }
 }
 
@@ -42,7 +42,7 @@ impl Connection {
         for effect in effects {
             match effect {
                 Effect::Stanza(stanza) => batch.stanza(stanza, stanzas),
-                Effect::Nonza(element) => batch.aside(Said::Nonza(element)),
+                Effect::Nonza(element) => batch.aside(ClientInput::Nonza(element)),
                 Effect::Send(bytes) => self.outgoing.push_raw(bytes),
                 Effect::StanzaFault(fault) => batch.aside(self.refused(&fault)),
                 Effect::StartTls => self.start_tls(ctx),
@@ -73,7 +73,7 @@ impl Connection {
     }
 
     /// Builds the error reply to an invalid stanza. The session sends it, because it counts both stanzas.
-    fn refused(&self, fault: &StanzaFault) -> Said {
+    fn refused(&self, fault: &StanzaFault) -> ClientInput {
         // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
         stanza.from = None;
@@ -82,7 +82,7 @@ impl Connection {
             self.context
                 .answered(fault.stanza.kind, fault.error.condition);
         }
-        Said::Fault(reply.map(Box::new))
+        ClientInput::Fault(reply.map(Box::new))
     }
 
     /// Starts TLS after passing the queued plaintext to the transport.

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::Close;
 use rookery_lifecycle::{DrainSignal, Lease};
-use rookery_session::{Limiter, Written};
+use rookery_session::{Limiter, RowsWritten};
 use rookery_stream::Input;
 use tokio::time::{Instant, Sleep};
 
@@ -364,7 +364,7 @@ impl Connection {
             return;
         };
         attached.budget.give_back(flushed.bytes);
-        if !flushed.rows.is_empty() && attached.session.try_send(Written(flushed.rows)).is_err() {
+        if !flushed.rows.is_empty() && attached.session.try_send(RowsWritten(flushed.rows)).is_err() {
             // The messages stay owed and are delivered again.
             tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session");
         }

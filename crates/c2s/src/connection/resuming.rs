@@ -2,7 +2,7 @@
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, Addr, AsyncContext};
-use rookery_session::stream_management::{Asker, Command, Failed, Origin, Reply, Resume};
+use rookery_session::stream_management::{Requester, Command, Failed, Origin, Reply, Resume};
 use rookery_session::{NotResumed, Resumed, SessionActor, SessionLocation, Takeover};
 use rookery_stanza::Condition;
 use rookery_stream::Input;
@@ -24,7 +24,7 @@ impl Connection {
 
     /// Locates the session, on this node or another, and requests the takeover.
     fn look_for(&mut self, request: Resume, ctx: &mut Ctx) {
-        let asker = Asker {
+        let asker = Requester {
             account: self.negotiation.account(),
             bound: false,
         };

@@ -8,7 +8,7 @@ mod stream_management;
 use std::time::Duration;
 
 use fixture::{Event, Fixture};
-use rookery_delivery::{Close, Custody, Delivery, Refusal};
+use rookery_delivery::{Close, Custody, Delivery, RejectReason};
 use rookery_stanza::{MessageType, RowId, Stanza};
 use rookery_xml::Element;
 
@@ -210,7 +210,7 @@ fn session_that_has_ended_leaves_to_its_home_what_comes_later_s10_1() {
     assert!(fixture.undelivered().is_empty());
     // If it had been accepted, it would be returned after the stanzas that the home received meanwhile.
     let refused = port.deliver(vec![chat("late", 1)]).unwrap_err();
-    assert_eq!(refused.why, Refusal::Gone);
+    assert_eq!(refused.why, RejectReason::Gone);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Delivery, LocalSessions, MoveReason, NodeId, NotMoved, SessionKey, SessionPort,
+    Close, Delivery, LocalSessions, MoveReason, NodeId, MoveError, SessionKey, SessionPort,
     SessionTransfer,
 };
 use rookery_stanza::BareJid;
@@ -85,7 +85,7 @@ impl Between {
 }
 
 impl SessionTransfer for View {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         let (local_sessions, _) = &self.0.nodes.get().unwrap()[1 - self.1];
         let here = NodeId(self.1 as u64);
         local_sessions.give(account, stream, here, MoveReason::Resumed)
@@ -95,7 +95,7 @@ impl SessionTransfer for View {
         self.0.is_saving.load(Ordering::SeqCst)
     }
 
-    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
         async { Ok(()) }.boxed()
     }
 
@@ -104,11 +104,11 @@ impl SessionTransfer for View {
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         if self.0.is_stuck.load(Ordering::SeqCst) {
             let former = self.0.home.lock().former.take();
             self.0.arrive(former.unwrap());
-            return async { Err(NotMoved::Stays) }.boxed();
+            return async { Err(MoveError::Stays) }.boxed();
         }
         let (between, session) = (Arc::clone(&self.0), session.clone());
         let (_, arbiter) = &self.0.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];

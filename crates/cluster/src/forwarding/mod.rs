@@ -31,7 +31,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use parking_lot::{Mutex, RwLock};
-use rookery_delivery::{ClusterHandler, Envelope, NodeId, Unprocessed};
+use rookery_delivery::{ClusterHandler, Envelope, NodeId, UnprocessedItems};
 use rookery_lifecycle::TaskScope;
 use rookery_routing::RunId;
 use rookery_telemetry::{Registry, Tracer};
@@ -174,7 +174,7 @@ impl Forwarder {
     }
 
     /// Removes and returns the queued messages that a node has reported as unprocessed.
-    pub fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope> {
+    pub fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
         let queue = self.known(from);
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
     }

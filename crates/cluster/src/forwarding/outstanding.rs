@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
 
-use rookery_delivery::{Envelope, PeerMessage, Unprocessed};
+use rookery_delivery::{Envelope, PeerMessage, UnprocessedItems};
 use rookery_wire::forwarding as wire;
 use tokio::time::Instant;
 
@@ -169,9 +169,9 @@ impl SendWindow {
 
     /// Removes the messages, or parts of them, that the peer has not processed. Returns these, and the entries that
     /// are now empty.
-    pub(super) fn take_back(&mut self, unbegun: &[Unprocessed]) -> (Vec<Envelope>, Vec<QueuedMessage>) {
+    pub(super) fn take_back(&mut self, unbegun: &[UnprocessedItems]) -> (Vec<Envelope>, Vec<QueuedMessage>) {
         let (mut back, mut done) = (Vec::with_capacity(unbegun.len()), Vec::new());
-        for Unprocessed { number, items } in unbegun {
+        for UnprocessedItems { number, items } in unbegun {
             let index = self.index(*number);
             let Some(place) = self.messages.get_mut(index) else {
                 continue;

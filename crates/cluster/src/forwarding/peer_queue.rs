@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::{Mutex, MutexGuard};
-use rookery_delivery::{Envelope, NodeId, Unprocessed};
+use rookery_delivery::{Envelope, NodeId, UnprocessedItems};
 use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
@@ -152,7 +152,7 @@ impl PeerQueue {
     }
 
     /// Removes and returns the messages that the peer has reported as unprocessed. The peer will not settle them.
-    pub(super) fn take_back(&self, unbegun: &[Unprocessed]) -> Vec<Envelope> {
+    pub(super) fn take_back(&self, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
         let mut outstanding = self.outstanding.lock();
         let (back, done) = outstanding.take_back(unbegun);
         self.forget(outstanding, done);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, NotMoved};
+use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, MoveError};
 use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -71,7 +71,7 @@ impl PeerSessions {
             let gone = answers.iter().filter(|answer| answer.is_ok()).count();
             given.gone += gone;
             // A session that is unknown by now has ended, or another node has fetched it.
-            let stays = |answer: &&Result<(), NotMoved>| **answer == Err(NotMoved::Stays);
+            let stays = |answer: &&Result<(), MoveError>| **answer == Err(MoveError::Stays);
             given.left = answers.iter().filter(stays).count();
         }
         given

@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use rookery_delivery::{
     ClusterHandler, Envelope, LocalSessions, NodeId, Nodes, ServiceDirectory, Services, SessionId,
-    SessionKey, Unprocessed,
+    SessionKey, UnprocessedItems,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
 use rookery_routing::{Change, MemberId, SessionName, Route, RunId, MemberState, Table};
@@ -209,7 +209,7 @@ impl Nodes for ClusterView {
         self.forwarder.settled(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
         self.forwarder.take_back(from, unbegun)
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    HttpSessions, NodeId, Nodes as _, NotMoved, Peers, SessionId, SessionKey, SessionTransfer,
+    HttpSessions, NodeId, Nodes as _, MoveError, Peers, SessionId, SessionKey, SessionTransfer,
 };
 use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, MemberState};
 use rookery_stanza::BareJid;
@@ -76,7 +76,7 @@ impl PeerSessions {
     }
 
     /// Asks the peers for a session until one sends it or the result is final.
-    async fn ask_all(self, account: BareJid, stream: String) -> Result<(), NotMoved> {
+    async fn ask_all(self, account: BareJid, stream: String) -> Result<(), MoveError> {
         let until = Instant::now() + FETCH_TIMEOUT;
         let (mut unknown_since, mut is_sure) = (None, false);
         loop {
@@ -95,31 +95,31 @@ impl PeerSessions {
             if answers.contains(&Ok(())) {
                 return Ok(());
             }
-            let is_over = |answer: &&Result<(), NotMoved>| matches!(answer, Err(NotMoved::Over(_)));
+            let is_over = |answer: &&Result<(), MoveError>| matches!(answer, Err(MoveError::Over(_)));
             if let Some(over) = answers.iter().find(is_over) {
                 return *over;
             }
-            let is_moving = answers.contains(&Err(NotMoved::Stays));
+            let is_moving = answers.contains(&Err(MoveError::Stays));
             if Instant::now() >= until {
-                return Err(NotMoved::Stays);
+                return Err(MoveError::Stays);
             }
             if is_moving {
                 unknown_since = None;
             } else if unknown_since.get_or_insert_with(Instant::now).elapsed() >= UNKNOWN_SESSION_TIMEOUT
                 || (routes.is_empty() && std::mem::replace(&mut is_sure, true))
             {
-                return Err(NotMoved::Unknown);
+                return Err(MoveError::Unknown);
             }
             sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Asks one node for a session. An RPC failure causes a retry for as long as the table lists the node.
-    async fn ask(&self, run: RunId, account: &BareJid, stream: &str) -> Result<(), NotMoved> {
+    async fn ask(&self, run: RunId, account: &BareJid, stream: &str) -> Result<(), MoveError> {
         let members = self.view.table.members();
-        let id = members.owner(run).ok_or(NotMoved::Unknown)?;
+        let id = members.owner(run).ok_or(MoveError::Unknown)?;
         let address = members.get(id).map(|member| Arc::clone(&member.address));
-        let address = address.ok_or(NotMoved::Unknown)?;
+        let address = address.ok_or(MoveError::Unknown)?;
         let request = GiveRequest {
             account: account.to_string(),
             stream: stream.to_owned(),
@@ -127,27 +127,27 @@ impl PeerSessions {
         let answer = self.view.peers.give(id, &address, request);
         let GiveResponse { given, handled } = answer.await.map_err(|status| {
             tracing::debug!(node = id.0, %status, "session transfer request failed");
-            NotMoved::Stays
+            MoveError::Stays
         })?;
         match Given::try_from(given) {
             Ok(Given::Sent) => Ok(()),
-            Ok(Given::Over) => Err(NotMoved::Over(handled)),
-            Ok(Given::Stays) => Err(NotMoved::Stays),
-            _ => Err(NotMoved::Unknown),
+            Ok(Given::Over) => Err(MoveError::Over(handled)),
+            Ok(Given::Stays) => Err(MoveError::Stays),
+            _ => Err(MoveError::Unknown),
         }
     }
 
     /// Moves a session to another node: sends its saved state first, then commits the move to the log.
-    async fn send(self, session: SessionKey, to: NodeId, written: Bytes) -> Result<(), NotMoved> {
+    async fn send(self, session: SessionKey, to: NodeId, written: Bytes) -> Result<(), MoveError> {
         let ClusterView {
             table,
             proposals,
             peers,
             ..
         } = &*self.view;
-        let named = named(&session).ok_or(NotMoved::Unknown)?;
-        let run = run_of(to).ok_or(NotMoved::Stays)?;
-        let member = table.members().owner(run).ok_or(NotMoved::Stays)?;
+        let named = named(&session).ok_or(MoveError::Unknown)?;
+        let run = run_of(to).ok_or(MoveError::Stays)?;
+        let member = table.members().owner(run).ok_or(MoveError::Stays)?;
         let address = table
             .members()
             .get(member)
@@ -157,7 +157,7 @@ impl PeerSessions {
             id: session.id.0,
             written,
         };
-        let address = address.ok_or(NotMoved::Stays)?;
+        let address = address.ok_or(MoveError::Stays)?;
         // The session's home is paused meanwhile, so a node that has exited must not cost the timeout of the call.
         let ended = async {
             while table.members().is_alive(run) {
@@ -172,7 +172,7 @@ impl PeerSessions {
                 %status,
                 "the target node did not accept the session; it stays on this node"
             );
-            return Err(NotMoved::Stays);
+            return Err(MoveError::Stays);
         }
         loop {
             let change = Change::Entrust(named.clone(), run);
@@ -181,7 +181,7 @@ impl PeerSessions {
                 // An earlier attempt was committed, and the session has since moved on or ended with that node.
                 Ok(_) if !self.lives_here(&session) => return Ok(()),
                 Ok(_) | Err(ChangeError::Refused(_) | ChangeError::Stopped) => {
-                    return Err(NotMoved::Stays);
+                    return Err(MoveError::Stays);
                 }
                 // It may be in the log all the same.
                 Err(ChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
@@ -259,14 +259,14 @@ impl Peers for PeerSessions {
 }
 
 impl SessionTransfer for PeerSessions {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         let peer_sessions = self.clone();
         peer_sessions
             .ask_all(account.clone(), stream.to_owned())
             .boxed()
     }
 
-    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn ready(&self, _: &BareJid, _: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
         ready(Ok(())).boxed()
     }
 
@@ -275,7 +275,7 @@ impl SessionTransfer for PeerSessions {
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         self.clone().send(session.clone(), to, written).boxed()
     }
 }

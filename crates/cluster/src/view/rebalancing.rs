@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, NotMoved};
+use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, MoveError};
 use rookery_routing::{MemberId, RunId};
 use rookery_stanza::BareJid;
 use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
@@ -117,7 +117,7 @@ impl Rebalancing {
         metrics.left.set(0);
     }
 
-    fn note(&self, given: Result<(), NotMoved>, metrics: &Metrics) {
+    fn note(&self, given: Result<(), MoveError>, metrics: &Metrics) {
         let fate = given.map_or(MoveOutcome::Stayed, |()| MoveOutcome::Moved);
         metrics.fates.of(fate).increment();
         metrics.left.add(-1);
@@ -253,7 +253,7 @@ impl PeerSessions {
                         let why = MoveReason::GivenAway;
                         under_way.push(local_sessions.give(&account, &stream, to, why));
                     } else {
-                        rebalancing.note(Err(NotMoved::Stays), metrics);
+                        rebalancing.note(Err(MoveError::Stays), metrics);
                     }
                 }
                 Some(given) = under_way.next() => rebalancing.note(given, metrics),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{HttpSessions, LocalSessions, MoveReason, NodeId, NotMoved, SessionId};
+use rookery_delivery::{HttpSessions, LocalSessions, MoveReason, NodeId, MoveError, SessionId};
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::Caller;
 use rookery_wire::sessions::sessions_server::Sessions;
@@ -57,11 +57,11 @@ impl SessionsService {
         let given = local_sessions.give(&account, &stream, to, MoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
-            Err(NotMoved::Over(handled)) => (Given::Over, handled),
-            Err(NotMoved::Stays) => (Given::Stays, 0),
+            Err(MoveError::Over(handled)) => (Given::Over, handled),
+            Err(MoveError::Stays) => (Given::Stays, 0),
             // The session may be moving to this node.
-            Err(NotMoved::Unknown) if self.arriving.has_some_of(&account) => (Given::Stays, 0),
-            Err(NotMoved::Unknown) => (Given::Unknown, 0),
+            Err(MoveError::Unknown) if self.arriving.has_some_of(&account) => (Given::Stays, 0),
+            Err(MoveError::Unknown) => (Given::Unknown, 0),
         };
         let given = given.into();
         Ok(GiveResponse { given, handled })

@@ -5,7 +5,7 @@ use prost::Message;
 use rookery_archive::preferences::archives;
 use rookery_extension::{
     AccountData, AccountView, Answer, Archiving, Host, IqContext, IqHandler, IqMethod, IqRequest,
-    Keep, Order, Outcome, Scope,
+    StateUpdate, Order, Outcome, Scope,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::payload::archive::{Policy, Preferences};
@@ -89,7 +89,7 @@ impl PreferencesHandler {
             // The new preferences already apply to the next stanza.
             Ok(Outcome {
                 answer: Ok(Some(answer)),
-                before: vec![Order::Keep(Keep::new(kept))],
+                before: vec![Order::Keep(StateUpdate::new(kept))],
                 after: Vec::new(),
             })
         };

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::Results as QueryResults;
 use rookery_archive::query::{LogReadResult, QueryParties, QueryStep, LogRead, metadata};
-use rookery_extension::{Answer, IqContext, IqHandler, IqMethod, IqRequest, Results, Scope};
+use rookery_extension::{Answer, IqContext, IqHandler, IqMethod, IqRequest, ResultStream, Scope};
 use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::payload::archive::{Metadata, Query, form};
 use rookery_stanza::{BareJid, Condition, StanzaError, ns};
@@ -109,7 +109,7 @@ impl QueryHandler {
             self.clock.clone(),
             self.metrics.clone(),
         );
-        Answer::Results(Results::new(move |mut asker| async move {
+        Answer::Results(ResultStream::new(move |mut asker| async move {
             let began = clock.now();
             let found = ask(&*log, &account, query, question).await;
             metrics.duration.observe(clock.now() - began);

@@ -12,7 +12,7 @@ mod tests;
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, Keep, Order, Outcome,
+    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, StateUpdate, Order, Outcome,
     Registry, Relation, Scope, Spec, Standard, Status,
 };
 use rookery_lifecycle::Settings;
@@ -194,7 +194,7 @@ impl IqHandler for BlockHandler {
             // Send unavailable presence first, before the new list would block it.
             Ok(Outcome {
                 answer: Ok(None),
-                before: vec![Order::Hide(hidden), Order::Keep(Keep::new(Some(after)))],
+                before: vec![Order::Hide(hidden), Order::Keep(StateUpdate::new(Some(after)))],
                 after: then,
             })
         };
@@ -234,7 +234,7 @@ impl IqHandler for UnblockHandler {
             then.extend(told);
             Ok(Outcome {
                 answer: Ok(None),
-                before: vec![Order::Keep(Keep::new(kept)), Order::Show(shown)],
+                before: vec![Order::Keep(StateUpdate::new(kept)), Order::Show(shown)],
                 after: then,
             })
         };

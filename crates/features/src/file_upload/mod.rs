@@ -12,7 +12,7 @@ use rookery_extension::{
     Answer, Feature, Host, Identity, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope,
     Spec, Standard, Status,
 };
-use rookery_files::{Files, Refusal, SlotUrls, Wish};
+use rookery_files::{Files, SlotError, SlotUrls, SlotRequest};
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use rookery_stanza::{BareJid, Condition, ErrorType, StanzaError, date};
 use rookery_storage::Store;
@@ -51,7 +51,7 @@ pub(crate) struct FileUpload {
 }
 
 /// A request for an upload slot ("Requesting a slot").
-pub(crate) struct SlotRequest(Wish);
+pub(crate) struct SlotRequest(SlotRequest);
 
 // === impl FileUpload ===
 
@@ -127,7 +127,7 @@ async fn slot(
     store: &dyn Store,
     account: &BareJid,
     url: &str,
-    wish: Wish,
+    wish: SlotRequest,
 ) -> Result<Option<Element>, StanzaError> {
     let known = store.credentials(account).await;
     if known.map_err(|error| refusal(&error))?.is_none() {
@@ -149,19 +149,19 @@ fn element(slot: &SlotUrls) -> Element {
 }
 
 /// Maps a refused upload to a stanza error ("Error conditions").
-fn refused(refusal: Refusal) -> StanzaError {
+fn refused(refusal: SlotError) -> StanzaError {
     match refusal {
-        Refusal::TooLarge(most) => {
+        SlotError::TooLarge(most) => {
             let most = most.to_string();
             let largest = Element::new("max-file-size", NAMESPACE).with_text(&most);
             StanzaError::new(Condition::NotAcceptable)
                 .with_text(format!("a file has at most {most} bytes"))
                 .with_application(Element::new("file-too-large", NAMESPACE).with_child(largest))
         }
-        Refusal::Full => StanzaError::new(Condition::ResourceConstraint)
+        SlotError::Full => StanzaError::new(Condition::ResourceConstraint)
             .with_type(ErrorType::Wait)
             .with_text("you have as many files here as you may"),
-        Refusal::Until(time) => {
+        SlotError::Until(time) => {
             let stamp = i64::try_from(time.saturating_mul(1000)).unwrap_or(i64::MAX);
             let retry = Element::new("retry", NAMESPACE);
             StanzaError::new(Condition::ResourceConstraint)
@@ -169,7 +169,7 @@ fn refused(refusal: Refusal) -> StanzaError {
                 .with_text("you have sent as much as you may in a day")
                 .with_application(retry.with_attribute("stamp", date::format(stamp)))
         }
-        Refusal::Unavailable => StanzaError::new(Condition::ResourceConstraint),
+        SlotError::Unavailable => StanzaError::new(Condition::ResourceConstraint),
     }
 }
 
@@ -202,7 +202,7 @@ impl IqRequest for SlotRequest {
                 Some(before.ok_or_else(|| bad("expire-before is not a valid timestamp"))?)
             }
         };
-        Ok(Self(Wish {
+        Ok(Self(SlotRequest {
             name: name.ok_or_else(|| bad("the file has no name"))?.to_owned(),
             size: size.ok_or_else(|| bad("the file has no size"))?,
             content_type,

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use rookery_delivery::{
-    ForService, NotTaken, Permit, Routed, Service, ServiceInlet, Stanzas, Unreachable,
+    ServiceStanza, RejectedStanza, Permit, Routed, Service, ServiceInlet, Stanzas, Unreachable,
 };
 use rookery_extension::{Hosts, IqMethod, IqRequest};
 use rookery_files::Files;
@@ -63,12 +63,12 @@ impl Service for UploadService {
         self.domains.to_vec()
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some(context) = self.context.get() else {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         };
-        let ForService { stanza, permit, .. } = outward;
+        let ServiceStanza { stanza, permit, .. } = outward;
         context.inlet.written(stanza.kind);
         if !stanza.is_request() {
             return Ok(());

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_extension::{
     AccountNode, Answer, Feature, IqContext, IqHandler, Order, Outcome, Registry, Relation,
-    Results, Scope, Spec, Standard, Status,
+    ResultStream, Scope, Spec, Standard, Status,
 };
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use rookery_stanza::{Condition, RowId, StanzaError, ns};
@@ -185,7 +185,7 @@ fn ids(messages: &[Header]) -> Vec<RowId> {
 /// Sends the messages without removing them (§2.4, §2.6).
 fn send(queue: OfflineQueue, messages: SelectedMessages) -> Answer {
     let ids = messages.map(|messages| ids(&messages));
-    let mut results = Results::new(|mut asker| async move {
+    let mut results = ResultStream::new(|mut asker| async move {
         queue.send(&ids?, &mut *asker).await?;
         Ok(None)
     });

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_extension::Asker;
+use rookery_extension::ResultSink;
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StanzaError, ns};
@@ -28,7 +28,7 @@ impl OfflineQueue {
     pub(super) async fn send(
         &self,
         mut ids: &[RowId],
-        asker: &mut dyn Asker,
+        asker: &mut dyn ResultSink,
     ) -> Result<(), StanzaError> {
         while !ids.is_empty() {
             let page = ids.iter().take(PAGE).copied().collect();

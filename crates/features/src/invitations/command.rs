@@ -3,7 +3,7 @@
 use data_encoding::BASE32_NOPAD;
 use futures_util::FutureExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rookery_extension::{AdHocCommand, Answer, IqContext, Keep, Order, Outcome};
+use rookery_extension::{AdHocCommand, Answer, IqContext, StateUpdate, Order, Outcome};
 use rookery_stanza::payload::command::{Command, CommandStatus};
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, date};
@@ -59,7 +59,7 @@ impl AdHocCommand for InviteCommand {
             }
             let answer = command.answer(CommandStatus::Completed, "1", [link.to_element()]);
             Outcome {
-                before: vec![Order::Keep(Keep::new(Invitations::of(open)))],
+                before: vec![Order::Keep(StateUpdate::new(Invitations::of(open)))],
                 ..Outcome::from(Ok(Some(answer)))
             }
         };

@@ -10,7 +10,7 @@ mod records;
 mod tests;
 
 use rookery_extension::{
-    AccountView, Feature, Keep, Order, PresenceEvent, Registry, SessionEvents, Spec, Standard,
+    AccountView, Feature, StateUpdate, Order, PresenceEvent, Registry, SessionEvents, Spec, Standard,
     Status,
 };
 use rookery_lifecycle::Settings;
@@ -121,7 +121,7 @@ impl Feature for AccountInvitations {
 impl InvitationEvents {
     fn forget_inviter(&self, account: AccountView<'_>) -> Vec<Order> {
         vec![
-            Order::Keep(Keep::new(None::<InvitedBy>)),
+            Order::Keep(StateUpdate::new(None::<InvitedBy>)),
             Order::Store(self.0.update(account.jid, vec![InvitedBy::removal()])),
         ]
     }
@@ -134,7 +134,7 @@ impl SessionEvents for InvitationEvents {
         let open = account.kept.get::<Invitations>()?;
         let invitation = open.find(preauth.attribute("token")?, account.now)?;
         Some(vec![
-            Order::Keep(Keep::new(open.without(invitation))),
+            Order::Keep(StateUpdate::new(open.without(invitation))),
             Order::Store(self.0.update(account.jid, vec![invitation.removal()])),
         ])
     }

@@ -6,7 +6,7 @@
 use futures_util::FutureExt;
 use rookery_extension::{Answer, IqContext, Outcome};
 use rookery_pubsub::{
-    Asker, Change, Contacts, OwnerRequest, PUBSUB, Profile, Request, Service, Work, all_items,
+    Requester, Change, Contacts, OwnerRequest, PUBSUB, Profile, Request, Service, Work, all_items,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::records::refusal;
@@ -184,7 +184,7 @@ impl BookmarkRequest {
         outcome.answer
     }
 
-    fn decide<T>(&self, decide: impl FnOnce(Service<'_>, &Asker<'_>) -> T) -> T {
+    fn decide<T>(&self, decide: impl FnOnce(Service<'_>, &Requester<'_>) -> T) -> T {
         let service = Service {
             address: &self.account,
             profile: Profile::Personal,
@@ -194,7 +194,7 @@ impl BookmarkRequest {
             now: self.now,
             fresh: &fresh(),
         };
-        let asker = Asker {
+        let asker = Requester {
             jid: &self.session,
             is_account: true,
             creates: true,

@@ -1,6 +1,6 @@
 //! Applies PEP node changes and keeps their legacy equivalents (vCard, avatar hash, bookmarks) in sync.
 
-use rookery_extension::{AccountView, Keep, Order, Outcome};
+use rookery_extension::{AccountView, StateUpdate, Order, Outcome};
 use rookery_pubsub::{Change, Nodes};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::records::AccountRecords;
@@ -88,7 +88,7 @@ pub(super) async fn make(
                 for (chat, bookmark) in items.chain(gone.into_iter().map(|id| (id, None))) {
                     writes.extend(kept.chats.change(chat, bookmark));
                 }
-                before.push(Order::Keep(Keep::new(kept.chats.clone().or_none())));
+                before.push(Order::Keep(StateUpdate::new(kept.chats.clone().or_none())));
             }
             displayed::NODE => {
                 let items = change.items().0.into_iter();
@@ -112,7 +112,7 @@ pub(super) async fn make(
         after.extend(notification.map(|it| Order::SendToMany(it, kept.legacy_clients.clone())));
     }
     let nodes = (!kept.nodes.is_empty()).then(|| OwnNodes(kept.nodes.clone()));
-    before.push(Order::Keep(Keep::new(nodes)));
+    before.push(Order::Keep(StateUpdate::new(nodes)));
     Ok(Outcome {
         answer: Ok(answer),
         before,
@@ -148,7 +148,7 @@ async fn legacy_updates(
         avatar_conversion::METADATA if newest.is_some() || change.is_removal() => {
             let hash = avatar_conversion::hash(newest);
             besides.writes.push(vcard_avatar::write(hash.as_ref()));
-            besides.orders.push(Order::Keep(Keep::new(hash)));
+            besides.orders.push(Order::Keep(StateUpdate::new(hash)));
         }
         vcard4::NODE if newest.is_some() || change.is_removal() => {
             besides

@@ -22,7 +22,7 @@ use rookery_extension::{
 };
 use rookery_lifecycle::Settings;
 use rookery_pubsub::{
-    Asker, Change, Contacts, Most, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request,
+    Requester, Change, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request,
     Service, Work,
 };
 use rookery_stanza::{Jid, StanzaError};
@@ -159,10 +159,10 @@ impl PersonalEventing {
         }
     }
 
-    fn most(&self) -> Most {
+    fn most(&self) -> NodeLimits {
         let settings = self.settings.get();
         let config = &settings.personal_eventing;
-        Most {
+        NodeLimits {
             items: config.max_items,
             item_bytes: config.max_item_bytes,
             nodes: config.max_nodes.saturating_add(self.reserved_nodes),
@@ -191,7 +191,7 @@ impl PersonalEventing {
     fn answer(
         &self,
         context: IqContext<'_>,
-        decide: impl FnOnce(Service<'_>, &Asker<'_>) -> Result<Work, StanzaError>,
+        decide: impl FnOnce(Service<'_>, &Requester<'_>) -> Result<Work, StanzaError>,
     ) -> Answer {
         let asker = asker(&context);
         match self.look(context.account, |service| decide(service, &asker)) {
@@ -265,8 +265,8 @@ fn send(Notice { stanza, to }: Notice) -> Order {
     Order::SendToMany(stanza, to)
 }
 
-fn asker<'a>(context: &IqContext<'a>) -> Asker<'a> {
-    Asker {
+fn asker<'a>(context: &IqContext<'a>) -> Requester<'a> {
+    Requester {
         jid: context.from,
         is_account: context.is_own(),
         creates: context.is_own(),
@@ -337,7 +337,7 @@ impl IqHandler for PubsubHandler {
             return Answer::Later(async move { vcard4::items(&records, &account).await }.boxed());
         }
         let eventing = self.0.for_node(request.node());
-        let decide = |service: Service<'_>, asker: &Asker<'_>| service.handle(request, asker);
+        let decide = |service: Service<'_>, asker: &Requester<'_>| service.handle(request, asker);
         eventing.answer(context, decide)
     }
 }
@@ -348,7 +348,7 @@ impl IqHandler for PubsubOwnerHandler {
 
     fn handle(&self, PubsubOwnerRequest(request): PubsubOwnerRequest, context: IqContext<'_>) -> Answer {
         let eventing = self.0.for_node(request.node());
-        let decide = |service: Service<'_>, asker: &Asker<'_>| service.handle_owner(request, asker);
+        let decide = |service: Service<'_>, asker: &Requester<'_>| service.handle_owner(request, asker);
         eventing.answer(context, decide)
     }
 }

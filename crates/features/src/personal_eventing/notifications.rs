@@ -4,7 +4,7 @@
 //! `+notify` (XEP-0060 §9.2). The publisher's home thus sends one message for all contacts and need not track their
 //! clients.
 
-use rookery_extension::{AccountView, Keep, Order, SessionEvents, SessionView, StanzaFilter};
+use rookery_extension::{AccountView, StateUpdate, Order, SessionEvents, SessionView, StanzaFilter};
 use rookery_pubsub::{IMPLICIT, PERSONAL_EVENTING};
 use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, Stanza, ns};
 use rookery_xml::Element;
@@ -87,7 +87,7 @@ impl SessionEvents for Notifications {
             return Vec::new();
         }
         vec![
-            Order::Keep(Keep::new(Some(OwnNodes(nodes)))),
+            Order::Keep(StateUpdate::new(Some(OwnNodes(nodes)))),
             Order::Store(self.0.records.update(account.jid, writes)),
         ]
     }

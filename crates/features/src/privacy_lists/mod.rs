@@ -13,7 +13,7 @@ mod tests;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountView, Answer, Feature, IqContext, IqHandler, Keep, Order, Outcome, Registry, Relation,
+    AccountView, Answer, Feature, IqContext, IqHandler, StateUpdate, Order, Outcome, Registry, Relation,
     Scope, SessionView, Spec, Standard, Status,
 };
 use rookery_lifecycle::Settings;
@@ -182,9 +182,9 @@ impl Handler {
             }
             let (lists, block_list) = rules.into_kept();
             let mut orders = vec![
-                Order::Keep(Keep::new::<Lists>(lists)),
-                Order::Keep(Keep::new::<BlockList>(block_list)),
-                Order::KeepForSession(Keep::about_sessions(active.map(ActiveList))),
+                Order::Keep(StateUpdate::new::<Lists>(lists)),
+                Order::Keep(StateUpdate::new::<BlockList>(block_list)),
+                Order::KeepForSession(StateUpdate::about_sessions(active.map(ActiveList))),
             ];
             orders.extend(shown);
             let mut then: Vec<Order> = pushed.map(changed_push).into_iter().collect();

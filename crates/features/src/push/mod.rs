@@ -8,8 +8,8 @@ mod tests;
 use futures_util::FutureExt;
 use rookery_archive::{Push, Side, Treatment};
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, Keep,
-    Order, Outcome, Registry, Relation, Scope, Spec, Standard, Status, Waiting, WaitingMessage,
+    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, StateUpdate,
+    Order, Outcome, Registry, Relation, Scope, Spec, Standard, Status, WaitingMessageHandler, WaitingMessage,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::payload::data_form::{Form, FormType};
@@ -246,7 +246,7 @@ fn change(
         }
         Ok(Outcome {
             answer: Ok(None),
-            before: vec![Order::Keep(Keep::new(services.or_none()))],
+            before: vec![Order::Keep(StateUpdate::new(services.or_none()))],
             after: Vec::new(),
         })
     };
@@ -357,12 +357,12 @@ impl Notifier {
                 self.notified.of(PushOutcome::Unanswered).increment();
             }
         }
-        orders.push(Order::Keep(Keep::about_sessions(Some(pending))));
+        orders.push(Order::Keep(StateUpdate::about_sessions(Some(pending))));
         orders
     }
 }
 
-impl Waiting for Notifier {
+impl WaitingMessageHandler for Notifier {
     /// Sends each device one notification, about the last message that concerns it. A room message concerns only
     /// the device whose session is in the room.
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
@@ -409,7 +409,7 @@ impl Waiting for Notifier {
         if outcome != PushOutcome::Deferred || !is_enabled {
             pending.reached(&target);
         }
-        let mut orders = vec![Order::Keep(Keep::about_sessions(pending.or_none()))];
+        let mut orders = vec![Order::Keep(StateUpdate::about_sessions(pending.or_none()))];
         if let Err(error) = answer
             && outcome == PushOutcome::Disabled
             && is_enabled
@@ -421,7 +421,7 @@ impl Waiting for Notifier {
                 writes: vec![target.disable()],
                 limit: self.bytes_per_account,
             }));
-            orders.push(Order::Keep(Keep::new(services.or_none())));
+            orders.push(Order::Keep(StateUpdate::new(services.or_none())));
         }
         self.notified.of(outcome).increment();
         orders

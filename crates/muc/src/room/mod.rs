@@ -51,7 +51,7 @@ mod voice;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_delivery::Bound;
+use rookery_delivery::BindStatus;
 use rookery_stanza::{BareJid, Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
 use rookery_xml::Element;
 use sha2::Sha256;
@@ -143,7 +143,7 @@ impl Room {
     }
 
     /// Whether the session with which a client joined has ended or been replaced.
-    pub(crate) fn is_former(&self, client: &Jid, now: Bound) -> bool {
+    pub(crate) fn is_former(&self, client: &Jid, now: BindStatus) -> bool {
         let mut clients = self
             .occupants
             .of(client)
@@ -151,9 +151,9 @@ impl Room {
             .flat_map(|it| &it.clients);
         let session = clients.find(|it| it.jid == *client).map(|it| it.session);
         match now {
-            Bound::Nobody => true,
-            Bound::Session(id) => session.is_some_and(|session| session > 0 && session != id.0),
-            Bound::Unknown => false,
+            BindStatus::Nobody => true,
+            BindStatus::Session(id) => session.is_some_and(|session| session > 0 && session != id.0),
+            BindStatus::Unknown => false,
         }
     }
 

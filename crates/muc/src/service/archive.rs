@@ -1,12 +1,12 @@
 //! XEP-0313 §5.1.2: the archive of a room.
 
 use rookery_archive::ArchiveQuery;
-use rookery_archive::query::{Answer, Context, Limits, Next, Question, Results, metadata};
+use rookery_archive::query::{LogReadResult, QueryParties, Limits, QueryStep, LogRead, Results, metadata};
 use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::payload::archive::{Query, form};
 use rookery_stanza::{BareJid, Condition, IqType, Kind, Stanza, StanzaError, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{End, LogReads as _, Page, Paged, Row};
+use rookery_storage::message_log::{End, LogReads as _, Page, PageResult, Row};
 use rookery_xml::Element;
 
 use super::RoomContext;
@@ -52,7 +52,7 @@ async fn answer(
     let query = Query::parse(&query.ok_or_else(bad)?);
     let query = query.map_err(|error| StanzaError::new(error.condition()))?;
     // The room has already checked the requester's access.
-    let parties = Context {
+    let parties = QueryParties {
         archive: room,
         asker: room.as_jid(),
     };
@@ -62,8 +62,8 @@ async fn answer(
             .await
             .map_err(refusal)?;
         match query.answered(answer)? {
-            Next::Ask(next, another) => (query, question) = (next, another),
-            Next::Send(found) => break found,
+            QueryStep::Ask(next, another) => (query, question) = (next, another),
+            QueryStep::Send(found) => break found,
         }
     };
     let asker = request.from.clone().ok_or_else(bad)?;
@@ -75,28 +75,28 @@ async fn answer(
 async fn put(
     context: &RoomContext,
     room: &BareJid,
-    question: Question,
+    question: LogRead,
     sees_jids: bool,
-) -> Result<Answer, StoreError> {
+) -> Result<LogReadResult, StoreError> {
     let log = &context.store.log;
     let shown = |row: Row| if sees_jids { row } else { anonymous(row) };
     Ok(match question {
-        Question::Rows(ids) => {
+        LogRead::Rows(ids) => {
             let rows = log.rows(room, ids).await?.into_iter();
-            Answer::Rows(rows.map(|row| row.map(shown)).collect())
+            LogReadResult::Rows(rows.map(|row| row.map(shown)).collect())
         }
-        Question::Page(query) => {
+        LogRead::Page(query) => {
             let end = query.end;
-            Answer::Page(match log.page(room, query).await? {
-                Paged::Page(mut page) => {
+            LogReadResult::Page(match log.page(room, query).await? {
+                PageResult::Page(mut page) => {
                     shorten(&mut page, end);
                     page.rows = page.rows.into_iter().map(shown).collect();
-                    Paged::Page(page)
+                    PageResult::Page(page)
                 }
-                none @ Paged::NoSuchRow(_) => none,
+                none @ PageResult::NoSuchRow(_) => none,
             })
         }
-        Question::Count(filter, limit) => Answer::Count(log.count(room, filter, limit).await?),
+        LogRead::Count(filter, limit) => LogReadResult::Count(log.count(room, filter, limit).await?),
     })
 }
 

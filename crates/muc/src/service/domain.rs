@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_delivery::{ForService, Routed, Stanzas};
+use rookery_delivery::{ServiceStanza, Routed, Stanzas};
 use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
 use rookery_stanza::{
     BareJid, Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns as names,
@@ -79,10 +79,10 @@ impl RoomContext {
     }
 
     /// Answers a stanza to the service itself.
-    pub(super) fn answer_for_domain(self: &Arc<Self>, arrived: ForService) {
+    pub(super) fn answer_for_domain(self: &Arc<Self>, arrived: ServiceStanza) {
         let context = Arc::clone(self);
         let answer = async move {
-            let ForService { stanza, permit, .. } = arrived;
+            let ServiceStanza { stanza, permit, .. } = arrived;
             let reply = match answer(&context, &stanza).await {
                 Ok(payload) => payload.map(|payload| stanza.result_reply(payload)),
                 Err(error) => stanza.error_reply(&error),

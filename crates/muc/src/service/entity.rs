@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{Bound, ForService, Routed, Stanzas};
-use rookery_homes::{Closing, Entity, Opened, Output, Pending, Usage};
+use rookery_delivery::{BindStatus, ServiceStanza, Routed, Stanzas};
+use rookery_homes::{CloseProgress, Entity, OpenedEntity, Output, StoreFuture, Usage};
 use rookery_stanza::{
     BareJid, Condition, IngressId, Jid, Kind, MessageType, PresenceType, RowId, Stanza, StanzaError,
 };
@@ -44,7 +44,7 @@ pub(super) struct RoomEntity {
 pub(super) enum RoomEvent {
     CheckpointDue,
     /// The sessions that the occupants' addresses have now.
-    Sessions(Vec<Jid>, Vec<Bound>),
+    Sessions(Vec<Jid>, Vec<BindStatus>),
     Retracted(Box<Retracted>),
     Erased(Result<Vec<RowId>, StoreError>, Box<Erasure>),
 }
@@ -113,11 +113,11 @@ impl Entity for RoomEntity {
     /// The senders' credit bounds the queue, too.
     const MAX_QUEUED: usize = 65_536;
 
-    fn await_former_home(context: &Arc<RoomContext>, room: &BareJid) -> Pending<()> {
+    fn await_former_home(context: &Arc<RoomContext>, room: &BareJid) -> StoreFuture<()> {
         opening::await_former_home(Arc::clone(context), room.clone()).boxed()
     }
 
-    fn open(context: Arc<RoomContext>, opened: Opened) -> Pending<(Self, Vec<RoomStep>)> {
+    fn open(context: Arc<RoomContext>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<RoomStep>)> {
         Box::pin(async move {
             let (home, steps) = opening::reopen(&context, &opened).await?.unzip();
             let entity = Self {
@@ -136,7 +136,7 @@ impl Entity for RoomEntity {
         })
     }
 
-    fn handle(&mut self, arrived: &ForService) -> RoomStep {
+    fn handle(&mut self, arrived: &ServiceStanza) -> RoomStep {
         let home = self.home.take();
         match home.map_or_else(|| self.create(&arrived.stanza), Ok) {
             Ok(home) => {
@@ -176,7 +176,7 @@ impl Entity for RoomEntity {
         }
     }
 
-    fn write(&mut self, steps: Vec<&mut RoomStep>) -> Pending<Vec<RowId>> {
+    fn write(&mut self, steps: Vec<&mut RoomStep>) -> StoreFuture<Vec<RowId>> {
         let write = self.home.as_mut().map(|home| home.write(steps));
         let (write, ingress) = (write.unwrap_or_default(), self.ingress);
         self.ingress.count += write.messages.len() as u64;
@@ -193,7 +193,7 @@ impl Entity for RoomEntity {
         }
     }
 
-    fn perform(&mut self, step: RoomStep, cause: Option<&ForService>, output: &mut Output<Self>) {
+    fn perform(&mut self, step: RoomStep, cause: Option<&ServiceStanza>, output: &mut Output<Self>) {
         let permit = cause.and_then(|cause| cause.permit.clone());
         let Some(home) = &mut self.home else {
             let replies = step.into_replies().map(|reply| Routed {
@@ -233,10 +233,10 @@ impl Entity for RoomEntity {
     /// Departures and errors cannot be refused. If one is dropped, its occupant is removed with the next error.
     fn refuse(
         _: &RoomContext,
-        mut arrived: ForService,
+        mut arrived: ServiceStanza,
         _: &StoreError,
         output: &mut Output<Self>,
-    ) -> Option<ForService> {
+    ) -> Option<ServiceStanza> {
         let kind = arrived.stanza.kind;
         if kind.is_error() || kind == Kind::Presence(PresenceType::Unavailable) {
             return Some(arrived);
@@ -265,15 +265,15 @@ impl Entity for RoomEntity {
     }
 
     /// Waits for the fan-out, and stores that it is settled. The next home then resends nothing.
-    fn close(&mut self) -> Closing<RoomStep> {
+    fn close(&mut self) -> CloseProgress<RoomStep> {
         let Some(home) = self.home.as_mut().filter(|home| home.is_held()) else {
-            return Closing::Done;
+            return CloseProgress::Done;
         };
         let now = self.context.shared.clock.now();
         if home.is_settled() || now - *self.closing_since.get_or_insert(now) >= SETTLE_TIMEOUT {
-            Closing::Steps(vec![home.checkpoint(true)])
+            CloseProgress::Steps(vec![home.checkpoint(true)])
         } else {
-            Closing::Wait
+            CloseProgress::Wait
         }
     }
 

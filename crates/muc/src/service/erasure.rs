@@ -2,7 +2,7 @@
 
 use rookery_stanza::{BareJid, Condition, MessageType, RowId, Stanza, ns as names};
 use rookery_storage::StoreError;
-use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
 use rookery_xml::Element;
 
 use super::store::RoomStore;
@@ -117,7 +117,7 @@ impl RoomStore {
                 limit: PAGE_SIZE,
                 ..PageQuery::default()
             };
-            let Paged::Page(page) = self.log.page(room, query).await? else {
+            let PageResult::Page(page) = self.log.page(room, query).await? else {
                 return Ok(said);
             };
             after = page.rows.last().map(|row| row.id);

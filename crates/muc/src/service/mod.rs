@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Credit, ForService, Load, Nodes, NotTaken, Permit, Placement, Service, ServiceInlet,
+    Credit, ServiceStanza, Load, Nodes, RejectedStanza, Permit, Placement, Service, ServiceInlet,
     Unreachable,
 };
 use rookery_homes::{Environment, ServiceHomes};
@@ -177,10 +177,10 @@ impl Service for Rooms {
         self.shared.domains.clone()
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let (Some(running), Some(to)) = (self.running.get(), &outward.stanza.to) else {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         };
         if to.local().is_none() {
             running.context.answer_for_domain(outward);

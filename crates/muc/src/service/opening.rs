@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{Bound, NodeId};
-use rookery_homes::Opened;
+use rookery_delivery::{BindStatus, NodeId};
+use rookery_homes::OpenedEntity;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::StoreError;
 use tokio::time::sleep;
@@ -38,7 +38,7 @@ pub(super) async fn await_former_home(context: Arc<RoomContext>, room: BareJid) 
 /// Rebuilds a room, unless it does not exist. The steps catch its occupants up.
 pub(super) async fn reopen(
     context: &RoomContext,
-    opened: &Opened,
+    opened: &OpenedEntity,
 ) -> Result<Option<(RoomHome, Vec<RoomStep>)>, StoreError> {
     let Some(state) = &opened.state else {
         return Ok(None);
@@ -55,7 +55,7 @@ pub(super) async fn reopen(
 }
 
 /// The clients whose sessions have ended, given the sessions that their addresses have now.
-pub(super) fn lost(room: &Room, clients: Vec<Jid>, bound: Vec<Bound>) -> Vec<Jid> {
+pub(super) fn lost(room: &Room, clients: Vec<Jid>, bound: Vec<BindStatus>) -> Vec<Jid> {
     let clients = clients.into_iter().zip(bound);
     let lost = clients.filter(|(client, now)| room.is_former(client, *now));
     lost.map(|(client, _)| client).collect()

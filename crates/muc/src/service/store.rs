@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{BareJid, IngressId, RowId, Stanza, ns as names};
 use rookery_storage::message_log::{
-    End, LogReads as _, MessageLog, NewMessage, PageQuery, Paged, Purpose, Row,
+    End, LogReads as _, MessageLog, NewMessage, PageQuery, PageResult, Purpose, Row,
 };
 use rookery_storage::record::Record as _;
 use rookery_storage::{DataWritten, Handle, Store, StoreError};
@@ -55,8 +55,8 @@ impl RoomStore {
             ..PageQuery::default()
         };
         Ok(match self.log.page(room, query).await? {
-            Paged::Page(page) => page.rows,
-            Paged::NoSuchRow(_) => Vec::new(),
+            PageResult::Page(page) => page.rows,
+            PageResult::NoSuchRow(_) => Vec::new(),
         })
     }
 

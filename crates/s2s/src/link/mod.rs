@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ForService, Unreachable};
+use rookery_delivery::{ServiceStanza, Unreachable};
 use rookery_stanza::{IqType, Jid, Kind, MessageType, Stanza};
 use tokio::sync::Notify;
 use tokio::time::Instant as Moment;
@@ -48,14 +48,14 @@ pub(crate) struct WriteBatch {
     /// Local domains that are not yet authenticated on the stream. Their stanzas stay queued.
     pub(crate) unauthenticated: BTreeSet<String>,
     /// Stanzas that are too large for the peer.
-    pub(crate) refused: Vec<ForService>,
+    pub(crate) refused: Vec<ServiceStanza>,
 }
 
 /// The queue and stream state of one route.
 pub(crate) struct Link {
-    waiting: VecDeque<ForService>,
+    waiting: VecDeque<ServiceStanza>,
     /// Written but not yet acknowledged.
-    sent: VecDeque<ForService>,
+    sent: VecDeque<ServiceStanza>,
     /// Number of stanzas that the peer has acknowledged on this stream.
     acknowledged: u32,
     /// Total size of `waiting` and `sent`.
@@ -142,7 +142,7 @@ impl Link {
         self.bytes
     }
 
-    pub(crate) fn push(&mut self, outward: ForService, now: Moment) {
+    pub(crate) fn push(&mut self, outward: ServiceStanza, now: Moment) {
         self.used = now;
         let local_domain = sender(&outward);
         if !self.local_domains.contains(local_domain) {
@@ -227,7 +227,7 @@ impl Link {
     }
 
     /// Removes the unwritten stanzas of one local domain.
-    pub(crate) fn take_of(&mut self, domain: &str) -> Vec<ForService> {
+    pub(crate) fn take_of(&mut self, domain: &str) -> Vec<ServiceStanza> {
         let waiting = std::mem::take(&mut self.waiting).into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = waiting.partition(|it| sender(it) == domain);
         self.waiting = left.into();
@@ -263,7 +263,7 @@ impl Link {
     }
 
     /// Applies an ack and returns the newly delivered stanzas. `None` if `count` exceeds the number written.
-    pub(crate) fn acknowledge(&mut self, count: u32) -> Option<Vec<ForService>> {
+    pub(crate) fn acknowledge(&mut self, count: u32) -> Option<Vec<ServiceStanza>> {
         let new = usize::try_from(count.wrapping_sub(self.acknowledged)).unwrap_or(usize::MAX);
         if new > self.sent.len() {
             return None;
@@ -279,14 +279,14 @@ impl Link {
     }
 
     /// Counts all written stanzas as delivered, on a stream without acks.
-    pub(crate) fn all_written(&mut self) -> Vec<ForService> {
+    pub(crate) fn all_written(&mut self) -> Vec<ServiceStanza> {
         self.flushed = self.sent.len();
         self.release_flushed()
     }
 
     /// The socket has taken all that was written, on a stream without stream management. Returns the stanzas that
     /// count as delivered: none while a large one is held.
-    pub(crate) fn flush(&mut self, now: Moment) -> Vec<ForService> {
+    pub(crate) fn flush(&mut self, now: Moment) -> Vec<ServiceStanza> {
         let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
         if !has_room || self.is_dismissed || !self.large.holds(now) {
             return self.all_written();
@@ -300,7 +300,7 @@ impl Link {
     }
 
     /// Ends the hold. Returns the stanzas that the socket has taken.
-    pub(crate) fn release_flushed(&mut self) -> Vec<ForService> {
+    pub(crate) fn release_flushed(&mut self) -> Vec<ServiceStanza> {
         self.large.end_hold();
         let flushed = std::mem::take(&mut self.flushed).min(self.sent.len());
         let through: Vec<_> = self.sent.drain(..flushed).collect();
@@ -332,7 +332,7 @@ impl Link {
     /// The peer has closed the stream because a stanza was too large. `None` if it is not certain which.
     ///
     /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
-    pub(crate) fn take_too_large(&mut self, now: Moment) -> Option<(ForService, Vec<ForService>)> {
+    pub(crate) fn take_too_large(&mut self, now: Moment) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
         // With stream management, the peer has acknowledged everything before it.
@@ -347,7 +347,7 @@ impl Link {
 
     /// The peer has closed the stream with an error that the first unacknowledged stanza may have caused. Returns that
     /// stanza if it happens again, because no later one would ever get through.
-    pub(crate) fn objected(&mut self) -> Option<ForService> {
+    pub(crate) fn objected(&mut self) -> Option<ServiceStanza> {
         self.suspects = self.sent.len();
         self.objections += 1;
         if self.objections < MAX_OBJECTIONS {
@@ -357,7 +357,7 @@ impl Link {
     }
 
     /// Removes the first unacknowledged stanza. The stream cannot be resumed then, because its count no longer fits.
-    fn take_first(&mut self) -> Option<ForService> {
+    fn take_first(&mut self) -> Option<ServiceStanza> {
         self.send_again();
         (self.objections, self.resumable) = (0, None);
         let first = self.waiting.pop_front();
@@ -366,7 +366,7 @@ impl Link {
     }
 
     /// Removes all stanzas, so that they can be bounced.
-    pub(crate) fn abandon(&mut self) -> Vec<ForService> {
+    pub(crate) fn abandon(&mut self) -> Vec<ServiceStanza> {
         self.send_again();
         self.bytes = 0;
         self.resumable = None;
@@ -375,7 +375,7 @@ impl Link {
     }
 
     /// Takes everything out of a link that has no stream yet. Another node owns its domain now.
-    pub(crate) fn take_unstarted(&mut self) -> Vec<ForService> {
+    pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
         // A stanza without a permit was written before, and its sender no longer keeps it.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
@@ -389,13 +389,13 @@ impl Link {
     }
 
     /// Removes queued stanzas that entered the server before this time. Written ones only return their credit.
-    pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ForService> {
-        let overdue = ForService::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
+    pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
+        let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.forget(&overdue);
         overdue
     }
 
-    fn forget(&mut self, gone: &[ForService]) {
+    fn forget(&mut self, gone: &[ServiceStanza]) {
         let bytes: usize = gone.iter().map(|outward| outward.stanza.size()).sum();
         self.bytes = self.bytes.saturating_sub(bytes);
     }
@@ -410,7 +410,7 @@ fn is_answer(stanza: &Stanza) -> bool {
 }
 
 /// The sender's domain.
-fn sender(outward: &ForService) -> &str {
+fn sender(outward: &ServiceStanza) -> &str {
     let from = outward.stanza.from.as_ref();
     from.map(Jid::domain).unwrap_or_default()
 }

@@ -7,12 +7,12 @@ fn link(ids: &[&str]) -> Link {
     let mut link = Link::new(now);
     for id in ids {
         let stanza = Stanza::message(MessageType::Chat).with_id(*id);
-        link.push(ForService::new(stanza, None, None), now);
+        link.push(ServiceStanza::new(stanza, None, None), now);
     }
     link
 }
 
-fn ids(through: &[ForService]) -> Vec<String> {
+fn ids(through: &[ServiceStanza]) -> Vec<String> {
     let ids = through
         .iter()
         .filter_map(|outward| outward.stanza.id.as_deref());
@@ -77,7 +77,7 @@ fn link_with_sizes(sizes: &[usize], is_managed: bool) -> Link {
     for (id, size) in sizes.iter().enumerate() {
         let body = rookery_xml::Element::new("body", "jabber:client").with_text("x".repeat(*size));
         let stanza = Stanza::message(MessageType::Chat).with_id(id.to_string());
-        let outward = ForService::new(stanza.with_payload(body), None, None);
+        let outward = ServiceStanza::new(stanza.with_payload(body), None, None);
         link.push(outward, Moment::now());
     }
     link
@@ -149,7 +149,7 @@ fn who_is_not_believed_waits_and_holds_up_nobody_xep0220_s2_6() {
     for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);
         let stanza = stanza.with_from(Jid::parse(from).unwrap());
-        let outward = ForService::new(stanza, None, None);
+        let outward = ServiceStanza::new(stanza, None, None);
         link.push(outward, Moment::now());
     }
     let piece = link.write(|domain| domain == "a.example", |_| true);
@@ -165,7 +165,7 @@ fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
         let (mut link, load) = (link(&[]), rookery_delivery::Load::default());
         let permit = rookery_delivery::Credit::new(load).take(load, Moment::now().into_std());
         let stanza = Stanza::message(MessageType::Chat).with_id("1");
-        link.push(ForService::new(stanza, None, Some(permit)), Moment::now());
+        link.push(ServiceStanza::new(stanza, None, Some(permit)), Moment::now());
         link
     };
     let mut connecting = with_permit();

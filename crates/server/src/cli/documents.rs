@@ -146,7 +146,7 @@ fn features() -> Result<Features, StartError> {
     };
     let authenticator = Authenticator::new(&config.auth, [], services);
     let hashing = authenticator.hashing().clone();
-    let parts = rookery_features::Parts {
+    let parts = rookery_features::FeatureContext {
         clock,
         accounts: Accounts::new(&config.auth, [], store.clone(), hashing)
             .with_clients(authenticator.clients().clone()),

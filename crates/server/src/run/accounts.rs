@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_admin::{Operations, Sessions};
-use rookery_auth::{Authenticator, Lists, Services};
+use rookery_auth::{Authenticator, AccountLists, Services};
 use rookery_extension::{ContactKind, Contacts, Host, Hosts};
 use rookery_files::Files;
 use rookery_lifecycle::{Clock, TaskScope};
@@ -78,11 +78,11 @@ impl Accounts<'_> {
     }
 
     /// The lists that refer to accounts: those of rooms, and of pubsub and PEP nodes.
-    fn lists(&self) -> Lists {
+    fn lists(&self) -> AccountLists {
         let hosts = self.names();
         let rooms = service_names::rooms(self.config, &hosts);
         let pubsub = service_names::pubsub(self.config, &hosts);
-        Lists {
+        AccountLists {
             domains: rooms.into_iter().chain(pubsub).chain(hosts).collect(),
             kinds: Rooms::LISTS
                 .iter()

@@ -6,8 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_admin::Nodes;
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_cluster::{Node as ClusterNode, PeerSessions, Progress, ProposeError};
-use rookery_routing::{Answer, Command, Member, MemberId, Standing};
+use rookery_cluster::{Node as ClusterNode, PeerSessions, NodeProgress, ProposeError};
+use rookery_routing::{Answer, Command, Member, MemberId, MemberState};
 use rookery_web::Health;
 use tokio::time::timeout;
 
@@ -95,15 +95,15 @@ impl Nodes for ClusterAdmin {
     }
 }
 
-fn state(member: &Member, progress: Option<&Progress>) -> State {
+fn state(member: &Member, progress: Option<&NodeProgress>) -> State {
     match (member.standing, progress) {
         _ if member.run.is_none() => State::Down,
         (_, None) => State::Silent,
-        (Standing::Joining, _) => State::Joining,
-        (Standing::Draining, _) => State::Draining,
-        (Standing::Serving, Some(progress)) if progress.stopping => State::Draining,
-        (Standing::Serving, Some(progress)) if progress.closed_gates.is_empty() => State::Serving,
-        (Standing::Serving, Some(_)) => State::NotReady,
+        (MemberState::Joining, _) => State::Joining,
+        (MemberState::Draining, _) => State::Draining,
+        (MemberState::Serving, Some(progress)) if progress.stopping => State::Draining,
+        (MemberState::Serving, Some(progress)) if progress.closed_gates.is_empty() => State::Serving,
+        (MemberState::Serving, Some(_)) => State::NotReady,
     }
 }
 

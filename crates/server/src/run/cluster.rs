@@ -8,7 +8,7 @@ use std::time::Duration;
 use rookery_accounts::Conflict;
 use rookery_c2s::Listening;
 use rookery_cluster::{
-    Applied, ClusterError, ClusterHomes, ClusterView, Contest, Node, PeerSessions, Secret, Settings,
+    AppliedEntry, ClusterError, ClusterHomes, ClusterView, ConflictPolicy, Node, PeerSessions, Secret, Settings,
 };
 use rookery_delivery::{Homes, Nodes, ServiceDirectory};
 use rookery_lifecycle::{Lease, TaskScope};
@@ -48,14 +48,14 @@ pub(super) struct Cluster {
 }
 
 /// Applied Raft entries that concern this node, in log order.
-pub(super) type Events = mpsc::Receiver<Applied>;
+pub(super) type Events = mpsc::Receiver<AppliedEntry>;
 
 /// Starts the node. Events from replaying its Raft log are discarded: they concern earlier runs, and this one has
 /// no sessions yet.
 async fn start(
     settings: Settings,
     listener: TcpListener,
-    (applied, events): (mpsc::Sender<Applied>, &mut Events),
+    (applied, events): (mpsc::Sender<AppliedEntry>, &mut Events),
     scope: &TaskScope,
 ) -> Result<Node, ClusterError> {
     let table = Arc::new(Table::new());
@@ -162,9 +162,9 @@ impl Cluster {
         let services = context.services.clone();
         self.view.open(handler, services, events, &self.scope)?;
         let contest = match context.config.router.resource_conflict {
-            Conflict::TerminateOld => Contest::Displace,
-            Conflict::DenyNew => Contest::Refuse,
-            Conflict::NewResource => Contest::Rename,
+            Conflict::TerminateOld => ConflictPolicy::Displace,
+            Conflict::DenyNew => ConflictPolicy::Refuse,
+            Conflict::NewResource => ConflictPolicy::Rename,
         };
         let (view, shards) = (Arc::clone(&self.view), Arc::new(router.clone()));
         let scope = context.scopes.accounts.clone();

@@ -76,7 +76,7 @@ pub(super) struct NodeContext {
 /// When two features conflict.
 pub fn features(
     settings: &Settings<rookery_features::Config>,
-    parts: &rookery_features::Parts,
+    parts: &rookery_features::FeatureContext,
 ) -> Result<Features, StartError> {
     let mut registry = rookery_extension::Registry::new();
     for feature in rookery_features::catalog(settings, parts) {
@@ -210,7 +210,7 @@ impl NodeContext {
             changed.0.set(config.features.clone());
             changed.1.set(config.archive.clone());
         });
-        let parts = rookery_features::Parts {
+        let parts = rookery_features::FeatureContext {
             clock: self.clock.clone(),
             store: stores.store(),
             log: stores.log(),
@@ -229,7 +229,7 @@ impl NodeContext {
         let changed = hosts.clone();
         self.settings
             .on_change(move |config| changed.set(accounts::archives(config)));
-        let parts = retention::Parts {
+        let parts = retention::RetentionContext {
             log,
             hosts,
             clock: self.clock.clone(),
@@ -245,7 +245,7 @@ impl NodeContext {
         cluster: Option<&Cluster>,
         arbiters: &Arbiters,
     ) -> Router {
-        let parts = rookery_shards::Parts {
+        let parts = rookery_shards::RouterDeps {
             config: self.config.router.clone(),
             hosts: self.hosts.clone(),
             services: self.services.clone(),
@@ -303,8 +303,8 @@ impl NodeContext {
         arbiters: &Arbiters,
         router: &Router,
         cluster: Option<&Cluster>,
-    ) -> Result<rookery_component::Listening, StartError> {
-        let services = rookery_component::Services {
+    ) -> Result<rookery_component::ListenerHandle, StartError> {
+        let services = rookery_component::ListenerDependencies {
             attendance: cluster.map(Cluster::attendance),
             arbiters: arbiters.handles(),
             clock: self.clock.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_admin::Streams;
 use rookery_admin::streams::{Direction, Stream};
 use rookery_lifecycle::Clock;
-use rookery_s2s::{Identity, Running, Servers};
+use rookery_s2s::{Identity, FederationDependencies, Servers};
 use rookery_shards::Router;
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
@@ -31,7 +31,7 @@ pub(super) fn open(
     }
     let hosts = context.hosts.iter().map(|host| host.name().to_owned());
     let others = context.services.domains().map(str::to_owned);
-    let running = Running {
+    let running = FederationDependencies {
         identity: Identity {
             tls: ServerTls::new(certificates, config.authorities.as_deref())?,
             domains: hosts.chain(others).collect(),

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use rookery_extension::Uploads;
 use rookery_features::UploadService;
-use rookery_files::{Files, Parts};
+use rookery_files::{Files, FilesDependencies};
 use rookery_lifecycle::Clock;
 use rookery_telemetry::Registry;
 use rustix::fs::{Access, access};
@@ -48,7 +48,7 @@ pub fn open_with_secret(
         return Ok(None);
     }
     let uploads = &config.uploads;
-    let parts = Parts {
+    let parts = FilesDependencies {
         usual: directory.uploads(),
         secret,
         clock: Clock::system(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rookery_cluster::Node;
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_routing::Standing;
+use rookery_routing::MemberState;
 use rookery_tls::{CertificateInfo, CertificateStore};
 use rookery_web::{Gate, Health, State};
 use tokio::time::Instant;
@@ -102,7 +102,7 @@ fn update_cluster_gates(node: &Node, follows: bool, health: &Health) {
     }
     let members = node.table().members();
     let own = members.get(node.id());
-    let drains = own.is_none_or(|own| own.standing == Standing::Draining);
+    let drains = own.is_none_or(|own| own.standing == MemberState::Draining);
     health.set(Gate::NotDraining, !drains);
     if own.is_some() && !members.is_alive(node.run_id()) {
         health.fail("the other nodes declared this node dead");

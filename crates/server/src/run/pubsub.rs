@@ -1,7 +1,7 @@
 //! Sets up the pubsub service (XEP-0060) and its domains.
 
 use rookery_lifecycle::Clock;
-use rookery_pubsub_service::{Parts, Pubsub};
+use rookery_pubsub_service::{PubsubDependencies, Pubsub};
 use rookery_telemetry::Registry;
 
 use super::{accounts, service_names};
@@ -11,7 +11,7 @@ use crate::config::Config;
 pub(super) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Pubsub {
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
-    Pubsub::new(Parts {
+    Pubsub::new(PubsubDependencies {
         config: config.pubsub.clone(),
         domains: service_names::pubsub(config, &hosts),
         hosts,

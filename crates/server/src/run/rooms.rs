@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, RoomError, Room};
 use rookery_lifecycle::Clock;
 use rookery_muc::room::Overview;
-use rookery_muc::{NotDone, Parts, Rooms};
+use rookery_muc::{RoomAdminError, RoomsDependencies, Rooms};
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 
@@ -15,7 +15,7 @@ use crate::config::Config;
 pub(super) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Rooms {
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();
-    Rooms::new(Parts {
+    Rooms::new(RoomsDependencies {
         config: config.muc.clone(),
         domains: service_names::rooms(config, &hosts),
         hosts,
@@ -32,11 +32,11 @@ fn address(text: &str) -> Result<BareJid, RoomError> {
     BareJid::parse(text).map_err(|error| RoomError::Permanent(format!("\"{text}\": {error}")))
 }
 
-fn refused(error: NotDone) -> RoomError {
+fn refused(error: RoomAdminError) -> RoomError {
     let text = error.to_string();
     match error {
-        NotDone::NoRoom(_) | NotDone::Exists(_) | NotDone::NoDomain(_) => RoomError::Permanent(text),
-        NotDone::Closed | NotDone::Store(_) | NotDone::TooLate => RoomError::Temporary(text),
+        RoomAdminError::NoRoom(_) | RoomAdminError::Exists(_) | RoomAdminError::NoDomain(_) => RoomError::Permanent(text),
+        RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TooLate => RoomError::Temporary(text),
     }
 }
 

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use rookery_c2s::{Listener, WebClients, WebPlace};
+use rookery_c2s::{Listener, WebClients, WebPermit};
 use rookery_cluster::PeerSessions;
 use rookery_delivery::NodeId;
 use rookery_files::Files;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Binding, Challenges, HttpListener, NoPlace, OtherNodes, Place, Streams, Upgraded, WebLimits,
+    Binding, Challenges, HttpListener, NotAdmitted, BoshForwarder, StreamPermit, Streams, Upgraded, WebLimits,
     WebListener, WebMetrics, WebSources,
 };
 use tokio::io::DuplexStream;
@@ -27,7 +27,7 @@ use crate::config::Config;
 struct HttpStreams(WebClients);
 
 /// The connection slot of one such stream.
-struct HttpSlot(WebPlace);
+struct HttpSlot(WebPermit);
 
 #[async_trait]
 impl Streams for HttpStreams {
@@ -36,7 +36,7 @@ impl Streams for HttpStreams {
         binding: Binding,
         client: SocketAddr,
         is_https: bool,
-    ) -> Result<Box<dyn Place>, NoPlace> {
+    ) -> Result<Box<dyn StreamPermit>, NotAdmitted> {
         let listener = match binding {
             Binding::Websocket => Listener::Websocket,
             Binding::Bosh => Listener::Bosh,
@@ -45,7 +45,7 @@ impl Streams for HttpStreams {
             Ok(place) => Ok(Box::new(HttpSlot(place))),
             Err(reason) => {
                 tracing::debug!(%client, ?reason, "HTTP client refused: no connection slot");
-                Err(NoPlace)
+                Err(NotAdmitted)
             }
         }
     }
@@ -55,9 +55,9 @@ impl Streams for HttpStreams {
     }
 }
 
-impl Place for HttpSlot {
-    fn pipe(self: Box<Self>) -> Result<DuplexStream, NoPlace> {
-        self.0.pipe().ok_or(NoPlace)
+impl StreamPermit for HttpSlot {
+    fn pipe(self: Box<Self>) -> Result<DuplexStream, NotAdmitted> {
+        self.0.pipe().ok_or(NotAdmitted)
     }
 
     fn upgrade(self: Box<Self>, connection: Upgraded) {
@@ -76,7 +76,7 @@ impl Place for HttpSlot {
 struct BoshForwarder(PeerSessions);
 
 #[async_trait]
-impl OtherNodes for BoshForwarder {
+impl BoshForwarder for BoshForwarder {
     fn own(&self) -> u64 {
         self.0.own().0
     }
@@ -132,7 +132,7 @@ pub(super) fn listen(
             .unwrap_or_default(),
         others: others
             .clone()
-            .map(|others| -> Arc<dyn OtherNodes> { Arc::new(BoshForwarder(others)) }),
+            .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(BoshForwarder(others)) }),
         challenges: challenges.clone(),
         connections: edge::http_connections(&context.config),
     };

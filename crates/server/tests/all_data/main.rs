@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use rookery_backup::{Backup, Only, Target, restore};
+use rookery_backup::{Backup, RestoreScope, Target, restore};
 use rookery_storage::backup::{AccountCopy, ExportAccounts};
 use rookery_storage::kinds;
 use rookery_storage::memory::MemoryStore;
@@ -40,7 +40,7 @@ async fn contents(file: &Path) -> Vec<AccountCopy> {
         files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
-    restore(backup, target, &Only::All, |_| ()).await.unwrap();
+    restore(backup, target, &RestoreScope::All, |_| ()).await.unwrap();
     let mut copies = Vec::new();
     for host in store.hosts().await.unwrap() {
         for account in store.accounts(&host, None, 100).await.unwrap() {

@@ -12,7 +12,7 @@ use actix_web::{HttpRequest, HttpResponse, HttpResponseBuilder, web};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use rookery_files::{Claims, Files, Found, Part, PutError};
+use rookery_files::{Claims, Files, OpenedFile, ByteRange, PutError};
 use serde::Deserialize;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -199,7 +199,7 @@ pub(super) async fn get(
 ) -> HttpResponse {
     let range = request.headers().get(header::RANGE);
     let part = range.and_then(|range| part(range.to_str().ok()?));
-    let wanted = part.unwrap_or(Part::Whole);
+    let wanted = part.unwrap_or(ByteRange::Whole);
     let found = match files.find(&address.0, wanted).await {
         Ok(Some(found)) => found,
         Ok(None) => {
@@ -218,7 +218,7 @@ pub(super) async fn get(
         }
     };
     Activity::of(&request).authenticate();
-    let Found {
+    let OpenedFile {
         size, range, bytes, ..
     } = found;
     let mut response = HttpResponse::Ok();
@@ -289,14 +289,14 @@ fn describe(response: &mut HttpResponseBuilder, name: &str) {
 }
 
 /// Parses a single byte range. Multiple or invalid ranges yield `None`, which serves the whole file (RFC 9110 §14.2).
-fn part(range: &str) -> Option<Part> {
+fn part(range: &str) -> Option<ByteRange> {
     let (first, last) = range.strip_prefix("bytes=")?.trim().split_once('-')?;
     match (first.trim(), last.trim()) {
-        ("", count) => Some(Part::Last(count.parse().ok()?)),
-        (first, "") => Some(Part::From(first.parse().ok()?)),
+        ("", count) => Some(ByteRange::Last(count.parse().ok()?)),
+        (first, "") => Some(ByteRange::From(first.parse().ok()?)),
         (first, last) => {
             let (first, last) = (first.parse().ok()?, last.parse().ok()?);
-            (first <= last).then_some(Part::Between(first, last))
+            (first <= last).then_some(ByteRange::Between(first, last))
         }
     }
 }
@@ -333,9 +333,9 @@ mod tests {
 
     #[test]
     fn one_part_is_read_and_everything_else_is_the_whole_rfc9110_s14() {
-        assert_eq!(part("bytes=0-9"), Some(Part::Between(0, 9)));
-        assert_eq!(part("bytes=10-"), Some(Part::From(10)));
-        assert_eq!(part("bytes=-5"), Some(Part::Last(5)));
+        assert_eq!(part("bytes=0-9"), Some(ByteRange::Between(0, 9)));
+        assert_eq!(part("bytes=10-"), Some(ByteRange::From(10)));
+        assert_eq!(part("bytes=-5"), Some(ByteRange::Last(5)));
         for text in [
             "bytes=9-0",
             "bytes=0-1,3-4",

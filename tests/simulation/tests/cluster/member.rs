@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use rookery_cluster::{AgreedLog, Applied, ProposeError, TableView};
+use rookery_cluster::{ReplicatedLog, AppliedEntry, ProposeError, TableView};
 use rookery_delivery::NodeId;
 use rookery_lifecycle::TaskScope;
 use rookery_routing::{Answer, Command, MemberId, RunId, Table};
@@ -63,7 +63,7 @@ impl Member {
     }
 
     /// Starts to follow the log. The node handles the events of an entry some time after its table has the entry.
-    pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<Applied> {
+    pub(super) fn start(self: &Arc<Self>, scope: &TaskScope) -> mpsc::Receiver<AppliedEntry> {
         let (applied, mut unhandled) = mpsc::channel(4096);
         let (delayed, events) = mpsc::channel(4096);
         let member = Arc::clone(self);
@@ -81,7 +81,7 @@ impl Member {
 
     /// Applies what is agreed on, sooner or later.
     #[expect(clippy::infinite_loop, reason = "it ends with the history")]
-    async fn follow(self: Arc<Self>, applied: mpsc::Sender<Applied>) {
+    async fn follow(self: Arc<Self>, applied: mpsc::Sender<AppliedEntry>) {
         loop {
             let index = self.applied.get() + 1;
             let command = self.agreed.entry(index).await;
@@ -91,14 +91,14 @@ impl Member {
             self.table.apply(index as u64, command, &mut events);
             if !events.is_empty() {
                 let index = index as u64;
-                applied.send(Applied { index, events }).await.unwrap();
+                applied.send(AppliedEntry { index, events }).await.unwrap();
             }
             self.applied.set(index);
         }
     }
 }
 
-impl AgreedLog for Member {
+impl ReplicatedLog for Member {
     fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>> {
         async move {
             self.history.pause("proposal", self.node).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_cluster::{
-    Applied, ClusterView, Contest, Forwarder, PeerSessions, Proposals, QueueLimits, Run,
+    AppliedEntry, ClusterView, ConflictPolicy, Forwarder, PeerSessions, Proposals, QueueLimits, ViewParts,
     SessionsService,
 };
 use rookery_delivery::{ClusterHandler, Services, SessionId};
@@ -39,7 +39,7 @@ pub(crate) struct Cluster {
 #[derive(Debug)]
 pub(crate) struct Joined {
     pub(crate) view: Arc<ClusterView>,
-    events: Mutex<Option<mpsc::Receiver<Applied>>>,
+    events: Mutex<Option<mpsc::Receiver<AppliedEntry>>>,
     member: Arc<Member>,
 }
 
@@ -94,7 +94,7 @@ impl Cluster {
         self.network.connect(node, endpoint);
         let events = member.start(scope);
         let proposals = Proposals::start(member.clone(), run, scope).unwrap();
-        let view = ClusterView::new(Run {
+        let view = ClusterView::new(ViewParts {
             member: id,
             run,
             first_epoch: 0,
@@ -159,4 +159,4 @@ impl Joined {
 }
 
 /// What happens when somebody wants the resource of another session.
-pub(crate) const CONTEST: Contest = Contest::Displace;
+pub(crate) const CONTEST: ConflictPolicy = ConflictPolicy::Displace;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use rookery_cluster::{Answers, Forwarder, PeerApi, SessionsService};
+use rookery_cluster::{ProgressStream, Forwarder, PeerApi, SessionsService};
 use rookery_routing::{MemberId, RunId};
 use rookery_wire::Caller;
 use rookery_wire::forwarding::{Batch, Progress};
@@ -124,7 +124,7 @@ impl Peers {
     }
 
     /// What is said of them, on its way back.
-    fn answers(self, there: Endpoint, answers: Answers) -> Answers {
+    fn answers(self, there: Endpoint, answers: ProgressStream) -> ProgressStream {
         let answers = answers.then(move |answer: Result<Progress, Status>| {
             let (peers, there) = (self.clone(), there.clone());
             async move {
@@ -156,7 +156,7 @@ impl PeerApi for Peers {
         &self,
         address: &str,
         messages: BoxStream<'static, Batch>,
-    ) -> BoxFuture<'static, Result<Answers, Status>> {
+    ) -> BoxFuture<'static, Result<ProgressStream, Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
         async move {
             let there = peers.reach(&address).await;

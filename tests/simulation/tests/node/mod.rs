@@ -29,7 +29,7 @@ use rookery_delivery::{
 use rookery_extension::{Host, Hosts, Registry};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
-use rookery_shards::{Parts, Router, SavedSessions};
+use rookery_shards::{RouterDeps, Router, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry as Metrics;
@@ -155,7 +155,7 @@ impl Node {
             nodes: joined.as_ref().map(|joined| others(history, node, joined)),
             scope: scope.clone(),
         };
-        let parts = Parts {
+        let parts = RouterDeps {
             config: router_config(history),
             hosts: hosts(),
             services: services.all.clone(),

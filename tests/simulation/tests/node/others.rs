@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterHandler, Envelope, LocalSessions, MoveReason, NodeId, Nodes, NotMoved, PeerMessage,
+    ClusterHandler, Envelope, LocalSessions, MoveReason, NodeId, Nodes, MoveError, PeerMessage,
     ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas, ToSession,
-    Unprocessed,
+    UnprocessedItems,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
@@ -141,7 +141,7 @@ impl Nodes for Others {
         self.nodes.settled(by)
     }
 
-    fn take_back(&self, from: NodeId, unbegun: &[Unprocessed]) -> Vec<Envelope> {
+    fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
         self.nodes.take_back(from, unbegun)
     }
 
@@ -251,7 +251,7 @@ impl ClusterHandler for Receiving {
 // === impl Moving ===
 
 impl SessionTransfer for Moving {
-    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         self.session_transfer.fetch(account, stream)
     }
 
@@ -259,7 +259,7 @@ impl SessionTransfer for Moving {
         self.session_transfer.saves(account)
     }
 
-    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), NotMoved>> {
+    fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>> {
         self.session_transfer.ready(account, to)
     }
 
@@ -268,7 +268,7 @@ impl SessionTransfer for Moving {
         session: &SessionKey,
         to: NodeId,
         written: Bytes,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         self.history.promises().goes(StreamId(session.id.0));
         self.session_transfer.go(session, to, written)
     }
@@ -287,7 +287,7 @@ impl LocalSessions for Sessions {
         stream: &str,
         to: NodeId,
         why: MoveReason,
-    ) -> BoxFuture<'static, Result<(), NotMoved>> {
+    ) -> BoxFuture<'static, Result<(), MoveError>> {
         self.local_sessions.give(account, stream, to, why)
     }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ForService, Nodes, NotTaken, Placement, RemoteOccupants, Service, ServiceInlet, Unreachable,
+    ServiceStanza, Nodes, RejectedStanza, Placement, RemoteOccupants, Service, ServiceInlet, Unreachable,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
@@ -22,7 +22,7 @@ pub(crate) struct Socket {
     is_component: bool,
     /// Whether the component is connected to this node.
     pub(crate) is_connected: AtomicBool,
-    queue: Mutex<VecDeque<ForService>>,
+    queue: Mutex<VecDeque<ServiceStanza>>,
     queued: Notify,
     occupants: Mutex<RemoteOccupants>,
     /// The link has no stream, because the name of the remote domain is not resolved yet.
@@ -95,10 +95,10 @@ impl Service for Socket {
         Placement::Home(BareJid::parse(to.domain()).unwrap())
     }
 
-    fn deliver(&self, outward: ForService) -> Result<(), Box<NotTaken>> {
+    fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         if self.is_component && !self.is_connected.load(Ordering::Relaxed) {
             let why = Unreachable::Absent;
-            return Err(Box::new(NotTaken { outward, why }));
+            return Err(Box::new(RejectedStanza { outward, why }));
         }
         let inlet = self.inlet.get().unwrap();
         let has_rooms = |domain: &str| inlet.has_rooms(domain);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_delivery::{
-    Close, Custody, Delivery, Homes as _, Refusal, Refused, SessionKey, SessionPort,
+    Close, Custody, Delivery, Homes as _, RejectReason, RejectedBatch, SessionKey, SessionPort,
 };
 use rookery_stanza::payload::carbon::{Carbon, Direction};
 use rookery_stanza::{Kind, MessageType, Stanza, ns};
@@ -126,7 +126,7 @@ impl Port {
 }
 
 impl SessionPort for Port {
-    fn deliver(&self, mut batch: Vec<Delivery>) -> Result<(), Refused> {
+    fn deliver(&self, mut batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         if self.homes.life.is_over() {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl SessionPort for Port {
         }
         if let Err(refused) = &handed {
             history.promises().may_end(StreamId(self.session.id.0));
-            if refused.why == Refusal::Busy {
+            if refused.why == RejectReason::Busy {
                 history.met(Hazard::QueueOfSessionFull);
             }
         } else if self.has(Mistake::ConfirmWhenSent) {

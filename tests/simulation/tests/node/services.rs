@@ -43,14 +43,14 @@ impl NodeServices {
         clock: &Clock,
         registry: &Registry,
     ) -> Self {
-        let rooms = Rooms::new(rookery_muc::Parts {
+        let rooms = Rooms::new(rookery_muc::RoomsDependencies {
             config: rookery_muc::Config::default(),
             domains: vec![ROOMS.to_owned()],
             hosts: vec![HOST.to_owned()],
             clock: clock.clone(),
             registry: registry.clone(),
         });
-        let pubsub = Pubsub::new(rookery_pubsub_service::Parts {
+        let pubsub = Pubsub::new(rookery_pubsub_service::PubsubDependencies {
             config: rookery_pubsub::Config::default(),
             domains: vec![PUBSUB.to_owned()],
             hosts: vec![HOST.to_owned()],

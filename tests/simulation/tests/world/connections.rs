@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rookery_delivery::{BindTerms, Budget, SessionId};
+use rookery_delivery::{BindParams, Budget, SessionId};
 use rookery_session::stream_management::{Resume, SmId};
-use rookery_session::{Link as SessionLink, SessionActor, Wanted};
+use rookery_session::{ConnectionId as SessionLink, SessionActor, BindParameters};
 use tokio::time::Instant;
 
 use super::{Link, World};
@@ -197,13 +197,13 @@ impl World {
         let shared = &node.sessions;
         let queued = shared.metrics.shared.queued.clone();
         let budget = Arc::new(Budget::new(shared.config.get().max_outgoing_bytes, queued));
-        let wanted = Wanted {
+        let wanted = BindParameters {
             account: client.account.clone(),
             resource: client.jid.resource().map(str::to_owned),
             enable: None,
-            terms: BindTerms {
+            terms: BindParams {
                 carbons: client.carbons,
-                ..BindTerms::default()
+                ..BindParams::default()
             },
         };
         let (for_session, shared) = (Arc::clone(&budget), Arc::clone(shared));

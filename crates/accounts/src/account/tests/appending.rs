@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use rookery_delivery::Delivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, ns};
-use rookery_storage::message_log::{LogReads as _, MessageLog, PageQuery, Paged, Purpose, Row};
+use rookery_storage::message_log::{LogReads as _, MessageLog, PageQuery, PageResult, Purpose, Row};
 
 use super::super::Input;
 use super::world::{TestServer, bare, jid, parse, write};
@@ -32,8 +32,8 @@ fn archive(world: &TestServer, account: &str) -> Vec<Row> {
     let account = bare(account);
     let page = world.log.page(&account, query).now_or_never().unwrap();
     match page.unwrap() {
-        Paged::Page(page) => page.rows,
-        Paged::NoSuchRow(_) => panic!("no row was named"),
+        PageResult::Page(page) => page.rows,
+        PageResult::NoSuchRow(_) => panic!("no row was named"),
     }
 }
 

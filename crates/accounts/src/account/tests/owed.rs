@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use rookery_delivery::Delivery;
 use rookery_stanza::RowId;
-use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
 
 use super::world::{TestServer, bare, write};
 use crate::config::Config;
@@ -314,7 +314,7 @@ fn what_is_beyond_the_limits_is_in_the_archive_and_no_error() {
     };
     let juliet = bare("juliet@example.com");
     let archive = world.log.page(&juliet, all);
-    let Ok(Paged::Page(page)) = archive.now_or_never().unwrap() else {
+    let Ok(PageResult::Page(page)) = archive.now_or_never().unwrap() else {
         panic!("there is a page");
     };
     assert_eq!(page.rows.len(), 5);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BindTerms, BoundResource, Close, Custody, Delivery, FromSession, Notice, PeerMessage, Refusal,
-    Registration, Returned, Sent, SessionId, SessionKey, Stanzas, ToSession, Unprocessed,
+    BindParams, BoundResource, Close, Custody, Delivery, FromSession, Notice, PeerMessage, RejectReason,
+    Registration, ReturnedMessages, ClientStanza, SessionId, SessionKey, Stanzas, ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -91,7 +91,7 @@ fn content_of(content: WireContent, now: Instant) -> Result<PeerMessage, DecodeE
         }
         WireContent::AskToRegister(it) => PeerMessage::AskToRegister(account(&it)?),
         WireContent::Recall(it) => PeerMessage::Recall(account(&it)?),
-        WireContent::Returned(it) => PeerMessage::Returned(Returned {
+        WireContent::Returned(it) => PeerMessage::Returned(ReturnedMessages {
             key: account(&it.account)?,
             unbegun: it.unbegun.into_iter().map(unbegun).collect(),
             upto: it.upto,
@@ -112,8 +112,8 @@ fn registration(it: wire::Registration) -> Result<Registration, DecodeError> {
     })
 }
 
-fn unbegun(it: wire::Unprocessed) -> Unprocessed {
-    Unprocessed {
+fn unbegun(it: wire::Unprocessed) -> UnprocessedItems {
+    UnprocessedItems {
         number: it.number,
         items: it.items,
     }
@@ -128,7 +128,7 @@ fn ingress(id: wire::IngressId) -> IngressId {
 
 fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSession, DecodeError> {
     Ok(match said {
-        FromSessionEvent::Bind(terms) => FromSession::Bind(BindTerms {
+        FromSessionEvent::Bind(terms) => FromSession::Bind(BindParams {
             connected: terms.connected,
             client: client(&terms.client)?,
             carbons: terms.carbons,
@@ -137,7 +137,7 @@ fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSessi
         FromSessionEvent::Submit(batch) => {
             let mut ids = batch.ingress.into_iter().map(ingress);
             let sent = batch.stanzas.into_iter().map(|it| {
-                Ok(Sent {
+                Ok(ClientStanza {
                     stanza: stanza(Some(it))?,
                     ingress: ids.next().filter(|id| id.count > 0),
                 })
@@ -148,8 +148,8 @@ fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSessi
         FromSessionEvent::Confirmed(rows) => FromSession::Confirmed(rows.rows.into_iter().map(row).collect()),
         FromSessionEvent::Detached(batch) => FromSession::Detached(deliveries(batch, now)?),
         FromSessionEvent::Active(active) => FromSession::Connected(state(active)),
-        FromSessionEvent::RefusedBusy(batch) => FromSession::Refused(Refusal::Busy, deliveries(batch, now)?),
-        FromSessionEvent::RefusedGone(batch) => FromSession::Refused(Refusal::Gone, deliveries(batch, now)?),
+        FromSessionEvent::RefusedBusy(batch) => FromSession::Refused(RejectReason::Busy, deliveries(batch, now)?),
+        FromSessionEvent::RefusedGone(batch) => FromSession::Refused(RejectReason::Gone, deliveries(batch, now)?),
         FromSessionEvent::Queued(bytes) => FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX)),
         FromSessionEvent::Suspend(_) => FromSession::Suspend,
     })

@@ -9,9 +9,9 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BindTerms, BoundResource, Close, Credit, Custody, Delivery, Envelope, FromSession, Load,
-    Notice, PeerMessage, Permit, Refusal, Registration, Returned, Sent, SessionId, SessionKey,
-    Settlements, Stanzas, ToSession, Unprocessed,
+    BindParams, BoundResource, Close, Credit, Custody, Delivery, Envelope, FromSession, Load,
+    Notice, PeerMessage, Permit, RejectReason, Registration, ReturnedMessages, ClientStanza, SessionId, SessionKey,
+    Settlements, Stanzas, ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -145,20 +145,20 @@ fn states() -> BoxedStrategy<ClientState> {
     prop_oneof![Just(ClientState::Active), Just(ClientState::Inactive)].boxed()
 }
 
-fn submitted() -> impl Strategy<Value = Sent> {
+fn submitted() -> impl Strategy<Value = ClientStanza> {
     let ingress = (any::<u64>(), 1..u64::MAX);
     let ingress = ingress.prop_map(|(session, count)| IngressId { session, count });
-    (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| Sent { stanza, ingress })
+    (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| ClientStanza { stanza, ingress })
 }
 
 fn said(now: Instant) -> BoxedStrategy<FromSession> {
     let client = option::of(any::<[u8; 16]>().prop_map(ClientId::new));
     let connected = option::of(any::<u64>());
     let terms = (connected, client, any::<bool>(), any::<bool>());
-    let refusals = prop_oneof![Just(Refusal::Busy), Just(Refusal::Gone)];
+    let refusals = prop_oneof![Just(RejectReason::Busy), Just(RejectReason::Gone)];
     prop_oneof![
         terms.prop_map(
-            |(connected, client, carbons, archive)| FromSession::Bind(BindTerms {
+            |(connected, client, carbons, archive)| FromSession::Bind(BindParams {
                 connected,
                 client,
                 carbons,
@@ -205,10 +205,10 @@ fn registrations() -> impl Strategy<Value = Registration> {
     )
 }
 
-fn given_back() -> impl Strategy<Value = Returned> {
+fn given_back() -> impl Strategy<Value = ReturnedMessages> {
     let unbegun = (any::<u64>(), vec(any::<u32>(), 0..4));
-    let unbegun = unbegun.prop_map(|(number, items)| Unprocessed { number, items });
-    (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| Returned {
+    let unbegun = unbegun.prop_map(|(number, items)| UnprocessedItems { number, items });
+    (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| ReturnedMessages {
         key: jid.bare(),
         unbegun,
         upto,
@@ -301,7 +301,7 @@ fn golden_bytes_are_written_and_read() {
         session: 1,
         count: 2,
     };
-    let sent = |ingress| Sent {
+    let sent = |ingress| ClientStanza {
         stanza: message(),
         ingress,
     };

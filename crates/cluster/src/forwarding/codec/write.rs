@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
-    Close, Custody, Delivery, Envelope, FromSession, PeerMessage, Permit, Refusal, Registration,
-    Sent, SessionKey, Stanzas, ToSession, Unprocessed,
+    Close, Custody, Delivery, Envelope, FromSession, PeerMessage, Permit, RejectReason, Registration,
+    ClientStanza, SessionKey, Stanzas, ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -21,7 +21,7 @@ use wire::to_session::Said as ToSessionEvent;
 const BUFFER_BYTES: usize = 16 << 10;
 
 /// The ingress id of each stanza; empty if none has one.
-fn ingress_of(batch: &[Sent]) -> Vec<wire::IngressId> {
+fn ingress_of(batch: &[ClientStanza]) -> Vec<wire::IngressId> {
     let ids = batch.iter().map(|sent| sent.ingress.map(encode_ingress));
     if ids.clone().all(|id| id.is_none()) {
         return Vec::new();
@@ -157,8 +157,8 @@ impl Writer {
             }),
             FromSession::Detached(batch) => FromSessionEvent::Detached(self.deliveries(batch)),
             FromSession::Connected(state) => FromSessionEvent::Active(*state == ClientState::Active),
-            FromSession::Refused(Refusal::Busy, batch) => FromSessionEvent::RefusedBusy(self.deliveries(batch)),
-            FromSession::Refused(Refusal::Gone, batch) => FromSessionEvent::RefusedGone(self.deliveries(batch)),
+            FromSession::Refused(RejectReason::Busy, batch) => FromSessionEvent::RefusedBusy(self.deliveries(batch)),
+            FromSession::Refused(RejectReason::Gone, batch) => FromSessionEvent::RefusedGone(self.deliveries(batch)),
             FromSession::Queued(bytes) => FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX)),
             FromSession::Suspend => FromSessionEvent::Suspend(true),
         }
@@ -244,7 +244,7 @@ impl Writer {
     }
 }
 
-fn unbegun(it: &Unprocessed) -> wire::Unprocessed {
+fn unbegun(it: &UnprocessedItems) -> wire::Unprocessed {
     wire::Unprocessed {
         number: it.number,
         items: it.items.clone(),

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_delivery::{
-    BindTerms, Credit, Envelope, FromSession, Load, NodeId, PeerMessage, SessionId, SessionKey,
-    Stanzas, Unprocessed,
+    BindParams, Credit, Envelope, FromSession, Load, NodeId, PeerMessage, SessionId, SessionKey,
+    Stanzas, UnprocessedItems,
 };
 use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
@@ -116,7 +116,7 @@ async fn what_a_node_has_not_begun_is_taken_back_and_not_settled_by_it() {
     for _ in 1..=3 {
         held.push(second.next().await);
     }
-    let unbegun = |number| Unprocessed {
+    let unbegun = |number| UnprocessedItems {
         number,
         items: vec![0],
     };
@@ -197,7 +197,7 @@ async fn too_many_letters_are_refused_unless_they_cannot_be() {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
         id: SessionId(1),
     };
-    let bind = FromSession::Bind(BindTerms::default());
+    let bind = FromSession::Bind(BindParams::default());
     let bind = Envelope {
         message: PeerMessage::FromSession(session, bind),
         ..message(0)

@@ -8,7 +8,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use rookery_extension::{AccountView, Keep, Order, PresenceEvent, Question, SessionEvents};
+use rookery_extension::{AccountView, StateUpdate, Order, PresenceEvent, ClientQuery, SessionEvents};
 use rookery_stanza::{IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_telemetry::{CounterFamily, Registry, label};
 use rookery_xml::Element;
@@ -77,7 +77,7 @@ impl Discovery {
     ) -> Vec<Order> {
         let capabilities = announcement.key().and_then(|key| self.cache.get(&key));
         let question = capabilities.is_none().then(|| {
-            Order::Ask(Question {
+            Order::Ask(ClientQuery {
                 session: session.clone(),
                 payload: announcement.question(),
                 tag: announcement.to_string(),
@@ -86,7 +86,7 @@ impl Discovery {
         let sessions = sessions.cloned().unwrap_or_default();
         let learned = learned(session, &sessions, capabilities.as_deref());
         let sessions = sessions.with(session, announcement, capabilities);
-        let keep = Order::Keep(Keep::about_sessions(Some(sessions)));
+        let keep = Order::Keep(StateUpdate::about_sessions(Some(sessions)));
         [keep].into_iter().chain(question).chain(learned).collect()
     }
 
@@ -107,7 +107,7 @@ impl Discovery {
             ),
         };
         let clients = ContactClients::updated(account, client, Some(announcement));
-        vec![Order::Keep(Keep::about_sessions(clients)), order]
+        vec![Order::Keep(StateUpdate::about_sessions(clients)), order]
     }
 
     /// Extracts the capabilities from a reply, and caches them if they are verified and unambiguous.
@@ -183,7 +183,7 @@ impl SessionEvents for Discovery {
         match (known, sessions) {
             (Some(_), Some(sessions)) => {
                 let others = sessions.without(event.session).unless_empty();
-                vec![Order::Keep(Keep::about_sessions(others))]
+                vec![Order::Keep(StateUpdate::about_sessions(others))]
             }
             _ => Vec::new(),
         }
@@ -200,7 +200,7 @@ impl SessionEvents for Discovery {
                 .unwrap_or_default(),
             (Kind::Presence(PresenceType::Unavailable), Some(_)) => {
                 let clients = ContactClients::updated(account, client, None);
-                vec![Order::Keep(Keep::about_sessions(clients))]
+                vec![Order::Keep(StateUpdate::about_sessions(clients))]
             }
             (Kind::Iq(IqType::Result), Some(announcement))
                 if stanza.id.as_deref() == Some(CONTACT_REQUEST) =>
@@ -236,7 +236,7 @@ impl SessionEvents for Discovery {
         }
         let learned = learned(session, sessions, capabilities.as_deref());
         let sessions = sessions.with(session, announcement.clone(), capabilities);
-        let keep = Order::Keep(Keep::about_sessions(Some(sessions)));
+        let keep = Order::Keep(StateUpdate::about_sessions(Some(sessions)));
         [keep].into_iter().chain(learned).collect()
     }
 }

@@ -41,7 +41,7 @@ impl<'a> Home<'a> {
         }
     }
 
-    fn obey(&mut self, orders: Vec<Order>) -> Vec<Question> {
+    fn obey(&mut self, orders: Vec<Order>) -> Vec<ClientQuery> {
         let mut questions = Vec::new();
         for order in orders {
             match order {
@@ -55,7 +55,7 @@ impl<'a> Home<'a> {
     }
 
     /// Broadcasts this presence and returns the queries to the client.
-    fn presence(&mut self, resource: &str, xml: &str) -> Vec<Question> {
+    fn presence(&mut self, resource: &str, xml: &str) -> Vec<ClientQuery> {
         let event = PresenceEvent {
             session: &self.jid.with_resource(resource).unwrap(),
             stanza: &stanza(xml),
@@ -65,7 +65,7 @@ impl<'a> Home<'a> {
         self.obey(orders)
     }
 
-    fn announce(&mut self, resource: &str, ver: &str) -> Vec<Question> {
+    fn announce(&mut self, resource: &str, ver: &str) -> Vec<ClientQuery> {
         self.presence(
             resource,
             &format!("<presence>{}</presence>", hashed("sha-1", ver)),
@@ -73,18 +73,18 @@ impl<'a> Home<'a> {
     }
 
     /// Makes a client available and expects one query.
-    fn asked(&mut self, resource: &str, ver: &str) -> Question {
+    fn asked(&mut self, resource: &str, ver: &str) -> ClientQuery {
         let mut questions = self.announce(resource, ver);
         assert_eq!(questions.len(), 1);
         questions.remove(0)
     }
 
-    fn answer(&mut self, question: &Question, info: &Element) {
+    fn answer(&mut self, question: &ClientQuery, info: &Element) {
         self.answer_with(question, &Ok(Some(info.clone())));
     }
 
-    fn answer_with(&mut self, question: &Question, answer: &Result<Option<Element>, StanzaError>) {
-        let Question { session, tag, .. } = question;
+    fn answer_with(&mut self, question: &ClientQuery, answer: &Result<Option<Element>, StanzaError>) {
+        let ClientQuery { session, tag, .. } = question;
         let orders = self
             .scene
             .features

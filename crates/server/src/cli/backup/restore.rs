@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use rookery_admin::Client;
-use rookery_backup::{Backup, Only, Restored, Summary, Target, restore};
+use rookery_backup::{Backup, RestoreScope, RestoreSummary, Summary, Target, restore};
 use rookery_files::Files;
 use rookery_stanza::BareJid;
 use rookery_storage::backup::{CopyFiles, ExportAccounts};
@@ -38,7 +38,7 @@ const PARTIAL_RESTORE_HINT: &str = "to restore missing accounts, name an account
 pub(super) struct Restore<'a> {
     file: &'a Path,
     config: &'a Config,
-    only: Only,
+    only: RestoreScope,
     /// Whether the backup includes uploaded files.
     has_uploads: bool,
 }
@@ -57,9 +57,9 @@ impl<'a> Restore<'a> {
             parsed.map_err(|error| Failure::Usage(format!("{text} is not an address: {error}")))
         };
         let only = match (account, host) {
-            (Some(account), _) => Only::Account(address(account)?),
-            (None, Some(host)) => Only::Host(address(host)?.domain().to_owned()),
-            (None, None) => Only::All,
+            (Some(account), _) => RestoreScope::Account(address(account)?),
+            (None, Some(host)) => RestoreScope::Host(address(host)?.domain().to_owned()),
+            (None, None) => RestoreScope::All,
         };
         Ok(Self {
             file,
@@ -71,7 +71,7 @@ impl<'a> Restore<'a> {
 
     pub(super) fn execute(mut self) -> Result<(), Failure> {
         // A partial restore only creates missing accounts, and Redis can be shared with a running server.
-        let may_run = self.config.store.kind == StoreKind::Redis && self.only != Only::All;
+        let may_run = self.config.store.kind == StoreKind::Redis && self.only != RestoreScope::All;
         if !may_run && Client::connect(&self.config.admin_socket())?.is_some() {
             let what = "a server runs with this configuration: stop it first";
             return Err(Failure::Refused(what.to_owned()));
@@ -80,7 +80,7 @@ impl<'a> Restore<'a> {
         let runtime = run::control_runtime(self.config)?;
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
         let store = &self.config.store;
-        let restored = if store.kind == StoreKind::Embedded && self.only == Only::All {
+        let restored = if store.kind == StoreKind::Embedded && self.only == RestoreScope::All {
             self.replace_files(&runtime, &directory)?
         } else {
             let restored = self.put_into(&runtime, store, &directory);
@@ -92,15 +92,15 @@ impl<'a> Restore<'a> {
         self.report(&restored)
     }
 
-    fn report(&self, restored: &Restored) -> Result<(), Failure> {
-        let Restored {
+    fn report(&self, restored: &RestoreSummary) -> Result<(), Failure> {
+        let RestoreSummary {
             accounts,
             messages,
             files,
             skipped_files,
             existing,
         } = restored;
-        if *accounts > 0 || self.only == Only::All {
+        if *accounts > 0 || self.only == RestoreScope::All {
             let counts = counts(*accounts, *messages, *files);
             output::print(&format!("restored: {counts}\n"))?;
         }
@@ -111,7 +111,7 @@ impl<'a> Restore<'a> {
             )));
         }
         match (accounts, existing) {
-            (0, 0) if self.only != Only::All => {
+            (0, 0) if self.only != RestoreScope::All => {
                 Err(Failure::Refused("the backup has no such account".to_owned()))
             }
             (_, 0) => Ok(()),
@@ -128,7 +128,7 @@ impl<'a> Restore<'a> {
         runtime: &Runtime,
         store: &config::Store,
         directory: &DataDirectory,
-    ) -> Result<Restored, Failure> {
+    ) -> Result<RestoreSummary, Failure> {
         runtime.block_on(async {
             let registry = Registry::new();
             let opened = Stores::open(store, directory, runtime.handle(), &registry);
@@ -139,7 +139,7 @@ impl<'a> Restore<'a> {
         })
     }
 
-    async fn put(&self, stores: &Stores, directory: &DataDirectory) -> Result<Restored, Failure> {
+    async fn put(&self, stores: &Stores, directory: &DataDirectory) -> Result<RestoreSummary, Failure> {
         let target = match stores.adapter() {
             Adapter::Embedded(store, log) => Target {
                 accounts: &**store,
@@ -151,7 +151,7 @@ impl<'a> Restore<'a> {
             Adapter::Redis(redis) => {
                 let hosts = redis.hosts().await;
                 let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
-                if self.only == Only::All && !hosts.is_empty() {
+                if self.only == RestoreScope::All && !hosts.is_empty() {
                     let anew = "to start afresh, set another store.redis.prefix";
                     return Err(Failure::Refused(format!("{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}")));
                 }
@@ -176,7 +176,7 @@ impl<'a> Restore<'a> {
         let update = |summary: &Summary| progress.update(summary);
         let restored = restore(backup, target, &self.only, update).await;
         let restored = restored.map_err(failed)?;
-        if self.only == Only::All {
+        if self.only == RestoreScope::All {
             directory.adopt(&secret)?;
         } else if restored.accounts > 0 && directory.secret()? != secret {
             output::complain(
@@ -189,7 +189,7 @@ impl<'a> Restore<'a> {
     /// Opens the upload store. Upload links depend on the secret, so the server must end up with the backup's secret.
     fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<Files>, Failure> {
         let directory = DataDirectory::prepare(&self.config.data_dir)?;
-        if !self.has_uploads || (self.only != Only::All && directory.secret()? != *secret) {
+        if !self.has_uploads || (self.only != RestoreScope::All && directory.secret()? != *secret) {
             return Ok(None);
         }
         Ok(run::open_files_with_secret(
@@ -209,7 +209,7 @@ impl<'a> Restore<'a> {
         &self,
         runtime: &Runtime,
         directory: &DataDirectory,
-    ) -> Result<Restored, Failure> {
+    ) -> Result<RestoreSummary, Failure> {
         let data = &self.config.data_dir;
         let _node = lock(&data.join("node"))?;
         let _store = lock(&directory.store())?;
@@ -225,7 +225,7 @@ impl<'a> Restore<'a> {
         restored.map_err(|failure| with(failure, "nothing was restored"))
     }
 
-    fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<Restored, Failure> {
+    fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<RestoreSummary, Failure> {
         let mut store = self.config.store.clone();
         // All of it is synced once, at the end.
         store.embedded.durability = Durability::Unsynced;

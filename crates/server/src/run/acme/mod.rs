@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use rookery_lifecycle::{Clock, ScopeClosed};
 use rookery_telemetry::{CounterFamily, Registry, label};
-use rookery_tls::{CertificateError, CertificateStore, Development, ascii};
-use rookery_web::{AcmeClient, AcmeConfig, AcmeError, Challenges, Issued, write_private};
+use rookery_tls::{CertificateError, CertificateStore, DevelopmentFiles, ascii};
+use rookery_web::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
 use tokio::time::sleep;
 
 use self::schedule::{Schedule, Step};
@@ -54,7 +54,7 @@ pub(super) fn path(directory: &Path) -> PathBuf {
 }
 
 /// Installs the development certificate as a placeholder until one is issued.
-pub(super) fn install_placeholder(directory: &Path, made: &Development) -> Result<(), CertificateError> {
+pub(super) fn install_placeholder(directory: &Path, made: &DevelopmentFiles) -> Result<(), CertificateError> {
     let path = path(directory);
     if path.exists() {
         return Ok(());
@@ -155,7 +155,7 @@ impl Renewal {
             Err(error) => (Err(error), None),
         };
         match result {
-            Ok(Issued { lifetime, .. }) => {
+            Ok(IssuedCertificate { lifetime, .. }) => {
                 self.certificates.reload();
                 self.schedule.issued(self.now(), lifetime.as_secs());
                 if let Err(error) = self.store_due_time() {
@@ -174,14 +174,14 @@ impl Renewal {
         }
     }
 
-    async fn order(&self, client: &AcmeClient) -> Result<Issued, AcmeError> {
+    async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
         // This finds an unwritable directory before an order uses up a rate limit. After a change of authority it also
         // invalidates the old certificate's due time before the new account replaces the old one.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
         let pem = pem.await?;
-        let issued = Issued::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
+        let issued = IssuedCertificate::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
         let path = path(&self.directory);
         write_private(&path, pem.as_bytes()).map_err(|error| AcmeError::File(path, error))?;
         Ok(issued)
@@ -215,9 +215,9 @@ impl Renewal {
     }
 
     /// The stored certificate, if it is for these names and from this authority.
-    fn current(&self) -> Option<Issued> {
+    fn current(&self) -> Option<IssuedCertificate> {
         let pem = std::fs::read(path(&self.directory)).ok()?;
-        Issued::read(&pem).filter(|_| self.schedule.renew_at() > 0)
+        IssuedCertificate::read(&pem).filter(|_| self.schedule.renew_at() > 0)
     }
 
     /// When the stored certificate is due; 0 if it is for other names or from another authority.

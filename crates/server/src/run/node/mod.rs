@@ -45,7 +45,7 @@ pub(super) struct Node {
     router: Router,
     operations: Operations,
     listening: Listening,
-    component: rookery_component::Listening,
+    component: rookery_component::ListenerHandle,
     web: Option<WebListener>,
     ops: Option<Ops>,
     cluster: Option<Cluster>,

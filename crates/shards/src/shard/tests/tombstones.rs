@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_accounts::Config;
-use rookery_storage::message_log::{LogReads as _, PageQuery, Paged};
+use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
 
 use super::net::{Net, run};
 
@@ -37,7 +37,7 @@ fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
         };
         for account in [&here, &there] {
             let read = async || {
-                let Paged::Page(page) = net.log.page(account, everything()).await.unwrap() else {
+                let PageResult::Page(page) = net.log.page(account, everything()).await.unwrap() else {
                     panic!("no page");
                 };
                 let texts = page.rows.into_iter();
