@@ -86,7 +86,7 @@ impl InputQueue {
     }
 
     /// Requeues an input at the front, behind those requeued before it.
-    pub(crate) fn push_again(&mut self, waiting: QueuedInput) {
+    pub fn push_again(&mut self, waiting: QueuedInput) {
         self.bytes += waiting.0.size();
         self.list.insert(self.again, waiting);
         self.again += 1;

@@ -51,7 +51,7 @@ mod voice;
 use std::sync::Arc;
 
 use hmac::{Hmac, KeyInit, Mac};
-use rookery_delivery::BindStatus;
+use rookery_delivery::{BindStatus, SessionId};
 use rookery_stanza::{BareJid, Condition, Jid, Kind, PresenceType, Stanza, StanzaError};
 use rookery_xml::Element;
 use sha2::Sha256;
@@ -254,6 +254,12 @@ impl Room {
         match kind {
             PresenceType::Available if to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
             PresenceType::Available => self.available(stanza, (from, to), by, step),
+            // The departure of an earlier session, which the join of the next one has overtaken.
+            PresenceType::Unavailable
+                if by.0 > 0 && self.is_former(from, BindStatus::Session(SessionId(by.0))) =>
+            {
+                Ok(())
+            }
             PresenceType::Unavailable => {
                 self.leaves(from, stanza.clone(), step);
                 Ok(())

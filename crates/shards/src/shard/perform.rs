@@ -2,7 +2,7 @@
 
 use rookery_accounts::{Effect, Input};
 use rookery_delivery::{
-    BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId, SessionKey, Stanzas,
+    BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId, SessionKey,
 };
 use rookery_stanza::payload::delay::Delay;
 use rookery_stanza::{BareJid, StanzaError, ns};
@@ -56,10 +56,13 @@ impl LocalHomes {
             Effect::Results(request, results) => self.results(account, *request, results, permit),
             Effect::FanOut { stanza, mut to } => {
                 let remote = self.remote.as_ref();
-                if let Some((rooms, permit)) = remote.and_then(|it| it.take_rooms(&stanza, &mut to))
-                {
-                    let content = |to| Stanzas::Many(stanza.clone(), to);
-                    self.dispatcher.spread(rooms, Some(&permit), content);
+                let rooms = remote.and_then(|it| it.take_rooms(&stanza, &mut to));
+                if let Some((rooms, session, permit)) = rooms {
+                    for room in rooms {
+                        // A room ignores it if the client has joined again with another session.
+                        let departure = Effect::Introduce(stanza.clone().with_to(room), session);
+                        self.dispatcher.send(departure, Some(&permit));
+                    }
                 }
                 self.dispatcher.send(Effect::FanOut { stanza, to }, permit);
             }

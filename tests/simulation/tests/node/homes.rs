@@ -156,8 +156,10 @@ impl rookery_delivery::Homes for Homes {
         request.port = Arc::new(Port::new((session, carbons), request.port, self.clone()));
         let bound = self.inner.bind(request);
         let history = Arc::clone(&self.history);
+        let binding = Arc::clone(&self.life.binding);
         async move {
             let answer = bound.await;
+            drop(binding);
             history.promises().bound(stream, answer.is_ok());
             answer
         }

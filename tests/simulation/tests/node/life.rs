@@ -8,6 +8,8 @@ use tokio::sync::Notify;
 /// The life of a process. What a killed one asks for is never answered, and has no effect.
 #[derive(Debug, Default)]
 pub(crate) struct Life {
+    /// Cloned for each session that waits for its resource.
+    pub(super) binding: std::sync::Arc<()>,
     /// Which node's it is.
     pub(crate) node: usize,
     state: AtomicU8,
@@ -31,6 +33,7 @@ impl Life {
     pub(crate) fn of(node: usize) -> Self {
         Self {
             node,
+            binding: std::sync::Arc::default(),
             ..Self::default()
         }
     }

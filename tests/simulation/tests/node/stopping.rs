@@ -1,5 +1,6 @@
 //! The orderly stop of a node, in the steps of the server's `run/node/shutdown.rs`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -81,8 +82,10 @@ impl Node {
         self.router.close_all(Close::SystemShutdown).await;
         let Some(saving) = saving else {
             let has_sessions = async || {
+                // The server waits for the connection of a session that is still binding, and closes it afterwards.
+                let is_binding = Arc::strong_count(&self.life.binding) > 1;
                 self.router.close_all(Close::SystemShutdown).await;
-                self.router.sessions().await > 0
+                is_binding || self.router.sessions().await > 0
             };
             return until_quiet(has_sessions).await;
         };

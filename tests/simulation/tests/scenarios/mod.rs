@@ -292,3 +292,37 @@ fn a_room_crashes_between_a_message_and_the_join_of_its_sender() {
         world.crash(node);
     });
 }
+
+/// A former home crashed before it had settled a message. That was resent behind a later one, which had waited for it.
+#[test]
+fn a_former_home_crashes_with_an_unsettled_message() {
+    play(CHAT, async |world| {
+        let first = world.log_in("romeo/one", 0).await;
+        let romeo = world.log_in("romeo/two", 1).await;
+        let juliet = world.log_in("juliet/one", 2).await;
+        world.pause(2, 3000);
+        world.send_to(romeo, &world.jid(juliet), false);
+        world.work(100).await;
+        world.log_out(first);
+        world.work(600).await;
+        world.send_to(romeo, &world.jid(juliet), false);
+        world.work(100).await;
+        world.crash(0);
+    });
+}
+
+/// A client logged in again while the node of a room was down. Its former session's departure then removed it from the room.
+#[test]
+fn a_client_logs_in_again_elsewhere_while_a_room_is_down() {
+    play(ROOMS, async |world| {
+        let node = world.any(2);
+        let juliet = world.log_in("juliet/one", node).await;
+        world.freeze(2);
+        world.log_out(juliet);
+        world.work(200).await;
+        world.resume_on(juliet, 1 - node);
+        for _ in 0..8 {
+            world.work(2000).await;
+        }
+    });
+}

@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    fn plan(&mut self, after: Duration, node: usize, event: Event) {
+    pub(super) fn plan(&mut self, after: Duration, node: usize, event: Event) {
         self.planned.push((Instant::now() + after, node, event));
     }
 

@@ -6,6 +6,7 @@ use rookery_stanza::Jid;
 use tokio::time::Instant;
 
 use super::World;
+use super::nodes::Event;
 use crate::client::{Acks, Client};
 use crate::node::State;
 
@@ -75,6 +76,12 @@ impl World {
     /// Stops the reading of a client.
     pub(crate) fn stall(&mut self, client: usize) {
         self.clients[client].is_stalled = true;
+    }
+
+    /// Freezes a node for some milliseconds.
+    pub(crate) fn pause(&mut self, node: usize, millis: u64) {
+        self.nodes[node].life.set(State::IsFrozen);
+        self.plan(Duration::from_millis(millis), node, Event::Recovers);
     }
 
     /// Freezes a node for good.

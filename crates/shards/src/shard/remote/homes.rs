@@ -159,8 +159,17 @@ impl NodeProtocol<'_> {
             let home = remote.and_then(|remote| remote.homes.get_mut(&account));
             match home.filter(|home| home.outbox.owner() == from) {
                 Some(home) => put(&mut home.outbox, number, (input, cause)),
-                None => self.input_by(&account, input, cause),
+                None => self.resend(&account, input, cause),
             }
+        }
+    }
+
+    /// Resends an input that a former home has not settled. It is older than the inputs that wait for that home to settle.
+    fn resend(&mut self, account: &BareJid, input: Input, cause: Cause) {
+        let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
+        match remote.and_then(|remote| remote.behind.get_mut(account)) {
+            Some(behind) => behind.waiting.push_again((input, cause)),
+            None => self.input_by(account, input, cause),
         }
     }
 

@@ -54,14 +54,14 @@ impl ClusterState {
         });
     }
 
-    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with a permit
-    /// that delays the release of its resource: the next session may have another home, whose joins would overtake
+    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with the session, and
+    /// a permit that delays the release of its resource: the next session may have another home, whose joins would overtake
     /// this presence.
     pub(in crate::shard) fn take_rooms(
         &self,
         presence: &Stanza,
         to: &mut Vec<Jid>,
-    ) -> Option<(Vec<Jid>, Permit)> {
+    ) -> Option<(Vec<Jid>, SessionId, Permit)> {
         let released = self.released.last()?;
         if presence.from.as_ref() != Some(&released.session.jid) {
             return None;
@@ -70,7 +70,7 @@ impl ClusterState {
         let rooms: Vec<Jid> = to.extract_if(.., is_room).collect();
         let permit = released.permit.clone();
         let permit = permit.unwrap_or_else(|| self.empty_permit());
-        Some((rooms, permit.by(&released.departures)))
+        Some((rooms, released.session.id, permit.by(&released.departures)))
     }
 
     /// A permit without credit, used only to observe settlement.
