@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Condition, Jid, StreamCondition};
 use rookery_stream::{
-    Config, Effect, LoginGrants, Inline, Input, Mechanisms, Negotiation, Offer, SaslCondition,
+    Config, Effect, Inline, Input, LoginGrants, Mechanisms, Negotiation, Offer, SaslCondition,
     SaslReply, SaslRequest, Security, Service, Stage, StartTls, TlsFacts, write_features,
 };
 use rookery_xml::{Element, Limits, Scanner};

@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use actix_rt::{Arbiter, System, SystemRunner};
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRequest, BindParams, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId, SessionKey,
-    SessionPort,
+    BindParams, BindRequest, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId,
+    SessionKey, SessionPort,
 };
 use rookery_extension::{Host, Hosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{RouterDeps, Router};
+use rookery_shards::{Router, RouterDeps};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{MemoryLog, MessageLog};

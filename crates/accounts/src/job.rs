@@ -9,7 +9,9 @@ use rookery_storage::message_log::{Header, LogReads as _, LogWriter, MessageLog,
 use rookery_storage::{DataUpdate, Entities, Fence, Opening, RosterUpdate, StoreError, removal};
 use tokio::sync::RwLock;
 
-use crate::account::{Account, JobResults, Change, DIRECTED, OwedSummary, PAGE_ROWS, PendingSteps, LogSummary};
+use crate::account::{
+    Account, Change, DIRECTED, JobResults, LogSummary, OwedSummary, PAGE_ROWS, PendingSteps,
+};
 use crate::tombstones::Retraction;
 
 /// Maximum bytes of an append that may share a batch with those of other accounts without delaying them.
@@ -176,7 +178,11 @@ pub async fn open_account(
 }
 
 /// Reads the size of the owed rows and, if they fit one page, which have readable content.
-async fn read_owed_summary(log: &dyn MessageLog, account: &BareJid, owed: u64) -> Result<OwedSummary, StoreError> {
+async fn read_owed_summary(
+    log: &dyn MessageLog,
+    account: &BareJid,
+    owed: u64,
+) -> Result<OwedSummary, StoreError> {
     if owed <= PAGE_ROWS as u64
         && let Ok(rows) = log.read_owed(account, None, PAGE_ROWS).await
         && rows.len() as u64 == owed

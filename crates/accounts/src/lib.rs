@@ -16,9 +16,10 @@ mod labels;
 mod tombstones;
 
 pub use account::{
-    Account, IqResult, JobResults, Bind, AccountPanic, Cause, Context, OwedSummary, FinishedJob, Effect, Effects, LostSession,
-    Home, IngressIds, Input, InputQueue, Continuation, PendingSteps, AccountEnv, Step, NextAction, Turn, UnconfirmedRows,
-    QueuedInput, Write, messages, notice, written_by_earlier_versions,
+    Account, AccountEnv, AccountPanic, Bind, Cause, Context, Continuation, Effect, Effects,
+    FinishedJob, Home, IngressIds, Input, InputQueue, IqResult, JobResults, LostSession,
+    NextAction, OwedSummary, PendingSteps, QueuedInput, Step, Turn, UnconfirmedRows, Write,
+    messages, notice, written_by_earlier_versions,
 };
 pub use config::{Config, Conflict, StrangersRequests};
 pub use decide::{Destination, decide};

@@ -49,7 +49,10 @@ impl Retraction {
 
     async fn try_apply(&self, log: &dyn MessageLog, account: &BareJid) -> Result<(), StoreError> {
         let with = self.with.bare();
-        for row in log.by_origin(account, &with, self.of, MAX_CANDIDATES).await? {
+        for row in log
+            .by_origin(account, &with, self.of, MAX_CANDIDATES)
+            .await?
+        {
             let id = row.id;
             if self.replace(row, log, account).await? {
                 self.retract_corrections(id, log, account).await?;

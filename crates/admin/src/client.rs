@@ -72,8 +72,12 @@ impl Client {
                 };
             }
         };
-        stream.set_read_timeout(Some(REQUEST_TIMEOUT)).map_err(failed)?;
-        stream.set_write_timeout(Some(REQUEST_TIMEOUT)).map_err(failed)?;
+        stream
+            .set_read_timeout(Some(REQUEST_TIMEOUT))
+            .map_err(failed)?;
+        stream
+            .set_write_timeout(Some(REQUEST_TIMEOUT))
+            .map_err(failed)?;
         Ok(Some(Self {
             path: path.to_owned(),
             stream: BufReader::new(stream),

@@ -76,7 +76,10 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
-        let requests = registry.counters2("admin_requests_total", "Administration requests, by operation and outcome.");
+        let requests = registry.counters2(
+            "admin_requests_total",
+            "Administration requests, by operation and outcome.",
+        );
         Self { requests }
     }
 

@@ -223,7 +223,8 @@ impl Operations {
 
     async fn import(&self, users: Vec<NewUser>) -> Response {
         if users.len() > MAX_USERS_PER_BATCH {
-            let reason = format!("at most {MAX_USERS_PER_BATCH} accounts can be imported in one request");
+            let reason =
+                format!("at most {MAX_USERS_PER_BATCH} accounts can be imported in one request");
             return Response::Refused { reason };
         }
         let new = |user: NewUser| NewAccount {
@@ -242,7 +243,8 @@ impl Operations {
 }
 
 fn no_streams() -> Response {
-    let reason = "no server with federation runs here: start it with federation.address set".to_owned();
+    let reason =
+        "no server with federation runs here: start it with federation.address set".to_owned();
     Response::Refused { reason }
 }
 

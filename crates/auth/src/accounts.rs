@@ -9,7 +9,8 @@ use rookery_stanza::jid::{JidError, enforce_localpart};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{
-    ExternalAccountData, Created, Credentials, DataUpdate, DataWrite, Fence, Store, StoreError, removal,
+    Created, Credentials, DataUpdate, DataWrite, ExternalAccountData, Fence, Store, StoreError,
+    removal,
 };
 use zeroize::Zeroizing;
 
@@ -255,7 +256,9 @@ impl Accounts {
     /// Finds the accounts of `host` that have pre-approved a subscription from `account`.
     async fn approving(&self, host: &str, account: &BareJid) -> Result<Vec<BareJid>, StoreError> {
         let terms = vec![removal::about(account)];
-        let found = self.store.find_data(host, Self::APPROVED, terms, MAX_APPROVALS);
+        let found = self
+            .store
+            .find_data(host, Self::APPROVED, terms, MAX_APPROVALS);
         let found = found.await?.into_iter();
         // Terms match by prefix, so compare the full name.
         let approving = found.filter(|(_, datum)| datum.name == account.as_str());

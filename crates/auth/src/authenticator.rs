@@ -16,13 +16,13 @@ use zeroize::Zeroizing;
 use crate::clients::Clients;
 use crate::config::{Config, HostConfig};
 use crate::decoy::Decoys;
-use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, Outcome, KeyRequest};
-use crate::sasl2::{begin_task, finish_task};
+use crate::exchange::{Context, Entropy, Exchange, Failure, FoundKeys, KeyRequest, Outcome};
 use crate::hashing::Hashing;
-use crate::login::{StoredKeyInfo, Login, Origin, Reply, Request};
+use crate::login::{Login, Origin, Reply, Request, StoredKeyInfo};
 use crate::mechanism::Mechanism;
 use crate::metrics::{Authenticated, LoginResult, MechanismLabel, Metrics};
 use crate::offer::{Offer, Protection, TlsFacts};
+use crate::sasl2::{begin_task, finish_task};
 use crate::upgrade;
 
 /// Hashes for verifying a PLAIN password. The first one for which the account has keys is used.
@@ -290,7 +290,11 @@ impl Authenticator {
 
     /// The keys of an account, or a decoy's. The decoy is made in any case, so that both take the same
     /// time.
-    async fn look_up(&self, host: &str, wanted: &KeyRequest) -> Result<(FoundKeys, StoredKeyInfo), StoreError> {
+    async fn look_up(
+        &self,
+        host: &str,
+        wanted: &KeyRequest,
+    ) -> Result<(FoundKeys, StoredKeyInfo), StoreError> {
         let usual = wanted.hash.unwrap_or(PLAIN_HASHES[0]);
         let decoy = self.inner.decoys.keys(usual, host, &wanted.claim);
         let credentials = match wanted.claim.account() {

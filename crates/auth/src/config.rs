@@ -168,7 +168,8 @@ impl Config {
             ("fast.rotation_seconds", self.fast.rotation_seconds, 0),
             ("clients.forget_seconds", self.clients.forget_seconds, 60),
         ];
-        let wrong = |(_, seconds, least): &&(&str, u64, u64)| !(*least..=TEN_YEARS).contains(seconds);
+        let wrong =
+            |(_, seconds, least): &&(&str, u64, u64)| !(*least..=TEN_YEARS).contains(seconds);
         if let Some((name, _, least)) = times.iter().find(wrong) {
             return Err(ConfigError::Seconds(name, *least));
         }

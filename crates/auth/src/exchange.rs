@@ -219,7 +219,10 @@ impl Exchange {
 
     /// Continues after [`Outcome::FindTokens`]. On success, also returns the slot of the matching token. Checks every
     /// candidate, so that timing does not reveal which one matched.
-    pub(crate) fn found_tokens(&mut self, tokens: &[TokenCandidate]) -> (Outcome, Option<TokenSlot>) {
+    pub(crate) fn found_tokens(
+        &mut self,
+        tokens: &[TokenCandidate],
+    ) -> (Outcome, Option<TokenSlot>) {
         let State::FindingTokens(claim, proof) = std::mem::replace(&mut self.state, State::Over)
         else {
             return (

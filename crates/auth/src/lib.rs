@@ -20,7 +20,6 @@ mod clients;
 mod config;
 mod decoy;
 mod exchange;
-mod sasl2;
 mod external;
 mod hashed_token;
 mod hashing;
@@ -31,6 +30,7 @@ mod metrics;
 mod offer;
 mod password;
 mod plain;
+mod sasl2;
 mod saslprep;
 pub mod scram;
 mod stored_keys;
@@ -38,12 +38,12 @@ mod stored_keys;
 mod tests;
 mod upgrade;
 
-pub use accounts::{AccountError, Accounts, AccountLists, NewAccount};
+pub use accounts::{AccountError, AccountLists, Accounts, NewAccount};
 pub use authenticator::{Authenticator, Services, Step};
 pub use clients::{Clients, KnownClient, Revocation};
 pub use config::{ClientsConfig, Config, ConfigError, FastConfig, HostConfig, StrongestScram};
 pub use exchange::{
-    Context, Entropy, Exchange, Failure, FoundKeys, Outcome, PasswordCheck, Success, KeyRequest,
+    Context, Entropy, Exchange, Failure, FoundKeys, KeyRequest, Outcome, PasswordCheck, Success,
 };
 pub use hashing::{Hashing, HashingError};
 pub use identity::Claim;

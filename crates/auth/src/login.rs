@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use rookery_storage::ScramHash;
-use rookery_stream::{SaslCondition, Sasl2Options};
+use rookery_stream::{Sasl2Options, SaslCondition};
 use rookery_xml::Element;
 
 use crate::exchange::{Context, Exchange, Outcome, Success};

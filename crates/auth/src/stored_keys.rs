@@ -9,9 +9,7 @@ use crate::scram::hash;
 
 /// The text is malformed or names an unsupported hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid SCRAM keys: expected `SCRAM-SHA-1$iterations:salt$StoredKey:ServerKey`"
-)]
+#[error("invalid SCRAM keys: expected `SCRAM-SHA-1$iterations:salt$StoredKey:ServerKey`")]
 pub struct InvalidScramKeys;
 
 /// Parses space-separated keys for one or more hashes. Returns `None` if the text is a password.

@@ -127,7 +127,8 @@ impl<R: Read> BlockReader<R> {
             line.extend(byte);
         }
         let text = std::str::from_utf8(&line).ok();
-        let version = text.and_then(|text| text.strip_prefix(MAGIC_PREFIX)?.trim_end().parse().ok());
+        let version =
+            text.and_then(|text| text.strip_prefix(MAGIC_PREFIX)?.trim_end().parse().ok());
         match version {
             Some(FORMAT_WITHOUT_FILES..=FORMAT) => {}
             Some(found) if found > FORMAT => {
@@ -195,7 +196,9 @@ impl<R: Read> BlockReader<R> {
         }
         let mut records = Vec::new();
         let decoder = DeflateDecoder::new(&*compressed);
-        let decoded = decoder.take(MAX_RECORD_BYTES as u64 * 2).read_to_end(&mut records);
+        let decoded = decoder
+            .take(MAX_RECORD_BYTES as u64 * 2)
+            .read_to_end(&mut records);
         decoded.map_err(|error| self.damaged(error.to_string()))?;
         if records.is_empty() {
             return Err(self.damaged("a block is empty"));

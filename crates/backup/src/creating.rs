@@ -8,9 +8,9 @@ use rookery_storage::backup::{AccountCopy, CopyFiles, ExportAccounts, ExportLogs
 use rookery_storage::record::Record;
 use rookery_storage::{Credentials, StoreError};
 
+use crate::block::{BlockWriter, FORMAT, FORMAT_WITHOUT_FILES};
 use crate::error::BackupError;
-use crate::block::{FORMAT, FORMAT_WITHOUT_FILES, BlockWriter};
-use crate::record::{Heading, BackupRecord};
+use crate::record::{BackupRecord, Heading};
 use crate::summary::{Host, Summary};
 
 /// Number of accounts listed per page.
@@ -81,7 +81,9 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
         let mut after: Option<String> = None;
         loop {
             let accounts = self.from.accounts;
-            let page = accounts.accounts(host, after.as_deref(), ACCOUNTS_PER_PAGE).await?;
+            let page = accounts
+                .accounts(host, after.as_deref(), ACCOUNTS_PER_PAGE)
+                .await?;
             let Some(last) = page.last() else {
                 return Ok(());
             };

@@ -11,12 +11,12 @@
 //!
 //! This crate depends only on the traits of `rookery_storage`, not on a specific store.
 
+mod block;
 mod creating;
 mod error;
 mod file;
-mod block;
-mod record;
 mod reading;
+mod record;
 mod restoring;
 mod summary;
 #[cfg(test)]
@@ -27,7 +27,7 @@ mod upload_tests;
 pub use creating::{Source, create};
 pub use error::BackupError;
 pub use file::NewFile;
-pub use record::Heading;
 pub use reading::Backup;
+pub use record::Heading;
 pub use restoring::{RestoreScope, RestoreSummary, Target, restore};
 pub use summary::{Host, Summary};

@@ -8,9 +8,9 @@ use rookery_storage::StoreError;
 use rookery_storage::backup::RowCopy;
 use rookery_storage::record::Record;
 
-use crate::error::BackupError;
 use crate::block::BlockReader;
-use crate::record::{Heading, BackupRecord};
+use crate::error::BackupError;
+use crate::record::{BackupRecord, Heading};
 use crate::summary::Summary;
 
 /// A backup that is being read.
@@ -108,7 +108,9 @@ impl<R: Read> Backup<R> {
                 self.remaining = *size;
                 self.summary.pending.files += 1;
             }
-            BackupRecord::Chunk(_) => return Err(self.from.damaged("an upload has the wrong length")),
+            BackupRecord::Chunk(_) => {
+                return Err(self.from.damaged("an upload has the wrong length"));
+            }
             BackupRecord::Account(copy, _) => {
                 self.close(&copy.account)?;
                 self.summary.account(&copy.account);

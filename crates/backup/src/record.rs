@@ -253,7 +253,10 @@ impl Record for BackupRecord {
             Self::Void(account) => RecordBody::Void(account.as_str().to_owned()),
             Self::End(summary) => RecordBody::End(EndMessage::of(summary)),
         };
-        BackupRecordMessage { content: Some(content) }.encode_to_vec()
+        BackupRecordMessage {
+            content: Some(content),
+        }
+        .encode_to_vec()
     }
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
@@ -320,7 +323,9 @@ impl RowMessage {
             received: self.received,
             with: Jid::parse(&self.with)
                 .map_err(|_| RecordError::Field("a correspondent is not a JID"))?,
-            purpose: purpose.ok_or(RecordError::Field("a message is neither archived nor awaiting delivery"))?,
+            purpose: purpose.ok_or(RecordError::Field(
+                "a message is neither archived nor awaiting delivery",
+            ))?,
             payload: self.payload,
         };
         let origin = self.origin.map(Origin::from_bits);

@@ -10,8 +10,8 @@ use rookery_storage::message_log::{MessageLog, Tail};
 use rookery_storage::{AccountStore, Created, StoreError};
 
 use crate::error::BackupError;
-use crate::record::BackupRecord;
 use crate::reading::Backup;
+use crate::record::BackupRecord;
 use crate::summary::Summary;
 
 /// The store that a backup is restored into.
@@ -195,7 +195,11 @@ impl Restorer<'_> {
     /// Returns the state of the account in progress, or starts a new one. Erases any log left by an earlier account
     /// of that name.
     async fn begin(&mut self, account: &BareJid) -> Result<AccountInProgress, StoreError> {
-        if let Some(current) = self.current.take().filter(|current| current.account == *account) {
+        if let Some(current) = self
+            .current
+            .take()
+            .filter(|current| current.account == *account)
+        {
             return Ok(current);
         }
         let mut current = AccountInProgress {

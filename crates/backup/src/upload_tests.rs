@@ -116,7 +116,11 @@ async fn back_up(server: &Server, uploads: &Uploads<'_>) -> Result<Vec<u8>, Back
     Ok(written(source).await?.0)
 }
 
-async fn restored(bytes: &[u8], files: Option<&dyn CopyFiles>, only: &RestoreScope) -> RestoreSummary {
+async fn restored(
+    bytes: &[u8],
+    files: Option<&dyn CopyFiles>,
+    only: &RestoreScope,
+) -> RestoreSummary {
     let server = Server::default();
     let target = Target {
         files,
@@ -134,7 +138,10 @@ async fn uploads_come_back_with_their_accounts() {
     assert!(bytes.starts_with(b"rookery backup 2\n"));
     assert_eq!(verified(&bytes).unwrap().total().files, 3);
     let (all, one) = (Uploads::default(), Uploads::default());
-    assert_eq!(restored(&bytes, Some(&all), &RestoreScope::All).await.files, 3);
+    assert_eq!(
+        restored(&bytes, Some(&all), &RestoreScope::All).await.files,
+        3
+    );
     assert!(all.contents() == uploads.contents());
     restored(&bytes, Some(&one), &RestoreScope::Account(jid(JULIET))).await;
     assert_eq!(
@@ -154,7 +161,12 @@ async fn the_uploads_of_an_account_deleted_during_the_backup_do_not_come_back() 
     };
     let bytes = back_up(&server, &uploads).await.unwrap();
     let target = Uploads::default();
-    assert_eq!(restored(&bytes, Some(&target), &RestoreScope::All).await.files, 0);
+    assert_eq!(
+        restored(&bytes, Some(&target), &RestoreScope::All)
+            .await
+            .files,
+        0
+    );
     assert!(target.contents().is_empty());
 }
 

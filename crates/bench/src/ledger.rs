@@ -110,7 +110,13 @@ mod tests {
         ledger.close(sent)
     }
 
-    fn balance(sent: u64, received: u64, lost: u64, repeated: u64, reordered: u64) -> DeliveryCounts {
+    fn balance(
+        sent: u64,
+        received: u64,
+        lost: u64,
+        repeated: u64,
+        reordered: u64,
+    ) -> DeliveryCounts {
         DeliveryCounts {
             sent,
             received,

@@ -7,6 +7,7 @@
 mod accounts;
 pub mod check;
 mod error;
+mod harness;
 mod latency;
 mod ledger;
 mod management;
@@ -19,7 +20,6 @@ mod sasl;
 mod scenario;
 mod scram;
 mod session;
-mod harness;
 mod stamp;
 mod transport;
 mod websocket;

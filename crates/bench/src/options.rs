@@ -275,7 +275,9 @@ impl Options {
             ));
         }
         if self.is_relay() && self.stream_management {
-            return Err(BenchError::Options("--mechanism none does not support --stream-management"));
+            return Err(BenchError::Options(
+                "--mechanism none does not support --stream-management",
+            ));
         }
         if self.mode != Mode::Plain && self.ca.is_none() && !self.insecure {
             return Err(BenchError::Options("TLS needs --ca or --insecure"));

@@ -115,7 +115,8 @@ impl Session {
             self.transport.flush().await?;
         }
         let read = if let Some(web) = &mut self.web {
-            web.fill(&mut self.transport, READ_BYTES, &mut self.input).await?
+            web.fill(&mut self.transport, READ_BYTES, &mut self.input)
+                .await?
         } else {
             self.input.reserve(READ_BYTES);
             self.transport.read_buf(&mut self.input).await?
@@ -347,7 +348,8 @@ impl Login {
         lost: &Session,
     ) -> Result<Session, BenchError> {
         let management = lost.management.as_ref();
-        let management = management.ok_or(BenchError::Options("travel needs --stream-management"))?;
+        let management =
+            management.ok_or(BenchError::Options("travel needs --stream-management"))?;
         let attempt = async {
             let mut session = self.authenticated(server, index).await?;
             session.open(&self.options.domain).await?;

@@ -12,7 +12,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::proxy::{self, Proxied, ProxyProtocol};
 use rookery_lifecycle::{
-    ListenerOptions, DrainSignal, ListenError, ScopeClosed, Settings, TaskScope, accepted,
+    DrainSignal, ListenError, ListenerOptions, ScopeClosed, Settings, TaskScope, accepted,
 };
 use rookery_stanza::{StreamCondition, StreamError};
 use rookery_stream::{Effect, Input, Negotiation, Security, StartTls};

@@ -77,7 +77,8 @@ impl OutputQueue {
     /// Writes the next piece of the queue into `plaintext`.
     pub(crate) fn next_chunk(&mut self, plaintext: &mut Vec<u8>) {
         plaintext.reserve(self.queued_bytes.min(CHUNK_BYTES));
-        self.in_transport.reserve(self.queue.len().min(STANZAS_PER_CHUNK));
+        self.in_transport
+            .reserve(self.queue.len().min(STANZAS_PER_CHUNK));
         while plaintext.len() < CHUNK_BYTES {
             let Some(item) = self.queue.pop_front() else {
                 break;
@@ -113,7 +114,8 @@ impl OutputQueue {
     /// error to a slow client. Stream-level output, such as acknowledgements (XEP-0198 §4), stays queued.
     pub(crate) fn set_aside(&mut self) {
         let queue = std::mem::take(&mut self.queue).into_iter();
-        let (said, stanzas): (Vec<_>, Vec<_>) = queue.partition(|it| matches!(it, OutputItem::Raw(_)));
+        let (said, stanzas): (Vec<_>, Vec<_>) =
+            queue.partition(|it| matches!(it, OutputItem::Raw(_)));
         self.queued_bytes = said.iter().map(OutputItem::size).sum();
         self.queue = said.into();
         self.aside

@@ -100,10 +100,16 @@ mod tests {
         let now = Instant::now();
         let mut throttle = ReadThrottle::default();
         assert_eq!(throttle.read(&rates, 2_000, 20, now), None);
-        assert_eq!(throttle.read(&rates, 1_000, 1, now), Some(Limiter::ReadBytes));
+        assert_eq!(
+            throttle.read(&rates, 1_000, 1, now),
+            Some(Limiter::ReadBytes)
+        );
         let pause = |throttle: &ReadThrottle| (throttle.paused_until().unwrap() - now).as_secs();
         assert_eq!(pause(&throttle), 1);
-        assert_eq!(throttle.read(&rates, 0, 19, now), Some(Limiter::ReadStanzas));
+        assert_eq!(
+            throttle.read(&rates, 0, 19, now),
+            Some(Limiter::ReadStanzas)
+        );
         assert_eq!(pause(&throttle), 2);
         assert!(!throttle.resume(now));
         assert!(throttle.resume(now + Duration::from_secs(3)));

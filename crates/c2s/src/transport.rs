@@ -182,7 +182,11 @@ impl Transport {
                 let mut answer = BytesMut::new();
                 let subprotocol = &mut messages.subprotocol;
                 messages.has_ended = !subprotocol.receive(&received, plaintext, &mut answer);
-                let ended = if messages.has_ended { ReadOutcome::End } else { read };
+                let ended = if messages.has_ended {
+                    ReadOutcome::End
+                } else {
+                    read
+                };
                 let answered = self.write(&answer).map_err(TransportError::from);
                 Poll::Ready(answered.map(|()| ended))
             }

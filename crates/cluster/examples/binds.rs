@@ -18,7 +18,7 @@ use node::Result;
 use rookery_cluster::Proposals;
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, SessionName, OnConflict, Outcome};
+use rookery_routing::{Change, OnConflict, Outcome, SessionName};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;

@@ -14,7 +14,7 @@ use node::{Result, start};
 use rookery_cluster::{Node, Proposals};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::TaskScope;
-use rookery_routing::{Change, SessionName, OnConflict, Outcome};
+use rookery_routing::{Change, OnConflict, Outcome, SessionName};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::time::Instant;

@@ -8,9 +8,9 @@ use rookery_routing::MemberId;
 use rookery_wire::raft as wire;
 use tonic::Request;
 
+use crate::leader_transfer::LeaderTransferError;
 use crate::member::ProposeError;
 use crate::node::Node;
-use crate::leader_transfer::LeaderTransferError;
 
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

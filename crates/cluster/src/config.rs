@@ -78,7 +78,9 @@ impl Config {
             if !is_address(address) {
                 return wrong(
                     key,
-                    format!("{address:?} is not a valid address; use host:port, such as node-1.example.org:7280"),
+                    format!(
+                        "{address:?} is not a valid address; use host:port, such as node-1.example.org:7280"
+                    ),
                 );
             }
         }

@@ -158,11 +158,16 @@ impl Directory {
     }
 
     /// Requests the status of the node at `socket`.
-    async fn status(&self, socket: SocketAddr, about: u64) -> Result<StatusResponse, StatusFailure> {
+    async fn status(
+        &self,
+        socket: SocketAddr,
+        about: u64,
+    ) -> Result<StatusResponse, StatusFailure> {
         let dialer = &self.resolver.dialer;
         let mut client = DirectoryClient::new(dialer.channel_to(socket));
         // A node that is still discovering its peers accepts connections but does not reply yet.
-        let answer = tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest { about })).await;
+        let answer =
+            tokio::time::timeout(STATUS_TIMEOUT, client.status(StatusRequest { about })).await;
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(StatusFailure::of(&status, dialer.is_plain())),
@@ -184,8 +189,11 @@ impl PeerStatuses {
             |one: &StatusResponse| configured.is_empty() || configured.contains(&one.cluster);
         self.answers
             .extend(announced.answers.into_iter().filter(fits));
-        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in announced.silent {
-            self.silent.push((address, StatusFailure::Unreachable(reason)));
+        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in
+            announced.silent
+        {
+            self.silent
+                .push((address, StatusFailure::Unreachable(reason)));
         }
     }
 
@@ -257,7 +265,9 @@ impl PeerStatuses {
     /// Lists the peers that did not reply and why, for operators.
     pub(crate) fn silent(&self) -> String {
         let mut text = String::new();
-        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in &self.silent {
+        for (address, StatusFailure::Unreachable(reason) | StatusFailure::TlsMismatch(reason)) in
+            &self.silent
+        {
             let comma = if text.is_empty() { "" } else { ", " };
             write!(text, "{comma}{address}: {reason}").unwrap_or_default();
         }

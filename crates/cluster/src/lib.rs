@@ -13,20 +13,22 @@
 //! This crate does not know sessions, homes or rooms: they read the table, propose changes, and write peer messages.
 
 mod addresses;
+mod admin;
 mod admission;
 mod autopilot;
-mod rpc_metrics;
 mod config;
 mod directory;
 mod error;
 pub mod forwarding;
 mod identity;
+mod last_contact;
+mod leader_transfer;
 mod lease;
 mod listener;
 mod member;
 mod metrics;
+mod monitor;
 mod node;
-mod admin;
 mod peer_api;
 mod peers;
 mod proposals;
@@ -34,28 +36,27 @@ mod raft;
 mod reform;
 mod registration;
 mod retry;
-mod leader_transfer;
+mod rpc_metrics;
 mod transport;
-mod last_contact;
 mod view;
 mod votes;
-mod monitor;
 
+pub use admin::NodeProgress;
 pub use admission::cluster_of;
 pub use config::{Bootstrap, Config, ConfigError};
 pub use error::ClusterError;
 pub use forwarding::{Forwarder, QueueLimits, TableView};
 pub use identity::{IdentityError, Secret};
+pub use leader_transfer::LeaderTransferError;
 pub use member::ProposeError;
 pub use node::{Node, Settings};
-pub use admin::NodeProgress;
-pub use peer_api::{ProgressStream, PeerApi};
-pub use proposals::{ReplicatedLog, ChangeError, Proposals};
+pub use peer_api::{PeerApi, ProgressStream};
+pub use proposals::{ChangeError, Proposals, ReplicatedLog};
 pub use raft::machine::AppliedEntry;
 pub use reform::{cluster_in, give_up};
-pub use leader_transfer::LeaderTransferError;
 pub use view::{
-    ClusterHomes, ClusterView, ConflictPolicy, DrainOutcome, PeerSessions, ViewParts, SessionsService,
+    ClusterHomes, ClusterView, ConflictPolicy, DrainOutcome, PeerSessions, SessionsService,
+    ViewParts,
 };
 
 /// Registers all cluster metrics, for the metrics reference.

@@ -46,7 +46,8 @@ pub(crate) fn messages(
     forwarding_service: ForwardingService,
     checking: ClusterCheck,
 ) -> InterceptedService<ForwardingServer<ForwardingService>, ClusterCheck> {
-    let messages = ForwardingServer::new(forwarding_service).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let messages =
+        ForwardingServer::new(forwarding_service).max_decoding_message_size(MAX_MESSAGE_BYTES);
     InterceptedService::new(messages, checking)
 }
 

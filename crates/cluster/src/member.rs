@@ -22,13 +22,13 @@ use tonic::{Code, Status};
 
 use crate::forwarding::TableView;
 use crate::identity::Identity;
+use crate::last_contact::LastContact;
+use crate::leader_transfer::ProposalPause;
 use crate::lease::Leases;
 use crate::metrics::{Metrics, ProposalResult};
 use crate::peers::Peers;
 use crate::proposals::ReplicatedLog;
 use crate::raft::{self, Address, Raft};
-use crate::leader_transfer::ProposalPause;
-use crate::last_contact::LastContact;
 use crate::view::rebalancing::Rebalancing;
 
 /// How long a proposal is retried while there is no leader. Longer than an election.
@@ -111,8 +111,12 @@ impl Member {
     pub(crate) fn is_led(&self) -> bool {
         let metrics = self.raft.metrics().borrow().clone();
         let is_confirmed = match metrics.state {
-            ServerState::Leader => metrics.millis_since_quorum_ack.is_some_and(|it| it < LEADER_TIMEOUT_MS),
-            ServerState::Learner => self.unresponsive.of_leader() < Duration::from_millis(LEADER_TIMEOUT_MS),
+            ServerState::Leader => metrics
+                .millis_since_quorum_ack
+                .is_some_and(|it| it < LEADER_TIMEOUT_MS),
+            ServerState::Learner => {
+                self.unresponsive.of_leader() < Duration::from_millis(LEADER_TIMEOUT_MS)
+            }
             _ => true,
         };
         metrics.current_leader.is_some() && is_confirmed
@@ -174,7 +178,11 @@ impl Member {
             return Err(AppendError::Elsewhere);
         }
         // openraft never replies if the entry was truncated after a leader change and replaced by a snapshot.
-        let written = timeout(COMMIT_TIMEOUT, self.raft.client_write(raft::Command(command))).await;
+        let written = timeout(
+            COMMIT_TIMEOUT,
+            self.raft.client_write(raft::Command(command)),
+        )
+        .await;
         let Ok(written) = written else {
             return Err(AppendError::Elsewhere);
         };
@@ -333,7 +341,9 @@ impl fmt::Debug for Member {
 impl From<AppendError> for Status {
     fn from(not: AppendError) -> Self {
         match not {
-            AppendError::Elsewhere => Self::new(Code::FailedPrecondition, "this node is not the leader"),
+            AppendError::Elsewhere => {
+                Self::new(Code::FailedPrecondition, "this node is not the leader")
+            }
             AppendError::Stopped(error) => Self::unavailable(error),
         }
     }

@@ -1,13 +1,13 @@
 //! Metrics of Raft, leases and peers.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, DynamicFamily, Histogram,
+    Counter, CounterFamily, CounterFamily2, DynamicFamily, Gauge, GaugeFamily, Histogram,
     HistogramFamily, Registry, Seconds, label,
 };
 use tokio::time::Instant;
 
-use crate::rpc_metrics::RpcMetrics;
 use crate::forwarding;
+use crate::rpc_metrics::RpcMetrics;
 
 label! {
     /// A node's Raft state.
@@ -246,7 +246,10 @@ impl Metrics {
                 "raft_proposal_retries_total",
                 "Proposals retried because their commit was not confirmed.",
             ),
-            fatal: gauge("raft_fatal", "1 if Raft has stopped permanently on this node."),
+            fatal: gauge(
+                "raft_fatal",
+                "1 if Raft has stopped permanently on this node.",
+            ),
             leases: LeaseMetrics::new(registry),
             durations: DurationMetrics::new(registry),
             sizes: SizeMetrics::new(registry),

@@ -8,15 +8,15 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::future::join_all;
 use openraft::ServerState;
-use rookery_routing::{MemberId, Members, MemberState};
+use rookery_routing::{MemberId, MemberState, Members};
 use rookery_telemetry::{Gauge, Label};
 use rookery_wire::raft::StatusResponse;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::member::Member;
-use crate::metrics::{EntryKind, Metrics, MemberRole, PeerState, LogPosition, Role};
-use crate::raft::{Address, RaftMetrics};
 use crate::last_contact::LastContact;
+use crate::member::Member;
+use crate::metrics::{EntryKind, LogPosition, MemberRole, Metrics, PeerState, Role};
+use crate::raft::{Address, RaftMetrics};
 
 /// Interval between samples of the Raft state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -125,7 +125,10 @@ fn group(now: &RaftMetrics, serving: &[u64], metrics: &Metrics) {
     let group = now.membership_config.membership();
     let voters: Vec<u64> = group.voter_ids().collect();
     let learners = group.learner_ids().count();
-    for (part, count) in [(MemberRole::Voter, voters.len()), (MemberRole::Learner, learners)] {
+    for (part, count) in [
+        (MemberRole::Voter, voters.len()),
+        (MemberRole::Learner, learners),
+    ] {
         set(metrics.members.of(part), count as u64);
     }
     let healthy = voters.iter().filter(|id| serving.contains(id)).count();

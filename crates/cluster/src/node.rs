@@ -23,8 +23,10 @@ use crate::directory::Directory;
 use crate::error::ClusterError;
 use crate::forwarding::{Forwarder, ForwardingService, QueueLimits};
 use crate::identity::{Identity, Secret};
+use crate::last_contact::LastContact;
+use crate::leader_transfer::ProposalPause;
 use crate::lease::Leases;
-use crate::member::{Member, ProposeError, MAX_CONCURRENT_PROPOSALS};
+use crate::member::{MAX_CONCURRENT_PROPOSALS, Member, ProposeError};
 use crate::metrics::Metrics;
 use crate::peer_api::PeerApi;
 use crate::peers::Peers;
@@ -34,10 +36,8 @@ use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::network::Network;
 use crate::raft::{self, Raft};
 use crate::registration::Registration;
-use crate::leader_transfer::ProposalPause;
 use crate::transport::Dialer;
-use crate::last_contact::LastContact;
-use crate::view::{ClusterView, ViewParts, SessionsService};
+use crate::view::{ClusterView, SessionsService, ViewParts};
 use crate::{autopilot, listener, monitor, reform};
 
 /// The wire, log and snapshot versions that this node supports.

@@ -45,7 +45,9 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         _address: &str,
         _request: RebalanceRequest,
     ) -> BoxFuture<'static, Result<(), Status>> {
-        Box::pin(ready(Err(Status::unimplemented("rebalancing is not supported"))))
+        Box::pin(ready(Err(Status::unimplemented(
+            "rebalancing is not supported",
+        ))))
     }
 
     /// Relays a client's request to the member that hosts its HTTP session.
@@ -55,6 +57,8 @@ pub trait PeerApi: Send + Sync + fmt::Debug {
         _address: &str,
         _request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, Status>> {
-        Box::pin(ready(Err(Status::unimplemented("HTTP sessions are not supported"))))
+        Box::pin(ready(Err(Status::unimplemented(
+            "HTTP sessions are not supported",
+        ))))
     }
 }

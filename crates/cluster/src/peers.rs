@@ -29,10 +29,10 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::addresses::Resolver;
-use crate::rpc_metrics::{RpcMetrics, Rpc};
 use crate::identity::Secret;
 use crate::metrics::Metrics;
-use crate::peer_api::{ProgressStream, PeerApi};
+use crate::peer_api::{PeerApi, ProgressStream};
+use crate::rpc_metrics::{Rpc, RpcMetrics};
 
 /// Maximum size of a gRPC message. 64 entries with 256 binds each take a few MiB.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -112,7 +112,10 @@ impl Peers {
         known: &str,
     ) -> LeasesClient<InterceptedService<Channel, TargetedCaller>> {
         let caller = self.caller.clone();
-        LeasesClient::with_interceptor(self.channel(member, known), TargetedCaller { caller, member })
+        LeasesClient::with_interceptor(
+            self.channel(member, known),
+            TargetedCaller { caller, member },
+        )
     }
 
     /// Records the address that a member reported itself. Otherwise a leader that knows only a follower's old address

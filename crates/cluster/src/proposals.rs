@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Answer, Change, Command, Outcome, CommandRefusal, RunId};
+use rookery_routing::{Answer, Change, Command, CommandRefusal, Outcome, RunId};
 use rookery_telemetry::{Span, span};
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -114,7 +114,9 @@ impl BackgroundChanges {
     /// Moves as many changes into `batch` as fit.
     fn take(&self, batch: &mut Vec<Proposal>) {
         let mut changes = self.changes.lock();
-        let room = MAX_BATCH_CHANGES.saturating_sub(batch.len()).min(changes.len());
+        let room = MAX_BATCH_CHANGES
+            .saturating_sub(batch.len())
+            .min(changes.len());
         let taken = changes.drain(..room);
         batch.extend(taken.map(|change| Proposal {
             change,

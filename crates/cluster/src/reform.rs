@@ -118,7 +118,8 @@ pub(crate) async fn part(
             "the cluster was marked as lost on this node but still has a leader; the mark is removed and the node \
              stays a member"
         );
-        fs::remove_file(directory.join(LOST_MARKER_FILE)).map_err(|source| failed(directory, source))?;
+        fs::remove_file(directory.join(LOST_MARKER_FILE))
+            .map_err(|source| failed(directory, source))?;
         founds = false;
     }
     if !founds && check(&*settings.claims, &cluster).await.is_ok() {

@@ -52,7 +52,11 @@ impl Node {
     fn is_dispensable(&self) -> bool {
         let mut others = self.electorate();
         others.members.remove(&self.id().0);
-        if !others.members.values().any(|it| *it == Availability::Serving) {
+        if !others
+            .members
+            .values()
+            .any(|it| *it == Availability::Serving)
+        {
             return true;
         }
         let metrics = self.member.raft.metrics().borrow().clone();

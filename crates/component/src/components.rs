@@ -8,13 +8,13 @@ use std::task::Waker;
 use std::time::Instant;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceStanza, RejectedStanza, Placement, Service, Unreachable};
+use rookery_delivery::{Placement, RejectedStanza, Service, ServiceStanza, Unreachable};
 use rookery_stanza::{Jid, Kind};
 use rookery_telemetry::Registry;
 use tokio::sync::watch;
 
 use crate::config::Listener;
-use crate::metrics::{Direction, Metrics, BounceReason};
+use crate::metrics::{BounceReason, Direction, Metrics};
 use crate::queue::{ConnectionId, Queue, QueueLimits};
 use crate::secret::Secret;
 use crate::stream::SecretDirectory;

@@ -24,7 +24,7 @@ use tokio::time::{Instant, Sleep};
 use crate::edge::{ConnectionPermit, ListenerContext};
 use crate::metrics::{Attempt, Direction};
 use crate::queue::ConnectionId;
-use crate::stream::{Effect, CloseReason, Stream};
+use crate::stream::{CloseReason, Effect, Stream};
 
 /// Size of the read buffer.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
@@ -102,7 +102,9 @@ pub(crate) fn accept(
     }
     let socket = match TcpStream::from_std(socket) {
         Ok(socket) => socket,
-        Err(error) => return tracing::warn!(%peer, %error, "cannot register the component's socket"),
+        Err(error) => {
+            return tracing::warn!(%peer, %error, "cannot register the component's socket");
+        }
     };
     let stream = Stream::new(
         edge.stream.keep(),

@@ -89,7 +89,8 @@ impl ListenerContext {
 impl ConnectionLimiter {
     pub(crate) fn new(limits: &Listener) -> Self {
         let opened = limits.connections_per_address_and_minute;
-        let opened = (opened > 0).then(|| AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS));
+        let opened =
+            (opened > 0).then(|| AddressLimiter::new(opened, MINUTE, MAX_TRACKED_NETWORKS));
         Self {
             taken: AtomicUsize::new(0),
             limit: limits.connections,

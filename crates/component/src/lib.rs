@@ -35,7 +35,7 @@ pub use config::{Component, ConfigError, Listener, RosterAccess};
 pub use rookery_lifecycle::ListenError;
 pub use secret::Secret;
 
-use edge::{ListenerContext, ConnectionLimiter};
+use edge::{ConnectionLimiter, ListenerContext};
 
 /// How often shutdown checks whether all components have disconnected.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -74,7 +74,10 @@ pub struct ListenerHandle {
 ///
 /// # Errors
 /// The first address that cannot be listened on.
-pub fn listen(config: &Listener, services: ListenerDependencies) -> Result<ListenerHandle, ListenError> {
+pub fn listen(
+    config: &Listener,
+    services: ListenerDependencies,
+) -> Result<ListenerHandle, ListenError> {
     let (drain, signal) = Drain::new();
     let edge = Arc::new(ListenerContext {
         attendance: services.attendance,
@@ -120,7 +123,10 @@ impl ListenerHandle {
         };
         if tokio::time::timeout(patience, gone).await.is_err() {
             let connections = self.edge.places.taken();
-            tracing::info!(connections, "components did not disconnect in time; continuing to shut down");
+            tracing::info!(
+                connections,
+                "components did not disconnect in time; continuing to shut down"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rookery_lifecycle::{ListenerOptions, ListenError, accepted};
+use rookery_lifecycle::{ListenError, ListenerOptions, accepted};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::connection;

@@ -15,8 +15,12 @@ use std::time::Duration;
 use actix::Arbiter;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use rookery_component::{Components, Credentials, Listener, ListenerHandle, Secret, ListenerDependencies, listen};
-use rookery_delivery::{BindStatus, ServiceStanza, Permit, Routed, Service, ServiceInlet, Unreachable};
+use rookery_component::{
+    Components, Credentials, Listener, ListenerDependencies, ListenerHandle, Secret, listen,
+};
+use rookery_delivery::{
+    BindStatus, Permit, Routed, Service, ServiceInlet, ServiceStanza, Unreachable,
+};
 use rookery_lifecycle::{Clock, Lease, TaskScope};
 use rookery_stanza::{IngressId, Jid, Kind, MessageType, Stanza};
 use rookery_telemetry::Registry;

@@ -29,22 +29,24 @@ mod settlement;
 
 pub use budget::Budget;
 pub use credit::{Credit, InFlight, Load, Permit, WeakInFlight};
-pub use home::{BindRefused, BindRequest, BindParams, BoundResource, Homes, Overloaded};
+pub use home::{BindParams, BindRefused, BindRequest, BoundResource, Homes, Overloaded};
 pub use metrics::{ErrorCondition, Limit, Lost, Metrics, Path, StanzaKind};
 pub use notice::Notice;
 pub use peer_message::{
-    ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration, ReturnedMessages,
-    ClientStanza, Source, ToSession, UnprocessedItems,
+    ClientStanza, ClusterHandler, Envelope, FromSession, NodeId, Nodes, PeerMessage, Registration,
+    ReturnedMessages, Source, ToSession, UnprocessedItems,
 };
 pub use remote_occupants::RemoteOccupants;
 pub use room_positions::RoomPositions;
 pub use routed::{Routed, Stanzas};
 pub use service::{
-    BindStatus, ServiceStanza, RejectedStanza, Placement, Service, ServiceDirectory, ServiceInlet, Services,
-    Unreachable,
+    BindStatus, Placement, RejectedStanza, Service, ServiceDirectory, ServiceInlet, ServiceStanza,
+    Services, Unreachable,
 };
-pub use session::{Close, Custody, Delivery, RejectReason, RejectedBatch, SessionId, SessionKey, SessionPort};
+pub use session::{
+    Close, Custody, Delivery, RejectReason, RejectedBatch, SessionId, SessionKey, SessionPort,
+};
 pub use session_transfer::{
-    HttpSessions, LocalSessions, MoveReason, MoveError, Peers, ReceivedSession, SessionTransfer,
+    HttpSessions, LocalSessions, MoveError, MoveReason, Peers, ReceivedSession, SessionTransfer,
 };
 pub use settlement::Settlements;

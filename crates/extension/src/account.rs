@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::{Datum, Fence, StoreError, Subscription};
 
-use crate::session_data::{SessionData, Serializer, SerializedState};
+use crate::session_data::{SerializedState, Serializer, SessionData};
 use crate::sessions::{SessionView, Sessions};
 
 /// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access

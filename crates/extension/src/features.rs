@@ -26,7 +26,7 @@ use crate::session_events::{PresenceEvent, SessionEvents};
 use crate::sessions::SessionView;
 use crate::spec::Spec;
 use crate::stream_feature::{Stage, StreamFeature};
-use crate::waiting::{WaitingMessageHandler, WaitingMessage};
+use crate::waiting::{WaitingMessage, WaitingMessageHandler};
 
 /// All installed features. Cheap to clone.
 #[derive(Clone, Default)]
@@ -59,7 +59,8 @@ pub(crate) struct InstalledHandlers {
 pub(crate) type AccountDataReader = fn(&[Datum]) -> Result<StateUpdate, StoreError>;
 
 /// Deserialises a feature's session data.
-pub(crate) type SessionDataReader = Box<dyn Fn(&[u8]) -> Result<StateUpdate, StoreError> + Send + Sync>;
+pub(crate) type SessionDataReader =
+    Box<dyn Fn(&[u8]) -> Result<StateUpdate, StoreError> + Send + Sync>;
 
 // === impl Features ===
 
@@ -154,14 +155,19 @@ impl Features {
         for it in written {
             let corrupt = |why: &str| Err(StoreError::Corrupt(format!("{}: {why}", it.name)));
             let read = match self.inner.records.get(&*it.name) {
-                Some(read) => catch_unwind(AssertUnwindSafe(|| read(&it.record)))
-                    .unwrap_or_else(|_| corrupt("the feature panicked while decoding its session data")),
+                Some(read) => {
+                    catch_unwind(AssertUnwindSafe(|| read(&it.record))).unwrap_or_else(|_| {
+                        corrupt("the feature panicked while decoding its session data")
+                    })
+                }
                 None => corrupt("no installed feature can decode this session data"),
             };
             match read {
                 Ok(keep) => kept.apply(keep),
                 Err(error) if it.needed => return Err(error),
-                Err(error) => tracing::debug!(%error, "unreadable session data of a feature dropped"),
+                Err(error) => {
+                    tracing::debug!(%error, "unreadable session data of a feature dropped")
+                }
             }
         }
         Ok(kept)

@@ -36,7 +36,7 @@ mod spec;
 mod stream_feature;
 mod waiting;
 
-pub use account::{AccountData, AccountView, EmptyRoster, FeatureState, StateUpdate, Roster};
+pub use account::{AccountData, AccountView, EmptyRoster, FeatureState, Roster, StateUpdate};
 pub use account_node::{AccountNode, AccountNodes, HostNodes};
 pub use archiving::Archiving;
 pub use before_login::BeforeLogin;
@@ -46,19 +46,19 @@ pub use filter::{StanzaFilter, Verdict};
 pub use host::{ContactKind, Contacts, Host, Hosts, Uploads};
 pub use host_handler::HostHandler;
 pub use iq::{
-    Addressee, Answer, IqContext, IqHandler, IqMethod, IqRequest, PlainRequest, Relation, Scope,
-    OfflineHandler,
+    Addressee, Answer, IqContext, IqHandler, IqMethod, IqRequest, OfflineHandler, PlainRequest,
+    Relation, Scope,
 };
-pub use order::{Order, Outcome, ClientQuery};
+pub use order::{ClientQuery, Order, Outcome};
 pub use privileges::{PRIVILEGE, Privileges};
 pub use registry::{Registry, RegistryError};
 pub use results::{ResultSink, ResultStream};
-pub use session_data::{SessionData, SerializedState};
+pub use session_data::{SerializedState, SessionData};
 pub use session_events::{PresenceEvent, SessionEvents};
 pub use sessions::{NoSessions, SessionView, Sessions};
 pub use spec::{HostForm, Identity, Spec, Standard, Status};
 pub use stream_feature::{Stage, StreamFeature};
-pub use waiting::{WaitingMessageHandler, WaitingMessage};
+pub use waiting::{WaitingMessage, WaitingMessageHandler};
 
 /// A protocol feature of the server.
 pub trait Feature: Send + Sync {

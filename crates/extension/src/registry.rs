@@ -15,7 +15,8 @@ use crate::features::{Features, InstalledHandlers, SessionDataReader};
 use crate::filter::StanzaFilter;
 use crate::host_handler::HostHandler;
 use crate::iq::{
-    Answer, ErasedHandler, ErasedIqHandler, IqContext, IqHandler, IqRequest, PlainHandler, PlainRequest,
+    Answer, ErasedHandler, ErasedIqHandler, IqContext, IqHandler, IqRequest, PlainHandler,
+    PlainRequest,
 };
 use crate::session_data::SessionData;
 use crate::session_events::SessionEvents;

@@ -7,9 +7,9 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use rookery_extension::{
-    AccountView, Addressee, Answer, ResultSink, ContactKind, Contacts, EmptyRoster, FeatureState,
-    Features, Host, Hosts, IqContext, IqMethod, NoSessions, Order, Outcome, PresenceEvent,
-    Registry, Relation, Verdict, WaitingMessage,
+    AccountView, Addressee, Answer, ContactKind, Contacts, EmptyRoster, FeatureState, Features,
+    Host, Hosts, IqContext, IqMethod, NoSessions, Order, Outcome, PresenceEvent, Registry,
+    Relation, ResultSink, Verdict, WaitingMessage,
 };
 use rookery_lifecycle::{Clock, Settings, TaskScope};
 use rookery_stanza::{BareJid, Jid, Stanza, StanzaError, ns};

@@ -6,8 +6,8 @@
 use prost::Message;
 use rookery_extension::{
     AccountData, AccountView, Addressee, Answer, Feature, IqContext, IqHandler, IqMethod,
-    IqRequest, StateUpdate, Order, PresenceEvent, Registry, Relation, Scope, SessionEvents, Spec,
-    Standard, Status,
+    IqRequest, Order, PresenceEvent, Registry, Relation, Scope, SessionEvents, Spec, Standard,
+    StateUpdate, Status,
 };
 use rookery_lifecycle::Clock;
 use rookery_stanza::{Condition, Kind, PresenceType, Stanza, StanzaError, ns};

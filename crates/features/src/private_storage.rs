@@ -18,7 +18,7 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{SideEffects, PersonalEventing};
+use crate::personal_eventing::{PersonalEventing, SideEffects};
 use crate::{ConfigError, bookmarks};
 use rookery_storage::records::{AccountRecords, StoredElement, refusal};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use rookery_extension::{
-    AccountData, AccountView, Feature, Hosts, StateUpdate, Order, Registry, SessionEvents, Spec,
-    StanzaFilter, Verdict,
+    AccountData, AccountView, Feature, Hosts, Order, Registry, SessionEvents, Spec, StanzaFilter,
+    StateUpdate, Verdict,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{Condition, IqType, Jid, Kind, MessageType, Stanza, StanzaError, ns};
@@ -237,7 +237,8 @@ mod tests {
         );
         for _ in 0..2 {
             assert!(
-                allows_push(&scene, "tybalt@capulet.lit/b") && allows_push(&scene, "news.capulet.lit")
+                allows_push(&scene, "tybalt@capulet.lit/b")
+                    && allows_push(&scene, "news.capulet.lit")
             );
             assert!(!allows_push(&scene, "sampson@capulet.lit"));
             scene.load_again();
@@ -255,6 +256,10 @@ mod tests {
         }
         scene.load_again();
         let is_known = |number: &usize| allows_push(&scene, &format!("{number}@capulet.lit"));
-        assert!((0..=MAX_CORRESPONDENTS).filter(is_known).eq(0..MAX_CORRESPONDENTS));
+        assert!(
+            (0..=MAX_CORRESPONDENTS)
+                .filter(is_known)
+                .eq(0..MAX_CORRESPONDENTS)
+        );
     }
 }

@@ -99,10 +99,9 @@ impl UserSearch {
         Self {
             settings: settings.clone(),
             store: parts.store.clone(),
-            searches: parts.metrics.counter(
-                "user_searches_total",
-                "User directory searches (XEP-0055).",
-            ),
+            searches: parts
+                .metrics
+                .counter("user_searches_total", "User directory searches (XEP-0055)."),
         }
     }
 
@@ -437,6 +436,9 @@ mod tests {
         assert_eq!(fold(&"x".repeat(1000)).len(), MAX_TERM_CHARS);
         let many = "<NICKNAME>a</NICKNAME>".repeat(50);
         let vcard = format!("<vCard xmlns='vcard-temp'>{many}</vCard>");
-        assert_eq!(terms(&Element::parse_str(&vcard).unwrap()).len(), MAX_VALUES_PER_FIELD);
+        assert_eq!(
+            terms(&Element::parse_str(&vcard).unwrap()).len(),
+            MAX_VALUES_PER_FIELD
+        );
     }
 }

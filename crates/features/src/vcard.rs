@@ -5,8 +5,8 @@
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    Addressee, Answer, ContactKind, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest, StateUpdate,
-    Order, Registry, Relation, Scope, Spec, Standard, Status,
+    Addressee, Answer, ContactKind, Feature, Host, IqContext, IqHandler, IqMethod, IqRequest,
+    Order, Registry, Relation, Scope, Spec, Standard, StateUpdate, Status,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{BareJid, Condition, StanzaError};
@@ -16,7 +16,7 @@ use rookery_xml::Element;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::personal_eventing::{SideEffects, PersonalEventing};
+use crate::personal_eventing::{PersonalEventing, SideEffects};
 use crate::vcard_avatar::{self, PhotoHash};
 use crate::{ConfigError, avatar_conversion, user_search, vcard4};
 use rookery_storage::records::{AccountRecords, StoredElement, refusal};

@@ -236,7 +236,10 @@ mod tests {
     fn same_hash_in_either_case_is_left_alone_by_s3_1() {
         let upper = HASH.to_uppercase();
         let update = format!("<x xmlns='vcard-temp:x:update'><photo>{upper}</photo></x>");
-        assert_eq!(sent(&with_photo(), "", &update), [AdvertisedAvatar::Hash(upper)]);
+        assert_eq!(
+            sent(&with_photo(), "", &update),
+            [AdvertisedAvatar::Hash(upper)]
+        );
     }
 
     #[test]

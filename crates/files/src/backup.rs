@@ -9,8 +9,8 @@ use rookery_storage::StoreError;
 use rookery_storage::backup::{CopyFiles, FileCopy};
 
 use crate::address::FileLocation;
-use crate::files::Files;
 use crate::file_store::{ByteRange, PutError};
+use crate::files::Files;
 
 fn unavailable(error: impl Display) -> StoreError {
     StoreError::Unavailable(format!("uploads: {error}"))
@@ -70,7 +70,10 @@ impl CopyFiles for Files {
     }
 
     async fn remove(&self, account: &BareJid, name: &str) -> Result<(), StoreError> {
-        let removed = self.file_store.remove_one(&self.place(account, name)?).await;
+        let removed = self
+            .file_store
+            .remove_one(&self.place(account, name)?)
+            .await;
         removed.map_err(unavailable)
     }
 }

@@ -94,7 +94,10 @@ impl Config {
             );
         }
         if has_bucket && self.directory.is_some() {
-            return wrong("directory", "cannot be combined with uploads.bucket; set only one");
+            return wrong(
+                "directory",
+                "cannot be combined with uploads.bucket; set only one",
+            );
         }
         if is_cluster && self.enabled && self.directory.is_some() && !self.shared {
             return wrong(

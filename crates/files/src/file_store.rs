@@ -16,7 +16,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{GetRange, ObjectMeta, ObjectStore, ObjectStoreExt};
 use tokio::io::AsyncWriteExt;
 
-use crate::address::{DELETED, OwnerId, FileLocation, expiry, is_id};
+use crate::address::{DELETED, FileLocation, OwnerId, expiry, is_id};
 use crate::config::Bucket;
 use crate::deletions::Deletion;
 use crate::download;
@@ -202,10 +202,16 @@ impl FileStore {
     }
 
     /// A file or a part of it; `None` if it is not there.
-    pub(crate) async fn get(&self, place: &FileLocation, part: ByteRange) -> Result<Option<OpenedFile>, PutError> {
+    pub(crate) async fn get(
+        &self,
+        place: &FileLocation,
+        part: ByteRange,
+    ) -> Result<Option<OpenedFile>, PutError> {
         let range = match part {
             ByteRange::Whole => None,
-            ByteRange::Between(first, last) => Some(GetRange::Bounded(first..last.saturating_add(1))),
+            ByteRange::Between(first, last) => {
+                Some(GetRange::Bounded(first..last.saturating_add(1)))
+            }
             ByteRange::From(first) => Some(GetRange::Offset(first)),
             ByteRange::Last(count) => Some(GetRange::Suffix(count)),
         };
@@ -227,7 +233,11 @@ impl FileStore {
     }
 
     /// Sums an account's usage at `now`, in seconds since the Unix epoch.
-    pub(crate) async fn usage(&self, owner: OwnerId, now: u64) -> Result<Usage, object_store::Error> {
+    pub(crate) async fn usage(
+        &self,
+        owner: OwnerId,
+        now: u64,
+    ) -> Result<Usage, object_store::Error> {
         let folder = Path::from(owner.folder());
         let files = self.store.list(Some(&folder));
         let day = now.saturating_sub(24 * 60 * 60);
@@ -249,7 +259,10 @@ impl FileStore {
     }
 
     /// The uploads of an account.
-    pub(crate) async fn places(&self, owner: OwnerId) -> Result<Vec<FileLocation>, object_store::Error> {
+    pub(crate) async fn places(
+        &self,
+        owner: OwnerId,
+    ) -> Result<Vec<FileLocation>, object_store::Error> {
         let files = self.store.list(Some(&Path::from(owner.folder())));
         let files: Vec<ObjectMeta> = with_timeout(files.try_collect()).await?;
         let place = |file: &ObjectMeta| FileLocation::named(owner, file.location.filename()?);

@@ -17,13 +17,13 @@ use rookery_storage::{ExternalAccountData, StoreError};
 use rookery_telemetry::Registry;
 use tokio::sync::OwnedMutexGuard;
 
-use crate::address::{Claims, NEVER_EXPIRES, OwnerId, FileLocation, Secret, name_in_url};
+use crate::address::{Claims, FileLocation, NEVER_EXPIRES, OwnerId, Secret, name_in_url};
 use crate::config::Config;
 use crate::deletions::{Deletion, PendingDeletions};
-use crate::metrics::{Metrics, Outcome};
 use crate::file_store::{
-    OpenedFile, MAX_FAILED_REMOVALS, OpenError, ByteRange, PutError, FileStore, Usage, with_timeout,
+    ByteRange, FileStore, MAX_FAILED_REMOVALS, OpenError, OpenedFile, PutError, Usage, with_timeout,
 };
+use crate::metrics::{Metrics, Outcome};
 
 /// Lifetime of an upload slot, in seconds (XEP-0363, "Implementation Notes").
 const SLOT_LIFETIME_SECONDS: u64 = 300;
@@ -180,11 +180,20 @@ impl Files {
     }
 
     /// Checks the account's quotas for `size` more bytes.
-    async fn check_quota(&self, place: &FileLocation, size: u64, now: u64) -> Result<Usage, SlotError> {
-        let usage = self.file_store.usage(place.owner, now).await.map_err(|error| {
-            tracing::error!(%error, "cannot read an account's upload usage");
-            SlotError::Unavailable
-        })?;
+    async fn check_quota(
+        &self,
+        place: &FileLocation,
+        size: u64,
+        now: u64,
+    ) -> Result<Usage, SlotError> {
+        let usage = self
+            .file_store
+            .usage(place.owner, now)
+            .await
+            .map_err(|error| {
+                tracing::error!(%error, "cannot read an account's upload usage");
+                SlotError::Unavailable
+            })?;
         let config = self.config.get();
         let refused = if usage.bytes.saturating_add(size) > config.bytes_per_account {
             SlotError::Full

@@ -16,14 +16,14 @@ mod bucket;
 mod config;
 mod deletions;
 mod download;
+mod file_store;
 mod files;
 mod metrics;
-mod file_store;
 
 pub use address::{Claims, name_in_url};
 pub use config::{Bucket, Config, ConfigError};
-pub use files::{Files, FilesDependencies, SlotError, SlotUrls, SlotRequest, sweep};
-pub use file_store::{OpenedFile, OpenError, ByteRange, PutError};
+pub use file_store::{ByteRange, OpenError, OpenedFile, PutError};
+pub use files::{Files, FilesDependencies, SlotError, SlotRequest, SlotUrls, sweep};
 
 /// Registers the upload metrics without opening a file store.
 pub fn describe(registry: &rookery_telemetry::Registry) {

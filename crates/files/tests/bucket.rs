@@ -14,7 +14,9 @@ use futures_util::stream::{self, Stream};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use parking_lot::Mutex;
-use rookery_files::{Bucket, Claims, Config, Files, ByteRange, FilesDependencies, PutError, SlotError, SlotRequest};
+use rookery_files::{
+    Bucket, ByteRange, Claims, Config, Files, FilesDependencies, PutError, SlotError, SlotRequest,
+};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use rookery_storage::ExternalAccountData;
@@ -124,10 +126,22 @@ async fn slot(files: &Files, size: usize) -> Result<(String, Claims), SlotError>
 async fn keeps_files(files: &Files) {
     const SIZE: usize = 12 * MIB + 5;
     let (token, said) = slot(files, SIZE).await.unwrap();
-    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
+    assert!(
+        files
+            .find(&token, ByteRange::Whole)
+            .await
+            .unwrap()
+            .is_none()
+    );
     let broken = files.receive(&token, &said, pieces(SIZE - 1)).await;
     assert!(matches!(broken, Err(PutError::Length)), "{broken:?}");
-    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
+    assert!(
+        files
+            .find(&token, ByteRange::Whole)
+            .await
+            .unwrap()
+            .is_none()
+    );
 
     files.receive(&token, &said, pieces(SIZE)).await.unwrap();
     let again = files.receive(&token, &said, pieces(SIZE)).await;
@@ -136,7 +150,11 @@ async fn keeps_files(files: &Files) {
     let read: Vec<Bytes> = found.bytes.try_collect().await.unwrap();
     let expected: Vec<Bytes> = pieces(SIZE).try_collect().await.unwrap();
     assert!(read.concat() == expected.concat(), "it is another file");
-    let end = files.find(&token, ByteRange::Last(5)).await.unwrap().unwrap();
+    let end = files
+        .find(&token, ByteRange::Last(5))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(end.range, (SIZE - 5) as u64..SIZE as u64);
 
     // The account has what it may.
@@ -148,7 +166,13 @@ async fn keeps_files(files: &Files) {
         matches!(received, Err(PutError::NotAllowed)),
         "{received:?}"
     );
-    assert!(files.find(&token, ByteRange::Whole).await.unwrap().is_none());
+    assert!(
+        files
+            .find(&token, ByteRange::Whole)
+            .await
+            .unwrap()
+            .is_none()
+    );
     slot(files, 19 * MIB).await.unwrap();
 }
 
@@ -193,7 +217,11 @@ async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() 
     let config = with_bucket(service(folder.path(), &operations).await);
     let files = files(&config, folder.path());
     let token = upload(&files).await;
-    for part in [ByteRange::From(100), ByteRange::Between(200, 300), ByteRange::Last(0)] {
+    for part in [
+        ByteRange::From(100),
+        ByteRange::Between(200, 300),
+        ByteRange::Last(0),
+    ] {
         let error = files.find(&token, part).await.err();
         let is_out_of_range = matches!(error, Some(PutError::OutOfRange { size: 100 }));
         assert!(is_out_of_range, "{part:?}: {error:?}");
@@ -215,9 +243,21 @@ async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restar
     operations.refused.lock().clear();
 
     let after = files(&config, folder.path());
-    assert!(after.find(&token, ByteRange::Whole).await.unwrap().is_some());
+    assert!(
+        after
+            .find(&token, ByteRange::Whole)
+            .await
+            .unwrap()
+            .is_some()
+    );
     after.retry_deletions().await.unwrap();
-    assert!(after.find(&token, ByteRange::Whole).await.unwrap().is_none());
+    assert!(
+        after
+            .find(&token, ByteRange::Whole)
+            .await
+            .unwrap()
+            .is_none()
+    );
     operations.received.lock().clear();
     after.retry_deletions().await.unwrap();
     assert!(operations.received.lock().is_empty());

@@ -20,8 +20,8 @@ mod service_router;
 
 pub use outbox::Outbox;
 pub use returns::Returns;
-pub use scheduler::{FinishedJob, Scheduler, Step, NextAction, Turn};
+pub use scheduler::{FinishedJob, NextAction, Scheduler, Step, Turn};
 pub use service_homes::{
-    CloseProgress, Entity, Environment, OpenedEntity, Output, StoreFuture, ServiceHomes, Usage,
+    CloseProgress, Entity, Environment, OpenedEntity, Output, ServiceHomes, StoreFuture, Usage,
 };
-pub use service_router::{Accounting, ServiceRouterDeps, ServiceRouter};
+pub use service_router::{Accounting, ServiceRouter, ServiceRouterDeps};

@@ -191,7 +191,10 @@ mod tests {
         let (clock, wall) = clock();
         wall.store(START + JUMP_THRESHOLD_MS - 1, Relaxed);
         pass(CHECK_INTERVAL_MS).await;
-        assert_eq!((clock.unix_millis(), clock.jumps()), (START + CHECK_INTERVAL_MS, 0));
+        assert_eq!(
+            (clock.unix_millis(), clock.jumps()),
+            (START + CHECK_INTERVAL_MS, 0)
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -199,9 +202,16 @@ mod tests {
         let looks = AtomicU64::new(0);
         let clock = Clock::with_source(move || {
             let late = looks.fetch_add(1, Relaxed) == 1;
-            Duration::from_millis(if late { START - JUMP_THRESHOLD_MS } else { START })
+            Duration::from_millis(if late {
+                START - JUMP_THRESHOLD_MS
+            } else {
+                START
+            })
         });
         pass(CHECK_INTERVAL_MS).await;
-        assert_eq!((clock.unix_millis(), clock.jumps()), (START + CHECK_INTERVAL_MS, 0));
+        assert_eq!(
+            (clock.unix_millis(), clock.jumps()),
+            (START + CHECK_INTERVAL_MS, 0)
+        );
     }
 }

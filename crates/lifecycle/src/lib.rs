@@ -23,7 +23,7 @@ pub use address_range::{AddressRange, AddressRangeError};
 pub use clock::Clock;
 pub use drain::{Drain, DrainSignal};
 pub use lease::{Lease, boot_time};
-pub use listening::{ListenerOptions, ListenError, accepted};
+pub use listening::{ListenError, ListenerOptions, accepted};
 pub use network::Network;
 pub use scope::{ScopeClosed, TaskScope};
 pub use settings::Settings;

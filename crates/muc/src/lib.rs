@@ -17,7 +17,7 @@ mod service;
 
 pub use affiliation::{Affiliation, Role};
 pub use config::{Config, ConfigError, Create};
-pub use service::{RoomAdminError, RoomsDependencies, Rooms};
+pub use service::{RoomAdminError, Rooms, RoomsDependencies};
 
 /// The most bytes of messages in a room's history or in a page of its archive, unless one message is larger. They are
 /// queued for the session at once, and a client asks all its rooms together, so this is a small part of

@@ -1,6 +1,6 @@
 //! MUC metrics.
 
-use rookery_telemetry::{Counter, Gauge, Histogram, CountHistogram, Registry};
+use rookery_telemetry::{CountHistogram, Counter, Gauge, Histogram, Registry};
 
 /// The metrics of this crate.
 #[derive(Clone, Debug)]

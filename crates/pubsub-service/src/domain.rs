@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::ready;
-use rookery_delivery::{ServiceStanza, Routed, Stanzas};
+use rookery_delivery::{Routed, ServiceStanza, Stanzas};
 use rookery_homes::{Entity, OpenedEntity, Output, StoreFuture, Usage};
 use rookery_pubsub::{
-    Requester, Change, ChangeResult, Create, NodeLimits, NODES, Nodes, Notice, OWNER, OwnerRequest, PUBSUB,
-    Profile, ItemRead, Request, Service, NoContacts, Work,
+    Change, ChangeResult, Create, ItemRead, NODES, NoContacts, NodeLimits, Nodes, Notice, OWNER,
+    OwnerRequest, PUBSUB, Profile, Request, Requester, Service, Work,
 };
 use rookery_stanza::payload::data_form::Form;
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
@@ -111,11 +111,15 @@ impl Domain {
         Ok(match (payload.name(), payload.namespace()) {
             ("pubsub", PUBSUB) => {
                 let request = Request::parse(is_get, payload)?;
-                self.decide(from, |service, requester| service.handle(request, requester))?
+                self.decide(from, |service, requester| {
+                    service.handle(request, requester)
+                })?
             }
             ("pubsub", OWNER) => {
                 let request = OwnerRequest::parse(is_get, payload)?;
-                self.decide(from, |service, requester| service.handle_owner(request, requester))?
+                self.decide(from, |service, requester| {
+                    service.handle_owner(request, requester)
+                })?
             }
             ("query", ns::DISCO_INFO) if is_get => self.decide(from, |service, requester| {
                 service.describe(payload.attribute("node"), requester)

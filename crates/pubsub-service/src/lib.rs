@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
-use rookery_delivery::{ServiceStanza, RejectedStanza, Placement, Service, Unreachable};
+use rookery_delivery::{Placement, RejectedStanza, Service, ServiceStanza, Unreachable};
 use rookery_homes::{Environment, ServiceHomes};
 use rookery_lifecycle::{Clock, Settings};
 use rookery_pubsub::Config;

@@ -25,7 +25,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-pub use access::{Requester, Contacts, NoContacts};
+pub use access::{Contacts, NoContacts, Requester};
 pub use affiliation::Affiliation;
 pub use config::{Config, ConfigError, Create, NodeLimits};
 pub use configuration::{AccessModel, Configuration, Profile, SendLast};

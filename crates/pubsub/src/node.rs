@@ -178,7 +178,8 @@ impl Record for Node {
         for SettingMessage { name, values } in message.settings {
             configuration.set_stored(&name, values.into_iter().map(Into::into).collect());
         }
-        let bare = |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is malformed"));
+        let bare =
+            |jid: &str| BareJid::parse(jid).map_err(|_| RecordError::Field("a JID is malformed"));
         let affiliation = |it: JidStateMessage| {
             let affiliation = Affiliation::from_name(&it.state);
             let unknown = RecordError::Field("an affiliation is unknown");

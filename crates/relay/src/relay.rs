@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_lifecycle::{
-    ListenerOptions, AddressLimiter, DrainSignal, ListenError, Rate, Settings, TaskScope, TokenBucket,
-    accepted,
+    AddressLimiter, DrainSignal, ListenError, ListenerOptions, Rate, Settings, TaskScope,
+    TokenBucket, accepted,
 };
 use rookery_telemetry::{Counter, Gauge, Registry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -67,7 +67,10 @@ pub struct ActivationError;
 impl Relay {
     /// Creates a relay that is not listening yet.
     pub fn new(config: Config, runtime: Handle, registry: &Registry) -> Self {
-        let most = config.max_streams.saturating_mul(2).saturating_add(SPARE_TASK_SLOTS);
+        let most = config
+            .max_streams
+            .saturating_mul(2)
+            .saturating_add(SPARE_TASK_SLOTS);
         let shared = RelayState {
             config: Settings::new(config),
             tasks: TaskScope::new("relay", runtime, most),
@@ -107,7 +110,11 @@ impl Relay {
     }
 
     async fn accept_loop(self, listener: TcpListener, mut drain: DrainSignal) {
-        let mut limiter = AddressLimiter::new(CONNECTIONS_PER_MINUTE, Duration::from_secs(60), MAX_TRACKED_NETWORKS);
+        let mut limiter = AddressLimiter::new(
+            CONNECTIONS_PER_MINUTE,
+            Duration::from_secs(60),
+            MAX_TRACKED_NETWORKS,
+        );
         loop {
             let outcome = tokio::select! {
                 outcome = listener.accept() => outcome,
@@ -144,7 +151,9 @@ impl Relay {
         let stream = socks5::read_request(&mut socket).await?;
         if let Some(mut refused) = self.register_waiting(socket, &stream)? {
             socks5::refuse(&mut refused, &stream).await?;
-            return Err(io::Error::other("max_streams is reached, or the stream already has two clients"));
+            return Err(io::Error::other(
+                "max_streams is reached, or the stream already has two clients",
+            ));
         }
         Ok(stream)
     }

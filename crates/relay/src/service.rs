@@ -5,7 +5,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use data_encoding::HEXLOWER;
-use rookery_delivery::{ServiceStanza, RejectedStanza, Routed, Service, ServiceInlet, Stanzas, Unreachable};
+use rookery_delivery::{
+    RejectedStanza, Routed, Service, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
+};
 use rookery_lifecycle::TaskScope;
 use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns};
 use rookery_xml::Element;

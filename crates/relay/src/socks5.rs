@@ -19,7 +19,9 @@ const NOT_ALLOWED: u8 = 2;
 const HASH_LENGTH: usize = 40;
 
 /// Reads the handshake and returns the stream hash. The caller replies with [`accepted`] or [`refuse`].
-pub(crate) async fn read_request(socket: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<String> {
+pub(crate) async fn read_request(
+    socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> io::Result<String> {
     let bad = || io::Error::from(io::ErrorKind::InvalidData);
     let [version, methods] = read(socket).await?;
     if version != VERSION {

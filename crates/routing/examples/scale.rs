@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 
 use rookery_delivery::SessionId;
 use rookery_routing::snapshot::SnapshotDecoder;
-use rookery_routing::{Answer, Change, Command, SessionName, OnConflict, RunId, Table, VersionRange};
+use rookery_routing::{
+    Answer, Change, Command, OnConflict, RunId, SessionName, Table, VersionRange,
+};
 use rookery_stanza::BareJid;
 
 const NODES: u32 = 30;

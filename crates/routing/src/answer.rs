@@ -3,7 +3,7 @@
 use prost::{Message, Oneof};
 use rookery_delivery::SessionId;
 
-use crate::command::{Answer, Outcome, CommandRefusal};
+use crate::command::{Answer, CommandRefusal, Outcome};
 use crate::entry::EntryError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
@@ -184,7 +184,9 @@ impl From<CommandRefusal> for RefusalMessage {
         let (kind, (active, min, max)) = match refusal {
             CommandRefusal::NoMember => (RefusalKind::NoMember, Default::default()),
             CommandRefusal::NoRun => (RefusalKind::NoRun, Default::default()),
-            CommandRefusal::Version { active, min, max } => (RefusalKind::Version, (active, min, max)),
+            CommandRefusal::Version { active, min, max } => {
+                (RefusalKind::Version, (active, min, max))
+            }
             CommandRefusal::Founded => (RefusalKind::Founded, Default::default()),
             CommandRefusal::Running => (RefusalKind::Running, Default::default()),
         };

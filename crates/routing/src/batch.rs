@@ -6,7 +6,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::claims::Room;
-use crate::command::{Change, Event, SessionName, OnConflict, Outcome};
+use crate::command::{Change, Event, OnConflict, Outcome, SessionName};
 use crate::members::{Members, RunId};
 use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, Route, RouteList, SessionRef};
 use crate::table::Table;

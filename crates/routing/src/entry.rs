@@ -9,7 +9,7 @@ use prost::{DecodeError, Message, Oneof};
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use crate::command::{Change, Command, SessionName, OnConflict};
+use crate::command::{Change, Command, OnConflict, SessionName};
 use crate::members::{MemberId, RunId, VersionRange};
 
 /// The version of entries that this node writes, and the newest that it reads.

@@ -17,21 +17,23 @@
 //!
 //! This crate does not know how the log is replicated, nor what a home or a session does.
 
-mod membership;
 mod answer;
 mod batch;
 pub mod claims;
 pub mod command;
 pub mod entry;
 pub mod members;
+mod membership;
 pub mod rendezvous;
 pub mod sessions;
 pub mod snapshot;
 mod table;
 
 pub use claims::{Components, Room};
-pub use command::{Answer, Change, Command, Event, SessionName, OnConflict, Outcome, CommandRefusal};
-pub use members::{Member, MemberId, Members, RunId, MemberState, VersionRange};
+pub use command::{
+    Answer, Change, Command, CommandRefusal, Event, OnConflict, Outcome, SessionName,
+};
+pub use members::{Member, MemberId, MemberState, Members, RunId, VersionRange};
 pub use sessions::{Route, SessionRef, SweptSession};
 pub use table::Table;
 

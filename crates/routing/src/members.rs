@@ -120,7 +120,8 @@ impl Members {
 
     /// The nodes that are alive and serving.
     pub fn serving(&self) -> impl Iterator<Item = MemberId> {
-        let serves = |member: &Member| member.run.is_some() && member.standing == MemberState::Serving;
+        let serves =
+            |member: &Member| member.run.is_some() && member.standing == MemberState::Serving;
         self.iter()
             .filter(move |(_, member)| serves(member))
             .map(|(id, _)| id)

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::command::{Answer, Command, Event, CommandRefusal};
-use crate::members::{Member, MemberId, Members, Run, RunId, MemberState, VersionRange};
+use crate::command::{Answer, Command, CommandRefusal, Event};
+use crate::members::{Member, MemberId, MemberState, Members, Run, RunId, VersionRange};
 
 /// Member id of the founder. No command has such a low log index, so no other node gets this id.
 const FOUNDER: MemberId = MemberId(1);
@@ -113,7 +113,10 @@ fn register(
     Answer::Registered(run_id)
 }
 
-fn check_version(members: &Members, VersionRange { min, max }: VersionRange) -> Option<CommandRefusal> {
+fn check_version(
+    members: &Members,
+    VersionRange { min, max }: VersionRange,
+) -> Option<CommandRefusal> {
     let active = members.version;
     let speaks = active == 0 || VersionRange { min, max }.contains(active);
     (!speaks).then_some(CommandRefusal::Version { active, min, max })

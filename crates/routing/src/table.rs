@@ -7,11 +7,11 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use rookery_stanza::BareJid;
 
-use crate::membership;
 use crate::batch::BatchApplier;
 use crate::claims::{Components, Room, Rooms};
-use crate::command::{Answer, Change, Command, Event, CommandRefusal};
+use crate::command::{Answer, Change, Command, CommandRefusal, Event};
 use crate::members::{MemberId, Members, RunId};
+use crate::membership;
 use crate::rendezvous;
 use crate::sessions::{Route, SHARDS, SessionRef, SessionTable, SweptSession};
 

@@ -103,7 +103,11 @@ impl Admission {
         }
         let network = Network::of(peer.ip());
         let mut inbound_connections = self.inbound_connections.lock();
-        let of_one = inbound_connections.networks.get(&network).copied().unwrap_or_default();
+        let of_one = inbound_connections
+            .networks
+            .get(&network)
+            .copied()
+            .unwrap_or_default();
         if inbound_connections.all.len() >= limits.connections
             || of_one.connections >= limits.connections_per_address
         {
@@ -141,7 +145,12 @@ impl Admission {
 
     /// Lists the open inbound connections.
     pub(crate) fn inbound_connections(&self) -> Vec<InboundConnection> {
-        self.inbound_connections.lock().all.values().cloned().collect()
+        self.inbound_connections
+            .lock()
+            .all
+            .values()
+            .cloned()
+            .collect()
     }
 }
 
@@ -167,7 +176,13 @@ impl ConnectionSlot {
 
     /// Records that the peer has authenticated `pair`.
     pub(crate) fn proved(&self, pair: Pair) {
-        if let Some(visitor) = self.admission.inbound_connections.lock().all.get_mut(&self.id) {
+        if let Some(visitor) = self
+            .admission
+            .inbound_connections
+            .lock()
+            .all
+            .get_mut(&self.id)
+        {
             visitor.pairs.push(pair);
         }
     }

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::pair::Pair;
 use crate::outbound::SendOrder;
+use crate::pair::Pair;
 
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";

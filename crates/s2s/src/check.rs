@@ -6,12 +6,12 @@ use crate::Identity;
 use crate::block_list::BlockList;
 use crate::config::Federation;
 use crate::connect::{self, ConnectError, NegotiationStep, ProgressCallback};
+use crate::context::Connector;
 use crate::dialback::Verdict;
 use crate::header;
 use crate::opening::Purpose;
 use crate::pair::Pair;
 use crate::resolver::NotFound;
-use crate::context::Connector;
 
 /// The stream id for the dialback key by which this server recognises itself. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
@@ -54,7 +54,10 @@ pub async fn check(
     let pair = Pair { local, remote };
     let outbound = outbound(&connector, &pair, &tell).await;
     // A broken return path is the usual reason why dialback fails, so it is tested in any case.
-    let return_path = return_path(&connector, &pair, &|step| tell(format!("return path: {step}"))).await;
+    let return_path = return_path(&connector, &pair, &|step| {
+        tell(format!("return path: {step}"))
+    })
+    .await;
     let return_path =
         return_path.map_err(|cause| format!("the return path to {} fails: {cause}", pair.local));
     match (outbound, return_path) {
@@ -63,7 +66,11 @@ pub async fn check(
     }
 }
 
-async fn outbound(connector: &Connector, pair: &Pair, tell: ProgressCallback<'_>) -> Result<(), ConnectError> {
+async fn outbound(
+    connector: &Connector,
+    pair: &Pair,
+    tell: ProgressCallback<'_>,
+) -> Result<(), ConnectError> {
     let purpose = Purpose::Stanzas { wants_bidi: false };
     let talked = connect::begin(connector, pair, purpose, tell).await?;
     let method = if talked.opening.has_authenticated() {
@@ -72,13 +79,19 @@ async fn outbound(connector: &Connector, pair: &Pair, tell: ProgressCallback<'_>
         "dialback"
     };
     let Pair { local, remote } = pair;
-    tell(format!("{remote} accepts stanzas from {local}, authenticated by {method}"));
+    tell(format!(
+        "{remote} accepts stanzas from {local}, authenticated by {method}"
+    ));
     connect::dismiss(talked.socket).await;
     Ok(())
 }
 
 /// Looks up our own domain, connects, and has the server there verify a dialback key that only our nodes know.
-async fn return_path(connector: &Connector, pair: &Pair, tell: ProgressCallback<'_>) -> Result<(), String> {
+async fn return_path(
+    connector: &Connector,
+    pair: &Pair,
+    tell: ProgressCallback<'_>,
+) -> Result<(), String> {
     let Pair { local, remote } = pair;
     let purpose = Purpose::Verify {
         id: STREAM_ID.to_owned(),

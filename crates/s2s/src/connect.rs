@@ -8,22 +8,22 @@ use futures_util::stream::FuturesUnordered;
 use hickory_resolver::net::NetError;
 use rookery_delivery::Unreachable;
 use rookery_stanza::{Condition, StreamCondition};
-use rookery_tls::{ServerIdentity, IdentityError};
+use rookery_tls::{IdentityError, ServerIdentity};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::client::TlsStream;
 
+use crate::context::Connector;
 use crate::dialback::Verdict;
-use crate::socket::BufferedSocket;
 use crate::metrics::Attempt;
-use crate::opening::{Effect, OutboundNegotiation, Purpose, NegotiationError};
+use crate::opening::{Effect, NegotiationError, OutboundNegotiation, Purpose};
 use crate::pair::Pair;
 use crate::read_buffer::ReadBuffer;
 use crate::resolver::{NotFound, Target};
+use crate::socket::BufferedSocket;
 use crate::stream::{Claim, Stream};
 use crate::targets::Targets;
-use crate::context::Connector;
 
 /// Happy Eyeballs (RFC 8305 §5): delay between attempts, number of parallel attempts, and timeout of each.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -104,7 +104,11 @@ fn quietly(step: String) {
 }
 
 /// Asks the authoritative server whether the key of a claim, sent on the stream `id`, is its own (XEP-0220 §2.1.2).
-pub(crate) async fn verify(connector: &Connector, claim: &Claim, id: String) -> Result<Verdict, ConnectError> {
+pub(crate) async fn verify(
+    connector: &Connector,
+    claim: &Claim,
+    id: String,
+) -> Result<Verdict, ConnectError> {
     let key = claim.key.clone();
     let request = ConnectRequest {
         pair: &Pair::new(&claim.local, &claim.remote),
@@ -116,7 +120,9 @@ pub(crate) async fn verify(connector: &Connector, claim: &Claim, id: String) -> 
     dismiss(talked.socket).await;
     Ok(match talked.step {
         NegotiationStep::Verdict(verdict) => verdict,
-        NegotiationStep::Tls | NegotiationStep::Ready => Verdict::Error(Condition::UndefinedCondition),
+        NegotiationStep::Tls | NegotiationStep::Ready => {
+            Verdict::Error(Condition::UndefinedCondition)
+        }
     })
 }
 
@@ -153,7 +159,10 @@ pub(crate) async fn begin(
     }
 }
 
-async fn resolve_and_negotiate(connector: &Connector, request: &ConnectRequest<'_>) -> Result<Negotiated, ConnectError> {
+async fn resolve_and_negotiate(
+    connector: &Connector,
+    request: &ConnectRequest<'_>,
+) -> Result<Negotiated, ConnectError> {
     let mut time_limit = Duration::from_secs(connector.stream.get().negotiation_timeout_seconds);
     if let Purpose::Verify { .. } = request.purpose {
         // Leave time to send the verdict before the claiming peer's own timeout.
@@ -225,8 +234,9 @@ async fn talk(
     let ConnectRequest { pair, tell, .. } = *request;
     socket.set_nodelay(true)?;
     let (config, policy) = (connector.stream.keep(), connector.policy.clone());
-    let mut opening = OutboundNegotiation::new(config, policy, pair.clone(), request.purpose.clone())
-        .with_spelling(request.spelled.clone());
+    let mut opening =
+        OutboundNegotiation::new(config, policy, pair.clone(), request.purpose.clone())
+            .with_spelling(request.spelled.clone());
     let mut effects = Vec::new();
     if !target.is_direct {
         opening.begin(&mut effects);
@@ -234,7 +244,9 @@ async fn talk(
         effects = Vec::new();
     }
     let Pair { local, remote } = pair;
-    let connected = connector.tls.connect(socket, local, remote, target.is_direct);
+    let connected = connector
+        .tls
+        .connect(socket, local, remote, target.is_direct);
     let (mut stream, identity) = connected.await.map_err(ConnectError::Tls)?;
     let host = target.host.as_deref();
     let names: Vec<&str> = std::iter::once(&**remote).chain(host).collect();
@@ -356,7 +368,9 @@ impl ConnectError {
                 Unreachable::NoServer
             }
             _ if self.is_host_unknown() => Unreachable::NoServer,
-            Self::Refused(NegotiationError::AuthRefused(Verdict::Invalid)) => Unreachable::Disbelieved,
+            Self::Refused(NegotiationError::AuthRefused(Verdict::Invalid)) => {
+                Unreachable::Disbelieved
+            }
             Self::Refused(_) | Self::Tls(_) | Self::Unpublished(_) => Unreachable::Refused,
             _ => Unreachable::NoAnswer,
         }

@@ -8,13 +8,13 @@ use rookery_lifecycle::{Clock, DrainSignal, Settings, TaskScope};
 use rookery_tls::ServerTls;
 
 use crate::admission::Admission;
+use crate::bidi::BidiStreams;
 use crate::config::Federation;
+use crate::duplicates::DuplicateFilter;
 use crate::metrics::Metrics;
 use crate::policy::Policy;
 use crate::received::ResumableStreams;
-use crate::duplicates::DuplicateFilter;
 use crate::resolver::Resolver;
-use crate::bidi::BidiStreams;
 
 /// Everything needed to connect to a remote server.
 pub(crate) struct Connector {

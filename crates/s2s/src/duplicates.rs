@@ -86,12 +86,16 @@ impl DuplicateFilter {
                 return Some((stanza, None));
             };
             if pairs.len() >= MAX_PAIRS && !pairs.contains_key(&pair) {
-                pairs.retain(|_, recent| now.saturating_duration_since(recent.used) < DUPLICATE_WINDOW);
+                pairs.retain(|_, recent| {
+                    now.saturating_duration_since(recent.used) < DUPLICATE_WINDOW
+                });
                 if pairs.len() >= MAX_PAIRS {
                     return Some((stanza, None));
                 }
             }
-            let recent = pairs.entry(pair).or_insert_with(|| RecentMessages::new(now));
+            let recent = pairs
+                .entry(pair)
+                .or_insert_with(|| RecentMessages::new(now));
             match recent.bring(message, tracker, (by, now)) {
                 Ok(count) => Some((stanza, Some(IngressId::of_content(message, count)))),
                 Err(settling) => {
@@ -237,7 +241,10 @@ mod tests {
     #[test]
     fn every_node_gives_a_message_the_same_id() {
         let ids = || {
-            let (repeats, stanzas) = (DuplicateFilter::default(), ["1", "1", "2"].map(message).to_vec());
+            let (repeats, stanzas) = (
+                DuplicateFilter::default(),
+                ["1", "1", "2"].map(message).to_vec(),
+            );
             let by = (repeats.stream(), Instant::now());
             let (brought, _) = repeats.filter_batch(stanzas, &InFlight::default(), by);
             brought

@@ -14,11 +14,11 @@ use rookery_xml::escape_attribute;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use crate::context::S2sContext;
 use crate::metrics::Direction;
 use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzas, settled};
 use crate::stream::Stream;
-use crate::context::S2sContext;
 
 /// Read-ahead on a bidirectional stream that is out of credit, needed to reach the peer's acks behind its stanzas.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
@@ -85,7 +85,8 @@ impl InboundHalf {
     /// Completes when reading may continue; never while too much is held.
     pub(crate) fn may_read(&self, is_bidirectional: bool) -> impl Future<Output = ()> + use<> {
         let paused = self.paused;
-        let has_room = self.held.is_empty() || (is_bidirectional && self.held_bytes < MAX_READ_AHEAD_BYTES);
+        let has_room =
+            self.held.is_empty() || (is_bidirectional && self.held_bytes < MAX_READ_AHEAD_BYTES);
         async move {
             if !has_room {
                 return std::future::pending().await;
@@ -184,7 +185,8 @@ impl InboundHalf {
             return false;
         }
         let by = (self.number, self.heard);
-        let (mut brought, mut settling) = (self.context.repeats).filter_batch(stanzas, &tracker, by);
+        let (mut brought, mut settling) =
+            (self.context.repeats).filter_batch(stanzas, &tracker, by);
         settling.push(tracker.settling());
         received.take(all, settling);
         drop(received);
@@ -329,7 +331,11 @@ impl InboundHalf {
 
     /// Whether the peer may have more stanzas to send.
     pub(crate) fn expects(&self) -> bool {
-        let silence = self.context.clock.now().saturating_duration_since(self.heard);
+        let silence = self
+            .context
+            .clock
+            .now()
+            .saturating_duration_since(self.heard);
         self.is_managed && self.received.lock().has_any() && silence < ACTIVE_PEER_WINDOW
     }
 

@@ -18,18 +18,24 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::admission::ConnectionSlot;
 use crate::connection::Connection;
+use crate::context::S2sContext;
 use crate::failure_log;
-use crate::socket::BufferedSocket;
 use crate::metrics::{Attempt, Direction};
 use crate::read_buffer::{ReadBuffer, wait_for_end};
+use crate::socket::BufferedSocket;
 use crate::stream::{Effect, Stream};
-use crate::context::S2sContext;
 
 /// Accepts connections until the node drains.
 pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context: Arc<S2sContext>) {
     let mut drain = context.drain.clone();
     let mut pending = FuturesUnordered::new();
-    let refuse = |reason| context.metrics.attempts.of(Direction::In, reason).increment();
+    let refuse = |reason| {
+        context
+            .metrics
+            .attempts
+            .of(Direction::In, reason)
+            .increment()
+    };
     loop {
         let outcome = tokio::select! {
             outcome = listener.accept() => outcome,
@@ -111,7 +117,10 @@ async fn serve(
             }
         }
     }
-    let handshake = context.connector.tls.accept(socket, stream.local(), is_direct);
+    let handshake = context
+        .connector
+        .tls
+        .accept(socket, stream.local(), is_direct);
     let (socket, identity) = match timeout_at(deadline, handshake).await {
         Ok(Ok(secured)) => secured,
         // Health checks of load balancers connect and close.
@@ -129,7 +138,13 @@ async fn serve(
     };
     let proof = identity.clone();
     stream.secured(Box::new(move |domain| proof.proves(domain).is_ok()));
-    let connection = Connection::accepted(context, BufferedSocket::new(socket), stream, place, identity);
+    let connection = Connection::accepted(
+        context,
+        BufferedSocket::new(socket),
+        stream,
+        place,
+        identity,
+    );
     connection.run().await
 }
 

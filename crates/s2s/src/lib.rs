@@ -14,41 +14,41 @@
 //! domains.
 
 mod admission;
+mod bidi;
 mod block_list;
 mod check;
 mod config;
 mod connect;
 mod connection;
+mod context;
 mod dialback;
+mod duplicates;
 mod envelope;
 mod failure_log;
 mod header;
+mod inbound;
 mod incoming;
 mod large_stanzas;
-mod socket;
 mod link;
 mod metrics;
 mod opening;
+mod outbound;
 mod overview;
 mod pair;
 mod policy;
 mod pubsub_block_lists;
 mod queues;
-mod route_task;
 mod read_buffer;
 mod received;
-mod duplicates;
 mod resolver;
-mod outbound;
+mod route_task;
 mod servers;
+mod socket;
 mod stream;
 mod suspension;
-mod inbound;
 mod targets;
 #[cfg(test)]
 mod tests;
-mod bidi;
-mod context;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ use std::time::Duration;
 
 use rookery_delivery::{Nodes, ServiceInlet};
 use rookery_lifecycle::{
-    ListenerOptions, Clock, ListenError, ScopeClosed, Settings, TaskScope, watch_files,
+    Clock, ListenError, ListenerOptions, ScopeClosed, Settings, TaskScope, watch_files,
 };
 use rookery_telemetry::{FileKind, Registry, Reloads};
 use rookery_tls::ServerTls;
@@ -68,14 +68,14 @@ pub use overview::StreamOverview;
 pub use servers::Servers;
 
 use admission::Admission;
+use bidi::BidiStreams;
 use block_list::{BlockList, BlockListFiles};
+use context::{Connector, S2sContext};
+use duplicates::DuplicateFilter;
 use metrics::Metrics;
 use policy::Policy;
 use received::ResumableStreams;
-use duplicates::DuplicateFilter;
 use resolver::Resolver;
-use bidi::BidiStreams;
-use context::{Connector, S2sContext};
 
 const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     backlog: 1024,
@@ -187,7 +187,11 @@ impl Servers {
     ///
     /// # Errors
     /// If a block list cannot be read or the DNS resolver cannot be created.
-    pub fn open(&self, config: &Federation, running: FederationDependencies) -> Result<(), OpenError> {
+    pub fn open(
+        &self,
+        config: &Federation,
+        running: FederationDependencies,
+    ) -> Result<(), OpenError> {
         let (metrics, settings) = (&self.shared().metrics, &self.shared().settings);
         let admission = Admission::new(settings.clone(), running.clock.clone(), metrics.clone());
         let context = Arc::new(S2sContext {

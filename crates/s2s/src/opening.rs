@@ -8,12 +8,12 @@ use rookery_stanza::{StreamCondition, StreamError, ns};
 use rookery_stream::{Config, Frame, Framing, limits, stream_error};
 use rookery_xml::Element;
 
+use crate::bidi;
 use crate::dialback::{self, Addresses, Verdict};
 use crate::header::{self, PeerHeader};
 use crate::pair::Pair;
 use crate::policy::Policy;
-use crate::stream::{NegotiatedStream, CertificateCheck, Stream, addresses, verdict};
-use crate::bidi;
+use crate::stream::{CertificateCheck, NegotiatedStream, Stream, addresses, verdict};
 
 /// The purpose of an outbound stream.
 #[derive(Clone, Debug)]
@@ -238,7 +238,9 @@ impl OutboundNegotiation {
                 let error = StreamError::parse(element);
                 self.fail(NegotiationError::Stream(error), effects);
             }
-            (State::Features, "features", ns::STREAM) => self.continue_negotiation(Some(element), effects),
+            (State::Features, "features", ns::STREAM) => {
+                self.continue_negotiation(Some(element), effects)
+            }
             (State::Tls, "proceed", ns::TLS) => effects.push(Effect::StartTls),
             (State::Tls, _, ns::TLS) => self.fail(NegotiationError::NoTls, effects),
             (State::Sasl, "success", ns::SASL) => {
@@ -346,7 +348,9 @@ impl OutboundNegotiation {
                 self.state = State::Ready;
                 effects.push(Effect::Ready);
             }
-            (Purpose::Stanzas { .. }, verdict) => self.fail(NegotiationError::AuthRefused(verdict), effects),
+            (Purpose::Stanzas { .. }, verdict) => {
+                self.fail(NegotiationError::AuthRefused(verdict), effects)
+            }
         }
         Ok(())
     }

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ServiceStanza, Routed, Stanzas, Unreachable};
+use rookery_delivery::{Routed, ServiceStanza, Stanzas, Unreachable};
 use rookery_stanza::{Condition, IqType, Kind, StreamCondition, StreamError, ns};
 use rookery_xml::escape_attribute;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::context::S2sContext;
 use crate::envelope::error_in_place_of;
+use crate::inbound::InboundHalf;
 use crate::large_stanzas::is_about_size;
-use crate::socket::BufferedSocket;
-use crate::link::{ACK_REQUEST, Link, WriteBatch, Resumable};
+use crate::link::{ACK_REQUEST, Link, Resumable, WriteBatch};
 use crate::metrics::Direction;
 use crate::pair::{Pair, Route};
 use crate::servers::{Servers, count};
+use crate::socket::BufferedSocket;
 use crate::stream::{Effect, Stream};
-use crate::inbound::InboundHalf;
-use crate::context::S2sContext;
 
 /// How long the peer may stop reading, or take to respond.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -66,7 +66,12 @@ pub(crate) struct OutboundHalf {
 // === impl OutboundHalf ===
 
 impl OutboundHalf {
-    pub(crate) fn new(context: &Arc<S2sContext>, order: SendOrder, socket: &BufferedSocket, stream: &Stream) -> Self {
+    pub(crate) fn new(
+        context: &Arc<S2sContext>,
+        order: SendOrder,
+        socket: &BufferedSocket,
+        stream: &Stream,
+    ) -> Self {
         let wake = order.servers.shared().with(&order.route, |link| {
             (link.peer, link.is_there) = (socket.peer, true);
             link.ascii_domain = stream.ascii_peer().map(str::to_owned);
@@ -87,7 +92,12 @@ impl OutboundHalf {
     }
 
     /// On an outbound stream: resumes the previous stream, or enables stream management.
-    pub(crate) fn begin(&mut self, stream: &Stream, inbound: &mut InboundHalf, socket: &mut BufferedSocket) {
+    pub(crate) fn begin(
+        &mut self,
+        stream: &Stream,
+        inbound: &mut InboundHalf,
+        socket: &mut BufferedSocket,
+    ) {
         let previous = self.link(|link| {
             (link.is_missed, link.is_bidirectional) = (false, stream.is_bidirectional());
             link.resumable.take()
@@ -337,7 +347,8 @@ impl OutboundHalf {
     }
 
     pub(crate) fn is_late(&self, now: Instant) -> bool {
-        self.asked.is_some_and(|asked| asked + RESPONSE_TIMEOUT <= now)
+        self.asked
+            .is_some_and(|asked| asked + RESPONSE_TIMEOUT <= now)
     }
 
     /// Number of stanzas that the peer has acknowledged.

@@ -80,7 +80,8 @@ impl Servers {
         });
         drop(queues);
         let inbound_connections = self.shared().running.get();
-        let inbound_connections = inbound_connections.map(|context| context.admission.inbound_connections());
+        let inbound_connections =
+            inbound_connections.map(|context| context.admission.inbound_connections());
         let mut inbound_connections = inbound_connections.unwrap_or_default();
         inbound_connections.retain(|it| it.pairs.iter().any(|pair| pair.remote == domain));
         for visitor in &inbound_connections {

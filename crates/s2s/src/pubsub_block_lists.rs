@@ -15,8 +15,8 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use crate::block_list::BlockList;
-use crate::servers::count;
 use crate::context::S2sContext;
+use crate::servers::count;
 
 const PUBSUB: &str = "http://jabber.org/protocol/pubsub";
 
@@ -85,7 +85,11 @@ impl PubsubBlockLists {
         let mut due = Vec::new();
         for name in &named {
             let list = lists.entry(name.clone()).or_default();
-            let time_limit = if list.is_there { REFRESH_INTERVAL } else { RETRY_INTERVAL };
+            let time_limit = if list.is_there {
+                REFRESH_INTERVAL
+            } else {
+                RETRY_INTERVAL
+            };
             if list.asked.is_none_or(|asked| asked + time_limit <= now) {
                 let is_missing = !list.is_there && list.asked.is_some();
                 list.asked = Some(now);
@@ -151,11 +155,7 @@ impl PubsubBlockLists {
             }
         }
         if let Some(copy) = list.copy.take() {
-            tracing::info!(
-                list = news.list,
-                entries = copy.len(),
-                "block list loaded"
-            );
+            tracing::info!(list = news.list, entries = copy.len(), "block list loaded");
             (list.holds, list.is_there) = (copy, true);
         }
         Some(Vec::new())
@@ -173,7 +173,10 @@ fn change(list: &mut BlockList, items: &[Element]) {
             _ => true,
         };
         if !is_known {
-            tracing::debug!(id, "block list item ignored: unknown, malformed or over the limit");
+            tracing::debug!(
+                id,
+                "block list item ignored: unknown, malformed or over the limit"
+            );
         }
     }
 }
@@ -243,7 +246,8 @@ pub(crate) async fn follow(context: Arc<S2sContext>) {
     let mut drain = context.drain.clone();
     loop {
         let now = context.clock.now();
-        let due = (context.connector.policy.published).due(&context.settings.get().block_list_nodes, now);
+        let due =
+            (context.connector.policy.published).due(&context.settings.get().block_list_nodes, now);
         let requests = due
             .iter()
             .filter_map(|(list, is_missing)| ask(&context, list, *is_missing));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rookery_delivery::{ServiceStanza, RejectedStanza, RemoteOccupants, Unreachable};
+use rookery_delivery::{RejectedStanza, RemoteOccupants, ServiceStanza, Unreachable};
 use tokio::time::Instant;
 
 use crate::config::Federation;
@@ -138,8 +138,12 @@ impl Queues {
     }
 
     /// Empties the links that are still connecting, and whose domain has moved to another node.
-    pub(crate) fn take_unstarted(&mut self, has_moved: impl Fn(&str) -> bool) -> Vec<ServiceStanza> {
-        let taken = self.each(|route, link| has_moved(&route.remote).then(|| link.take_unstarted()));
+    pub(crate) fn take_unstarted(
+        &mut self,
+        has_moved: impl Fn(&str) -> bool,
+    ) -> Vec<ServiceStanza> {
+        let taken =
+            self.each(|route, link| has_moved(&route.remote).then(|| link.take_unstarted()));
         let taken: Vec<ServiceStanza> = taken.into_iter().flatten().flatten().collect();
         for stanza in &taken {
             self.occupants.forget(stanza.stanza.to.as_ref());

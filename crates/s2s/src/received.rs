@@ -165,7 +165,12 @@ pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
 
 impl ResumableStreams {
     /// Registers a resumable stream of `remote`; false if there are too many.
-    pub(crate) fn keep(&self, id: String, remote: String, received: Arc<Mutex<ReceivedStanzas>>) -> bool {
+    pub(crate) fn keep(
+        &self,
+        id: String,
+        remote: String,
+        received: Arc<Mutex<ReceivedStanzas>>,
+    ) -> bool {
         let mut streams = self.0.lock();
         if streams.len() >= MAX_RESUMABLE_STREAMS {
             streams.retain(|_, kept| {

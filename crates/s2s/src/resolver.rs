@@ -240,7 +240,10 @@ impl Resolver {
     }
 
     /// The SRV records for STARTTLS and for direct TLS, and the error if one of the two lookups failed.
-    async fn all_services(&self, name: &str) -> Result<(Vec<SrvRecord>, Option<NetError>), NotFound> {
+    async fn all_services(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<SrvRecord>, Option<NetError>), NotFound> {
         let mut lookups = FuturesUnordered::new();
         lookups.push(self.services(format!("_xmpps-server._tcp.{name}."), true));
         lookups.push(self.services(format!("_xmpp-server._tcp.{name}."), false));

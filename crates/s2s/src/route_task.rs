@@ -7,16 +7,16 @@ use rookery_delivery::{ServiceStanza, Unreachable};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::bidi::BidiStreams;
 use crate::connect;
 use crate::connection::Connection;
+use crate::context::S2sContext;
 use crate::link::{Link, Resumable};
 use crate::metrics::{Attempt, Direction};
+use crate::outbound::{End, SendOrder};
 use crate::pair::{Pair, Route};
 use crate::received::settled;
-use crate::outbound::{End, SendOrder};
 use crate::servers::{Servers, SharedState, count};
-use crate::bidi::BidiStreams;
-use crate::context::S2sContext;
 
 /// Retries for a server that was reachable recently, and the delay before each but the first.
 const RETRIES: u32 = 8;
@@ -66,7 +66,11 @@ impl Servers {
                 link.abandon()
             });
             self.bounce(&context, left.unwrap_or_default(), why).await;
-            if !self.shared().back_off(&route, &wake, &context.bidi_streams).await {
+            if !self
+                .shared()
+                .back_off(&route, &wake, &context.bidi_streams)
+                .await
+            {
                 return;
             }
             retries = None;
@@ -184,7 +188,12 @@ impl Servers {
         }
     }
 
-    pub(crate) async fn bounce(&self, context: &S2sContext, left: Vec<ServiceStanza>, why: Unreachable) {
+    pub(crate) async fn bounce(
+        &self,
+        context: &S2sContext,
+        left: Vec<ServiceStanza>,
+        why: Unreachable,
+    ) {
         if left.is_empty() {
             return;
         }
@@ -212,7 +221,12 @@ impl SharedState {
     }
 
     /// Waits out the back-off, unless an operator ends it. False if the route has no stanzas by then.
-    async fn back_off(&self, route: &Route, wake: &Arc<Notify>, bidi_streams: &BidiStreams) -> bool {
+    async fn back_off(
+        &self,
+        route: &Route,
+        wake: &Arc<Notify>,
+        bidi_streams: &BidiStreams,
+    ) -> bool {
         let over = Instant::now() + BACK_OFF;
         // The link may have been evicted and replaced by another.
         let is_own = |link: &mut Link| Arc::ptr_eq(&link.wake, wake);

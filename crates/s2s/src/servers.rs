@@ -7,20 +7,20 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceStanza, RejectedStanza, Notice, Placement, Service, Unreachable};
+use rookery_delivery::{Notice, Placement, RejectedStanza, Service, ServiceStanza, Unreachable};
 use rookery_lifecycle::{Drain, DrainSignal, Settings};
 use rookery_stanza::{BareJid, Jid, Stanza};
 use tokio::time::{Instant, sleep};
 
 use crate::block_list::BlockListFiles;
 use crate::config::Federation;
+use crate::context::S2sContext;
 use crate::link::Link;
 use crate::metrics::Metrics;
 use crate::pair::{Pair, Route};
 use crate::pubsub_block_lists;
 use crate::queues::Queues;
 use crate::suspension;
-use crate::context::S2sContext;
 
 /// How often shutdown checks whether the queues have drained.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -83,7 +83,10 @@ impl Servers {
                 .iter()
                 .any(|it| !it.pairs.is_empty())
         };
-        until(share, || !has_visitors() && !is_any(|link| link.is_bidirectional)).await;
+        until(share, || {
+            !has_visitors() && !is_any(|link| link.is_bidirectional)
+        })
+        .await;
         // Send the replies to their last stanzas.
         until(share, is_sent).await;
         self.shared.queues.lock().close();
@@ -161,7 +164,11 @@ impl Service for Servers {
     }
 
     fn is_blocked(&self, sender: &Jid) -> bool {
-        let policy = self.shared.running.get().map(|context| &context.connector.policy);
+        let policy = self
+            .shared
+            .running
+            .get()
+            .map(|context| &context.connector.policy);
         policy.is_some_and(|policy| !policy.federates_with(sender.domain()) || policy.lists(sender))
     }
 

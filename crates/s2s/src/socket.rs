@@ -76,14 +76,20 @@ impl BufferedSocket {
     }
 
     /// Performs the next read or write. Reads only after `may_read` completes. Cancel safe.
-    pub(crate) async fn next(&mut self, may_read: impl Future<Output = ()>) -> io::Result<SocketEvent> {
+    pub(crate) async fn next(
+        &mut self,
+        may_read: impl Future<Output = ()>,
+    ) -> io::Result<SocketEvent> {
         let (reader, reading) = (&mut self.reader, &mut self.reading);
         let read = async {
             may_read.await;
             reading.next(reader).await
         };
         let (writer, out, is_flushed) = (&mut self.writer, &mut self.out, &mut self.is_flushed);
-        let (has_room, has_more) = (out.len() < MAX_UNWRITTEN_BYTES, !out.is_empty() || !*is_flushed);
+        let (has_room, has_more) = (
+            out.len() < MAX_UNWRITTEN_BYTES,
+            !out.is_empty() || !*is_flushed,
+        );
         let write = async {
             if out.is_empty() {
                 writer.flush().await?;

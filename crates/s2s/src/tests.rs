@@ -6,7 +6,7 @@ use rookery_stanza::{Condition, StreamCondition};
 
 use crate::config::Federation;
 use crate::dialback::Verdict;
-use crate::opening::{self, OutboundNegotiation, Purpose, NegotiationError};
+use crate::opening::{self, NegotiationError, OutboundNegotiation, Purpose};
 use crate::pair::Pair;
 use crate::policy::Policy;
 use crate::stream::{self, Claim, Stream};

@@ -21,5 +21,9 @@ pub(crate) fn register(registry: &Registry) {
         ("revision", REVISION),
         ("rustc", COMPILER),
     ];
-    registry.info("build_info", "Version, revision and compiler of the running binary.", &labels);
+    registry.info(
+        "build_info",
+        "Version, revision and compiler of the running binary.",
+        &labels,
+    );
 }

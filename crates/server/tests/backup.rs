@@ -196,7 +196,9 @@ async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> 
         files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
-    restore(backup, target, &RestoreScope::All, |_| ()).await.unwrap();
+    restore(backup, target, &RestoreScope::All, |_| ())
+        .await
+        .unwrap();
     let mut contents = BTreeMap::new();
     for account in store.accounts("localhost", None, 100).await.unwrap() {
         let copy = store.account(&account).await.unwrap().unwrap();

@@ -202,8 +202,9 @@ async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_wh
     padua.nodes[0].terminate().await.unwrap();
     verona.options.data = Some(padua.nodes[0].data().to_owned());
     let words = refused(&mut verona).await;
-    let own =
-        format!("this node belongs to cluster {theirs}, but the nodes in cluster.peers belong to {ours}");
+    let own = format!(
+        "this node belongs to cluster {theirs}, but the nodes in cluster.peers belong to {ours}"
+    );
     assert!(words.contains(&own), "{words}");
 
     let last = &mut verona.nodes[1];

@@ -187,7 +187,11 @@ async fn a_second_signal_ends_at_once() {
     server.signal("INT").unwrap();
     let status = server.exited().await.unwrap();
     assert_eq!(status.code(), Some(1), "{}", server.log());
-    assert!(server.log().contains("stopped at once by a second signal"), "{}", server.log());
+    assert!(
+        server.log().contains("stopped at once by a second signal"),
+        "{}",
+        server.log()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

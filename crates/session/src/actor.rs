@@ -18,14 +18,15 @@ use crate::client_state::Gate;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
 use crate::link::{
-    PositionedInput, Bound, ConnectionClosed, FromClient, ConnectionId, ClientInput, ToConnection, BindParameters, RowsWritten,
+    BindParameters, Bound, ClientInput, ConnectionClosed, ConnectionId, FromClient,
+    PositionedInput, RowsWritten, ToConnection,
 };
 use crate::managed::Managed;
 use crate::metrics::Limiter;
 use crate::port::Port;
 use crate::positions::LogPositions;
-use crate::room_duplicates::RecentRoomMessages;
 use crate::requests::RecentRequests;
+use crate::room_duplicates::RecentRoomMessages;
 use crate::state::Session;
 use crate::stream_management::DetachedEnd;
 
@@ -248,7 +249,9 @@ impl SessionActor {
         limited.add(refused.0.len() as u64);
         let (answers, refused): (Vec<_>, Vec<_>) = refused.0.into_iter().partition(is_answer);
         if let (Some(permit), false) = (spare, answers.is_empty()) {
-            ctx.run_later(RETRY_INTERVAL, move |act, ctx| act.offer(answers, permit, ctx));
+            ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
+                act.offer(answers, permit, ctx)
+            });
         }
         let busy = StanzaError::new(Condition::ResourceConstraint);
         let answered = |stanza: &Stanza| {

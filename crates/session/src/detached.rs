@@ -8,10 +8,10 @@ use rookery_delivery::{Close, Delivery};
 use rookery_stanza::{Condition, Kind};
 
 use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor};
-use crate::link::{SessionClaim, ConnectionClosed, NotResumed, Resumed, Takeover, ToConnection};
+use crate::link::{ConnectionClosed, NotResumed, Resumed, SessionClaim, Takeover, ToConnection};
 use crate::metrics::Limiter;
 use crate::resumable_streams::DetachedPermit;
-use crate::stream_management::{ResumeResult, DetachedEnd, Failed, Reply, ResumeError};
+use crate::stream_management::{DetachedEnd, Failed, Reply, ResumeError, ResumeResult};
 
 type Ctx = Context<SessionActor>;
 

@@ -16,31 +16,31 @@ mod context;
 mod detached;
 mod duplicates;
 mod ending;
-mod lookup;
-mod transfer;
 mod link;
 mod local_sessions;
+mod lookup;
 mod managed;
 mod metrics;
 mod port;
 mod positions;
-mod room_duplicates;
 mod requests;
 mod resumable_streams;
+mod room_duplicates;
 mod room_push;
 mod saved;
 mod state;
 pub mod stream_management;
+mod transfer;
 
 pub use actor::SessionActor;
 pub use config::{Config, ConfigError};
 pub use context::SessionContext;
-pub use lookup::SessionLocation;
 pub use link::{
-    PositionedInput, Bound, SessionClaim, ConnectionClosed, FromClient, ConnectionId, NotResumed, Resumed, ClientInput, Takeover,
-    ToConnection, BindParameters, RowsWritten,
+    BindParameters, Bound, ClientInput, ConnectionClosed, ConnectionId, FromClient, NotResumed,
+    PositionedInput, Resumed, RowsWritten, SessionClaim, Takeover, ToConnection,
 };
 pub use local_sessions::NodeSessions;
+pub use lookup::SessionLocation;
 pub use metrics::{Direction, Limiter, Metrics};
 pub use port::Port;
 pub use resumable_streams::ResumableStreams;

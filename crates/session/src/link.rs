@@ -2,7 +2,7 @@
 
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
-use rookery_delivery::{BindRefused, BindParams, Budget, Close, Delivery, Permit};
+use rookery_delivery::{BindParams, BindRefused, Budget, Close, Delivery, Permit};
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StreamError};
 use rookery_xml::Element;
 use std::sync::Arc;

@@ -7,7 +7,7 @@ use actix::{Actor, Addr, AsyncContext, Context};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Budget, LocalSessions, MoveReason, NodeId, MoveError, ReceivedSession, SessionKey, SessionPort,
+    Budget, LocalSessions, MoveError, MoveReason, NodeId, ReceivedSession, SessionKey, SessionPort,
 };
 use rookery_stanza::BareJid;
 use rookery_storage::record::Record;
@@ -17,12 +17,12 @@ use crate::actor::{Attachment, MAILBOX_CAPACITY, SessionActor};
 use crate::client_state::Gate;
 use crate::context::SessionContext;
 use crate::detached::Detached;
-use crate::transfer::Leave;
 use crate::link::ConnectionId;
 use crate::port::Port;
 use crate::saved::SavedSession;
 use crate::state::Session;
-use crate::stream_management::{Requester, DetachedEnd, SmId};
+use crate::stream_management::{DetachedEnd, Requester, SmId};
+use crate::transfer::Leave;
 
 /// Time for a client to resume a session that has just moved here. Only then is the home notified that it is detached.
 const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(5);

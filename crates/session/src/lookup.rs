@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::actor::SessionActor;
 use crate::context::SessionContext;
 use crate::link::NotResumed;
-use crate::stream_management::{Requester, ResumeResult, Failed, Origin, SmId};
+use crate::stream_management::{Failed, Origin, Requester, ResumeResult, SmId};
 
 /// How long to wait for a session after another node has sent it.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,9 @@ impl SessionContext {
                 let (origin, how, handled) = match error {
                     // No node has it.
                     MoveError::Unknown => (Origin::SameNode, ResumeResult::NotFound, None),
-                    MoveError::Over(handled) => (Origin::OtherNode, ResumeResult::Expired, Some(handled)),
+                    MoveError::Over(handled) => {
+                        (Origin::OtherNode, ResumeResult::Expired, Some(handled))
+                    }
                     MoveError::Stays => (Origin::OtherNode, ResumeResult::HandoverFailed, None),
                 };
                 metrics.resumed(origin, how);

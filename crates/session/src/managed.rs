@@ -15,13 +15,13 @@ use tokio::time::Instant;
 
 use crate::actor::{Attachment, SessionActor};
 use crate::detached::Detached;
-use crate::transfer::Transfer;
 use crate::link::{NotResumed, Takeover, ToConnection};
 use crate::room_push::RoomPush;
 use crate::stream_management::{
-    ResumeResult, Command, DetachedEnd, TimerAction, Effect, Enable, Failed, Mode, Origin, Reply, Resumable,
-    SmId, StreamManagement, Unacknowledged,
+    Command, DetachedEnd, Effect, Enable, Failed, Mode, Origin, Reply, Resumable, ResumeResult,
+    SmId, StreamManagement, TimerAction, Unacknowledged,
 };
+use crate::transfer::Transfer;
 
 type Ctx = Context<SessionActor>;
 
@@ -312,7 +312,10 @@ impl SessionActor {
             TimerAction::Nothing => {}
             TimerAction::Ask => self.reply(&Reply::Request),
             TimerAction::Silent => {
-                tracing::debug!(session = self.session.id().0, "acknowledgement request timed out");
+                tracing::debug!(
+                    session = self.session.id().0,
+                    "acknowledgement request timed out"
+                );
                 self.shared.stream_management.silent.increment();
                 self.tell(ToConnection::Abandon);
                 return;

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use rookery_delivery::Delivery;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{IqType, Kind, MessageType, PresenceType, Stanza};
-use rookery_telemetry::{Counter, CounterFamily, Family, Label, Labels, Registry, SizeHistogram, label};
+use rookery_telemetry::{
+    Counter, CounterFamily, Family, Label, Labels, Registry, SizeHistogram, label,
+};
 
 label! {
     /// Direction of a stanza, as seen from the server.
@@ -101,7 +103,10 @@ impl Metrics {
                 "Stanzas sent and received, by direction, origin, kind and type.",
             ),
             bytes: registry.family("stanza_bytes", "Size of stanzas."),
-            limited: registry.counters("rate_limited_total", "Times that a rate or queue limit was reached, by limit."),
+            limited: registry.counters(
+                "rate_limited_total",
+                "Times that a rate or queue limit was reached, by limit.",
+            ),
             repeated: registry.counter(
                 "session_repeated_messages_total",
                 "Duplicate room messages, carbons and IQ responses dropped after a node crash.",

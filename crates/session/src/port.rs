@@ -10,8 +10,8 @@ use bytes::Bytes;
 use rookery_delivery::{Budget, Close, Delivery, RejectReason, RejectedBatch, SessionPort};
 
 use crate::actor::{Deliver, End, Released, SessionActor};
-use crate::transfer::Suspended;
 use crate::metrics::{Limiter, Metrics};
+use crate::transfer::Suspended;
 
 /// Takes deliveries for one session within its budget.
 pub struct Port {

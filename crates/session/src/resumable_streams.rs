@@ -15,7 +15,9 @@ use tokio::time::Instant;
 
 use crate::actor::SessionActor;
 use crate::config::Config;
-use crate::stream_management::{Requester, ResumeResult, Failed, PreviousStream, Metrics, Origin, SmId, may_resume};
+use crate::stream_management::{
+    Failed, Metrics, Origin, PreviousStream, Requester, ResumeResult, SmId, may_resume,
+};
 
 /// Number of ended streams that are remembered, to tell their clients the handled count.
 const MAX_ENDED_STREAMS: usize = 10_000;
@@ -104,7 +106,8 @@ impl ResumableStreams {
         id: &SmId,
     ) -> Result<Option<Addr<SessionActor>>, Failed> {
         if self.config.get().resumption().is_none() {
-            self.metrics.resumed(Origin::SameNode, ResumeResult::NotFound);
+            self.metrics
+                .resumed(Origin::SameNode, ResumeResult::NotFound);
             return Err(Failed::new(Condition::FeatureNotImplemented));
         }
         let known = self.known.lock();
@@ -181,7 +184,9 @@ impl ResumableStreams {
         let mut known = self.known.lock();
         if let Some(stream) = known.streams.get_mut(id) {
             stream.state = State::Over(handled);
-            known.over.push_back((now + ENDED_STREAM_LIFETIME, id.clone()));
+            known
+                .over
+                .push_back((now + ENDED_STREAM_LIFETIME, id.clone()));
         }
         known.forget(now);
     }

@@ -9,8 +9,8 @@ use rookery_stanza::{Jid, RowId};
 use rookery_storage::record::{Record, RecordError};
 
 use crate::positions::LogPositions;
-use crate::room_duplicates::RecentRoomMessages;
 use crate::requests::RecentRequests;
+use crate::room_duplicates::RecentRoomMessages;
 use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedMessage};
 
 /// The saved state of a detached session that has no stanzas in flight.
@@ -133,7 +133,8 @@ impl Record for SavedSession {
 
     fn decode_body(body: &[u8]) -> Result<Self, RecordError> {
         let message = SavedSessionMessage::decode(body)?;
-        let jid: Jid = (message.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
+        let jid: Jid =
+            (message.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
         if jid.resource().is_none() {
             return Err(RecordError::Field("session JID has no resource"));
         }

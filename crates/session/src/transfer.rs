@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message};
 use bytes::Bytes;
-use rookery_delivery::{Close, MoveReason, NodeId, MoveError};
+use rookery_delivery::{Close, MoveError, MoveReason, NodeId};
 use rookery_storage::record::Record;
 use tokio::sync::oneshot;
 
@@ -123,8 +123,10 @@ impl SessionActor {
     /// Continues the move once the connection is closed and the client's stanzas are settled.
     pub(crate) fn continue_transfer(&mut self, ctx: &mut Ctx) {
         let key = self.session.key();
-        let (is_connection_closed, session_transfer) =
-            (self.is_connection_closed, self.shared.session_transfer.clone());
+        let (is_connection_closed, session_transfer) = (
+            self.is_connection_closed,
+            self.shared.session_transfer.clone(),
+        );
         let Some(managed) = &mut self.managed else {
             return;
         };

@@ -12,12 +12,12 @@ use actix_rt::{Arbiter, System, SystemRunner};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRequest, BindParams, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId, SessionKey,
-    SessionPort,
+    BindParams, BindRequest, Close, Credit, Delivery, Homes, Load, RejectedBatch, SessionId,
+    SessionKey, SessionPort,
 };
 use rookery_extension::{Features, Host, Hosts};
 use rookery_lifecycle::{Clock, TaskScope};
-use rookery_shards::{RouterDeps, Router};
+use rookery_shards::{Router, RouterDeps};
 use rookery_stanza::{BareJid, Stanza, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::MemoryLog;

@@ -9,7 +9,7 @@ use actix::{Actor, Addr, Context, Handler, MailboxError, Message};
 use actix_rt::ArbiterHandle;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use rookery_accounts::{Config, AccountEnv};
+use rookery_accounts::{AccountEnv, Config};
 use rookery_delivery::{
     BindRefused, BindRequest, BoundResource, Close, Delivery, Homes, InFlight, LocalSessions,
     Nodes, Overloaded, Permit, Services, SessionKey,

@@ -21,6 +21,6 @@ mod saving;
 mod service_inlet;
 mod shard;
 
-pub use homes::{RouterDeps, Router};
+pub use homes::{Router, RouterDeps};
 pub use saved::SavedAccount;
 pub use saving::{SavedSessions, SessionsToSave};

@@ -6,7 +6,7 @@ use rookery_delivery::StanzaKind;
 use rookery_extension::Hosts;
 use rookery_stanza::Kind;
 use rookery_telemetry::{
-    ByName, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, MaxGauge, Histogram,
+    ByName, Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, MaxGauge,
     Registry, label,
 };
 

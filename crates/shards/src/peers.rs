@@ -7,7 +7,9 @@ use rookery_delivery::{ClusterHandler, Envelope, NodeId, PeerMessage, SessionKey
 use rookery_stanza::{BareJid, Jid};
 
 use crate::homes::Router;
-use crate::shard::{SessionArrived, SessionLost, FromNode, HomeMoved, SessionLeft, NodeDown, NodesChanged};
+use crate::shard::{
+    FromNode, HomeMoved, NodeDown, NodesChanged, SessionArrived, SessionLeft, SessionLost,
+};
 
 impl Router {
     /// Splits peer messages into those for services, and those for each shard.
@@ -114,7 +116,9 @@ impl ClusterHandler for Router {
 
     fn arrived(&self, session: SessionKey, written: Bytes) -> BoxFuture<'_, ()> {
         let home = self.shards.index_of(&session.jid);
-        self.shards.tell(home, SessionArrived { session, written }).boxed()
+        self.shards
+            .tell(home, SessionArrived { session, written })
+            .boxed()
     }
 
     fn left(&self, session: SessionKey) -> BoxFuture<'_, ()> {

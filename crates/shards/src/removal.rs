@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rookery_accounts::notice;
-use rookery_delivery::{Credit, ServiceStanza, Load, Permit, Routed, Settlements, Stanzas};
+use rookery_delivery::{Credit, Load, Permit, Routed, ServiceStanza, Settlements, Stanzas};
 use rookery_extension::Hosts;
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Stanza};

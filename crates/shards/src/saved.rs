@@ -104,8 +104,8 @@ impl Record for SavedAccount {
         let account = BareJid::parse(&message.account);
         let account = account.map_err(|_| RecordError::Field("invalid account JID"))?;
         let sessions = message.sessions.into_iter().map(|session| {
-            let jid: Jid = (session.jid.parse())
-                .map_err(|_| RecordError::Field("invalid session JID"))?;
+            let jid: Jid =
+                (session.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
             if jid.bare() != account {
                 return Err(RecordError::Field("a session of another account"));
             }

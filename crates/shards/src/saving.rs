@@ -16,7 +16,7 @@ use futures_util::future::{BoxFuture, join_all, ready};
 use futures_util::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, LocalSessions, MoveReason, NodeId, MoveError, Peers, SessionKey, SessionTransfer,
+    Close, LocalSessions, MoveError, MoveReason, NodeId, Peers, SessionKey, SessionTransfer,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
 use rookery_stanza::BareJid;
@@ -127,10 +127,7 @@ impl SavedSessions {
         if timeout(REGISTER_TIMEOUT, registered).await.is_err() {
             tracing::warn!("some restored sessions are not yet registered with their homes");
         }
-        tracing::info!(
-            count,
-            "restored saved sessions; their clients can resume"
-        );
+        tracing::info!(count, "restored saved sessions; their clients can resume");
     }
 
     /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds
@@ -271,7 +268,9 @@ impl SessionsToSave {
         for (account, stream) in self.local_sessions.streams(Duration::ZERO) {
             if !self.asked.contains_key(&stream) && self.saved.saves(&account) {
                 let why = MoveReason::GivenAway;
-                let asked = self.local_sessions.give(&account, &stream, SAVE_TO_DISK, why);
+                let asked = self
+                    .local_sessions
+                    .give(&account, &stream, SAVE_TO_DISK, why);
                 self.asked.insert(stream, asked);
             }
         }
@@ -333,7 +332,9 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<SavedAccount> {
         while !self.0.is_empty() {
             let Some(record) = self.record() else {
-                tracing::error!("the saved sessions are truncated; the remaining clients must log in again");
+                tracing::error!(
+                    "the saved sessions are truncated; the remaining clients must log in again"
+                );
                 return None;
             };
             match SavedAccount::from_record(&record) {

@@ -4,7 +4,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use rookery_accounts::messages;
 use rookery_delivery::{
-    BindStatus, ServiceStanza, RejectedStanza, Permit, Routed, ServiceInlet, Stanzas, Unreachable,
+    BindStatus, Permit, RejectedStanza, Routed, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
 };
 use rookery_homes::Accounting;
 use rookery_stanza::{Condition, IngressId, Jid, Kind, Stanza, StanzaError};

@@ -98,7 +98,10 @@ fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
 
 /// Skips messages that an interrupted attempt has already appended. The log's own deduplication covers only the last
 /// hour, and these messages keep their original receive time.
-async fn leave_out_moved(page: &mut Vec<LegacyRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
+async fn leave_out_moved(
+    page: &mut Vec<LegacyRow>,
+    log: &dyn MessageLog,
+) -> Result<(), StoreError> {
     let mut moved: BTreeMap<BareJid, u64> = BTreeMap::new();
     for account in page.chunk_by(|one, next| one.account == next.account) {
         let Some(LegacyRow { account, .. }) = account.first() else {

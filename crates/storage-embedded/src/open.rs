@@ -150,8 +150,9 @@ pub(crate) fn open_writer(
     check(path, &connection, how)?;
     make_durable(&connection, config.durability)
         .map_err(|error| failed("enabling its write-ahead log", error))?;
-    schema::migrate(&mut connection, version)
-        .map_err(|(step, error)| failed(&format!("migrating it to schema version {step}"), error))?;
+    schema::migrate(&mut connection, version).map_err(|(step, error)| {
+        failed(&format!("migrating it to schema version {step}"), error)
+    })?;
     // A write-ahead log left by an earlier process may not be on disk if a sync failed. Checkpoint it before writing
     // anything that depends on it.
     let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
@@ -191,7 +192,8 @@ fn make_durable(connection: &Connection, durability: Durability) -> rusqlite::Re
     let mode: String =
         connection.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0))?;
     if !mode.eq_ignore_ascii_case("wal") {
-        let reason = format!("cannot enable the write-ahead log on this file system (journal mode {mode})");
+        let reason =
+            format!("cannot enable the write-ahead log on this file system (journal mode {mode})");
         let code = rusqlite::ffi::Error::new(rusqlite::ffi::SQLITE_CANTOPEN);
         return Err(rusqlite::Error::SqliteFailure(code, Some(reason)));
     }

@@ -66,7 +66,11 @@ pub(crate) enum SubmitError {
 
 impl<Job> Queue<Job> {
     /// Creates a queue for at most `limit` jobs, and its receiver.
-    pub(crate) fn new(name: &'static str, limit: usize, waiting: Gauge) -> (Self, JobReceiver<Job>) {
+    pub(crate) fn new(
+        name: &'static str,
+        limit: usize,
+        waiting: Gauge,
+    ) -> (Self, JobReceiver<Job>) {
         let state = Mutex::new(State {
             jobs: VecDeque::new(),
             is_open: true,
@@ -134,9 +138,7 @@ impl<Job> JobReceiver<Job> {
     pub(crate) fn next_within(&self, timeout: Duration) -> NextJob<Job> {
         let mut state = self.0.state.lock();
         let is_quiet = |state: &mut State<Job>| state.is_quiet();
-        self.0
-            .changed
-            .wait_while_for(&mut state, is_quiet, timeout);
+        self.0.changed.wait_while_for(&mut state, is_quiet, timeout);
         match state.jobs.pop_front() {
             Some(job) => NextJob::Job(job),
             None if state.is_open => NextJob::TimedOut,
@@ -253,7 +255,10 @@ mod tests {
     #[test]
     fn nobody_is_waited_for_longer_than_patience_lasts() {
         let (queue, jobs, _) = queue(1);
-        assert_eq!(jobs.next_within(Duration::from_millis(1)), NextJob::TimedOut);
+        assert_eq!(
+            jobs.next_within(Duration::from_millis(1)),
+            NextJob::TimedOut
+        );
         assert_eq!(jobs.next_now(), None);
         queue.submit(1).unwrap();
         assert_eq!(jobs.next_within(Duration::from_secs(60)), NextJob::Job(1));

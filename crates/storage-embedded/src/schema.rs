@@ -48,10 +48,7 @@ pub(crate) fn migrate(
     for (step, script) in (1..).zip(MIGRATIONS).skip(version) {
         step_to(connection, step, script).map_err(|error| (step, error))?;
         if version > 0 {
-            tracing::info!(
-                version = step,
-                "migrated the store schema"
-            );
+            tracing::info!(version = step, "migrated the store schema");
         }
     }
     Ok(())

@@ -118,7 +118,9 @@ impl EmbeddedStore {
     ) -> Result<T, StoreError> {
         let (write, answer) = writer::write(work);
         self.writes.submit(write)?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
     /// Runs `work` on a reader thread.
@@ -128,7 +130,9 @@ impl EmbeddedStore {
     ) -> Result<T, StoreError> {
         let (read, answer) = readers::read(work);
         self.reads.submit(read)?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 }
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, PageResult, Purpose, Retention,
-    RowId,
+    Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, PageResult, Purpose,
+    Retention, RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};

@@ -99,7 +99,11 @@ impl RedisStore {
         command
             .arg(entity.to_record())
             .arg(format!("{:016x}", rand::random::<u64>()));
-        let answer = reply::one(self.wire.write(&keys, vec![command], WhenFull::Wait).await?)?;
+        let answer = reply::one(
+            self.wire
+                .write(&keys, vec![command], WhenFull::Wait)
+                .await?,
+        )?;
         Ok(if reply::int(&answer)? == 1 {
             Created::New
         } else {
@@ -203,8 +207,14 @@ impl RedisStore {
     ) -> Result<Vec<BareJid>, StoreError> {
         let (mut found, mut after) = (Vec::new(), after.map(str::to_owned));
         while found.len() < limit {
-            let page =
-                directory::page(&self.wire, HostList::Accounts, host, after.as_deref(), limit).await?;
+            let page = directory::page(
+                &self.wire,
+                HostList::Accounts,
+                host,
+                after.as_deref(),
+                limit,
+            )
+            .await?;
             let last = page
                 .last()
                 .map(|account| account.local().unwrap_or_default().to_owned());

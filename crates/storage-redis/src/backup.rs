@@ -165,7 +165,10 @@ impl RedisStore {
         terms::enter(&self.wire, account, &entries).await?;
         let request = format!("{:016x}", rand::random::<u64>());
         let command = putting(&copy, &keys, &kinds, &request);
-        let answer = self.wire.write(&keys, vec![command], WhenFull::Wait).await?;
+        let answer = self
+            .wire
+            .write(&keys, vec![command], WhenFull::Wait)
+            .await?;
         if reply::int(&reply::one(answer)?)? == 1 {
             return Ok(Created::New);
         }

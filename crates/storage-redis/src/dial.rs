@@ -210,9 +210,11 @@ impl Dialer {
         let texts: Result<Vec<String>, _> = answer.into_iter().map(reply::text).collect();
         match texts.map_err(Failure::Refused)?.as_slice() {
             [host, port] => {
-                let port = port
-                    .parse()
-                    .map_err(|_| Failure::Lost("the Sentinel reported an invalid port for the primary".to_owned()))?;
+                let port = port.parse().map_err(|_| {
+                    Failure::Lost(
+                        "the Sentinel reported an invalid port for the primary".to_owned(),
+                    )
+                })?;
                 Ok(Address {
                     host: host.clone(),
                     port,

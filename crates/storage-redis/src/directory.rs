@@ -32,7 +32,11 @@ impl HostList {
 }
 
 /// Adds an account to a list.
-pub(crate) async fn enter(wire: &Dispatcher, list: HostList, account: &BareJid) -> Result<(), StoreError> {
+pub(crate) async fn enter(
+    wire: &Dispatcher,
+    list: HostList,
+    account: &BareJid,
+) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
     let part = wire.part(account.domain(), keys::part(local));
     let mut command = cmd("ZADD");
@@ -43,7 +47,11 @@ pub(crate) async fn enter(wire: &Dispatcher, list: HostList, account: &BareJid) 
 }
 
 /// Takes an account out of a list.
-pub(crate) async fn leave(wire: &Dispatcher, list: HostList, account: &BareJid) -> Result<(), StoreError> {
+pub(crate) async fn leave(
+    wire: &Dispatcher,
+    list: HostList,
+    account: &BareJid,
+) -> Result<(), StoreError> {
     let local = account.local().unwrap_or_default();
     let part = wire.part(account.domain(), keys::part(local));
     let mut command = cmd("ZREM");

@@ -35,7 +35,9 @@ pub(crate) struct Health {
 impl Health {
     pub(crate) fn new(metrics: Metrics) -> Arc<Self> {
         Arc::new(Self {
-            fault: Mutex::new(Some("the Redis servers have not been checked yet".to_owned())),
+            fault: Mutex::new(Some(
+                "the Redis servers have not been checked yet".to_owned(),
+            )),
             warned: Mutex::default(),
             metrics,
             ended: Notify::new(),
@@ -98,7 +100,11 @@ impl Health {
 /// Checks all servers periodically.
 pub(crate) async fn watch(dialer: Arc<Dialer>, routes: Arc<Routes>, health: Arc<Health>) {
     loop {
-        let pause = if health.check().is_ok() { CHECK_INTERVAL } else { UNHEALTHY_CHECK_INTERVAL };
+        let pause = if health.check().is_ok() {
+            CHECK_INTERVAL
+        } else {
+            UNHEALTHY_CHECK_INTERVAL
+        };
         tokio::select! {
             () = tokio::time::sleep(pause) => check_all(&dialer, &routes, &health).await,
             () = health.ended.notified() => return,
@@ -167,7 +173,9 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> 
     let info = reply::text(info).map_err(Failure::Refused)?;
     if preflight::role(&info) != Some("master") {
         // A primary that is demoted to a replica may keep its clients connected.
-        return Err(Failure::Lost("the server is no longer a primary".to_owned()));
+        return Err(Failure::Lost(
+            "the server is no longer a primary".to_owned(),
+        ));
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::among(answers.next().as_slice())) {
@@ -189,7 +197,5 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> 
 
 fn unreachable(failure: Failure) -> String {
     let why = failure.into_error();
-    format!(
-        "no usable Redis server: {why}; check store.redis.urls, user, password_file and tls"
-    )
+    format!("no usable Redis server: {why}; check store.redis.urls, user, password_file and tls")
 }

@@ -102,8 +102,9 @@ impl WriteLane {
             }
             let accounts: Vec<_> = jobs.iter().map(|job| Arc::clone(&job.stem)).collect();
             let now = Instant::now();
-            let (jobs, late): (Vec<_>, Vec<_>) =
-                jobs.into_iter().partition(|job: &WriteJob| now < job.deadline);
+            let (jobs, late): (Vec<_>, Vec<_>) = jobs
+                .into_iter()
+                .partition(|job: &WriteJob| now < job.deadline);
             late.into_iter().for_each(WriteJob::give_up);
             let batch = self.finish(Batch::of(jobs));
             self.carry(batch).await;
@@ -240,7 +241,9 @@ impl WriteLane {
             Some(Failure::Moved | Failure::Ask(_)) => {
                 self.mark.refused += 1;
                 self.choose_mark();
-                return Err(Failure::Later("Redis Cluster is migrating slots".to_owned()));
+                return Err(Failure::Later(
+                    "Redis Cluster is migrating slots".to_owned(),
+                ));
             }
             Some(failure) => return Err(failure),
         }

@@ -29,10 +29,7 @@ impl Metrics {
     pub(crate) fn register(registry: &Registry) -> Self {
         Self {
             gauges: Gauges::register(registry),
-            reconnects: registry.counters(
-                "store_reconnects_total",
-                "Reconnections to the store.",
-            ),
+            reconnects: registry.counters("store_reconnects_total", "Reconnections to the store."),
             degraded: registry.counters(
                 "store_degraded_writes_total",
                 "Waits for replication that ended with fewer replicas than required.",

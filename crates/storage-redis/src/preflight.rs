@@ -50,14 +50,16 @@ pub(crate) fn check_info(info: &str, config: &Config) -> HealthReport {
         findings.fault(if is_clustered {
             "the server is part of a Redis Cluster; set store.redis.mode = \"cluster\"".to_owned()
         } else {
-            "the server is not part of a Redis Cluster, but store.redis.mode is \"cluster\"".to_owned()
+            "the server is not part of a Redis Cluster, but store.redis.mode is \"cluster\""
+                .to_owned()
         });
     }
     findings.eviction(fields.get("maxmemory_policy").copied());
     findings.persistence(field("aof_enabled") == "1", config.durability);
     let appends = field("aof_enabled") == "1";
     if field("aof_last_write_status") == "err" {
-        findings.fault("Redis cannot write to its disk; check the disk and the Redis log".to_owned());
+        findings
+            .fault("Redis cannot write to its disk; check the disk and the Redis log".to_owned());
     }
     if field("rdb_last_bgsave_status") == "err" {
         let text = "Redis could not save its last snapshot; check its disk, memory and log";
@@ -96,7 +98,9 @@ impl HealthReport {
             numbers.next().unwrap_or_default(),
         );
         if has < MIN_VERSION {
-            self.fault(format!("the server runs Redis {version}; 6.2 or later is needed"));
+            self.fault(format!(
+                "the server runs Redis {version}; 6.2 or later is needed"
+            ));
         } else if durability == Durability::WaitAof && has < MIN_WAITAOF_VERSION {
             self.fault(format!(
                 "the server runs Redis {version}, and store.redis.durability = \"waitaof\" needs 7.2 or later; upgrade it, or \

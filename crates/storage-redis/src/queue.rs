@@ -265,7 +265,10 @@ mod tests {
             Err(PushError::Full)
         );
         queue.close();
-        assert_eq!(queue.push(job("c", 1), WhenFull::Wait), Err(PushError::Closed));
+        assert_eq!(
+            queue.push(job("c", 1), WhenFull::Wait),
+            Err(PushError::Closed)
+        );
         assert_eq!(queue.take(1, 100).await.len(), BACKPRESSURE_FACTOR);
         assert!(queue.take(1, 100).await.is_empty());
     }

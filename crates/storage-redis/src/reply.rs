@@ -38,7 +38,8 @@ pub(crate) fn bytes(value: Value) -> Result<Vec<u8>, StoreError> {
 
 pub(crate) fn text(value: Value) -> Result<String, StoreError> {
     let bytes = bytes(value)?;
-    String::from_utf8(bytes).map_err(|_| StoreError::Corrupt("a Redis reply is not valid UTF-8".to_owned()))
+    String::from_utf8(bytes)
+        .map_err(|_| StoreError::Corrupt("a Redis reply is not valid UTF-8".to_owned()))
 }
 
 /// A number that was stored as text; 0 if there is none.

@@ -60,7 +60,9 @@ pub(crate) fn read(
     let tombstones = reply::pairs(tombstones)?.into_iter().map(|(jid, removed)| {
         let jid = BareJid::parse(&reply::text(jid)?);
         Ok(Tombstone {
-            jid: jid.map_err(|error| StoreError::Corrupt(format!("invalid roster tombstone: {error}")))?,
+            jid: jid.map_err(|error| {
+                StoreError::Corrupt(format!("invalid roster tombstone: {error}"))
+            })?,
             removed: reply::stored(removed)?,
         })
     });

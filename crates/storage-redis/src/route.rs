@@ -16,7 +16,7 @@ use crate::config::Mode;
 use crate::dial::{Dialer, Target};
 use crate::failure::Failure;
 use crate::keys::Keys;
-use crate::lane::{LANES, WriteLane, BatchMark};
+use crate::lane::{BatchMark, LANES, WriteLane};
 use crate::metrics::{Backend, Metrics};
 use crate::queue::Queue;
 use crate::reads::ReadConnection;

@@ -66,8 +66,9 @@ impl Terms {
     }
 
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, StoreError> {
-        Self::decode(bytes)
-            .map_err(|error| StoreError::Corrupt(format!("invalid search terms of a record: {error}")))
+        Self::decode(bytes).map_err(|error| {
+            StoreError::Corrupt(format!("invalid search terms of a record: {error}"))
+        })
     }
 
     /// Whether the record has, for each of `wanted`, a term that begins with it.

@@ -15,7 +15,7 @@ use crate::failure::{self, Failure};
 use crate::keys::Keys;
 use crate::lane::WriteJob;
 use crate::metrics::{Backend, Metrics};
-use crate::queue::{WhenFull, PushError};
+use crate::queue::{PushError, WhenFull};
 use crate::route::Routes;
 use crate::scripts::Scripts;
 

@@ -83,12 +83,12 @@ impl<Backend: Label> Gauges<Backend> {
     /// Registers the gauges.
     pub fn register(registry: &Registry) -> Self {
         Self {
-            up: registry.gauges("store_up", "1 if the store is reachable and writable, otherwise 0."),
-            bytes: registry.gauges("store_bytes", "Size of the store in bytes."),
-            waiting: registry.family(
-                "store_queue_operations",
-                "Operations queued for the store.",
+            up: registry.gauges(
+                "store_up",
+                "1 if the store is reachable and writable, otherwise 0.",
             ),
+            bytes: registry.gauges("store_bytes", "Size of the store in bytes."),
+            waiting: registry.family("store_queue_operations", "Operations queued for the store."),
         }
     }
 }

@@ -87,7 +87,10 @@ impl AccountRecords {
         for name in names {
             reads.push(self.store.read_data(account, kind, Some(name)));
         }
-        let found: Vec<Vec<Datum>> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+        let found: Vec<Vec<Datum>> = stream::iter(reads)
+            .buffered(CONCURRENT_READS)
+            .try_collect()
+            .await?;
         Ok(found.into_iter().flatten().collect())
     }
 

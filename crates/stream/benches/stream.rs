@@ -8,7 +8,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use rookery_lifecycle::Clock;
 use rookery_stanza::{BareJid, Jid, Stanza};
 use rookery_stream::{
-    Config, Effect, Frame, Framing, LoginGrants, Inline, Input, Mechanisms, Negotiation, Offer,
+    Config, Effect, Frame, Framing, Inline, Input, LoginGrants, Mechanisms, Negotiation, Offer,
     SaslReply, Security, Service, Stage, StartTls, TlsFacts,
 };
 use rookery_xml::StreamNamespaces;

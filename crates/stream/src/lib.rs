@@ -17,6 +17,7 @@
 
 mod config;
 mod effect;
+mod failure;
 mod features;
 mod framing;
 mod header;
@@ -24,21 +25,22 @@ mod input;
 mod limit;
 mod negotiation;
 mod offer;
-mod failure;
 mod sasl;
 mod sasl2;
 mod service;
 mod subprotocol;
 
 pub use config::{Config, ConfigError, StartTls};
-pub use effect::{Bind2, BindOptions, PreAuthRequest, Effect, Ending, SaslRequest, TokenUse, Sasl2Options};
+pub use effect::{
+    Bind2, BindOptions, Effect, Ending, PreAuthRequest, Sasl2Options, SaslRequest, TokenUse,
+};
+pub use failure::stream_error;
 pub use features::{limits, write_features};
 pub use framing::{Frame, Framing, Scanned};
-pub use input::{GrantedToken, LoginGrants, Input, SaslReply};
+pub use input::{GrantedToken, Input, LoginGrants, SaslReply};
 pub use limit::Limit;
 pub use negotiation::{Negotiation, Security};
 pub use offer::Offer;
-pub use failure::stream_error;
 pub use sasl::SaslCondition;
 pub use service::{Inline, Mechanisms, Service, Stage, TlsFacts};
 pub use subprotocol::Subprotocol;

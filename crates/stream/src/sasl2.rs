@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid, date, ns};
 use rookery_xml::{Element, XML_NAMESPACE};
 
-use crate::effect::{Bind2, TokenUse, Sasl2Options};
+use crate::effect::{Bind2, Sasl2Options, TokenUse};
 use crate::input::GrantedToken;
 use crate::sasl::{InitialResponse, SaslCondition};
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use prometheus::core::{Collector, Desc};
 use prometheus::proto::MetricFamily;
 
-use crate::family::{FamilyCollector, Family, NAMES, OTHER};
+use crate::family::{Family, FamilyCollector, NAMES, OTHER};
 use crate::labels::Labels;
 use crate::measure::{Gauge, Measure};
 

@@ -36,7 +36,7 @@ pub use log::{
     Config as LogConfig, Format as LogFormat, LogError, change_level, init as init_log,
     reset_rate_limit as reset_log_rate_limit,
 };
-pub use measure::{Counter, Gauge, Histogram, Measure, CountHistogram, Seconds, SizeHistogram};
+pub use measure::{CountHistogram, Counter, Gauge, Histogram, Measure, Seconds, SizeHistogram};
 pub use registry::{Description, Kind, Registry};
 pub use reloads::{FileKind, Reloads};
 pub use span::Span;

@@ -10,7 +10,7 @@ use prometheus::proto::MetricType;
 use prometheus::{Encoder, TextEncoder};
 
 use crate::family::{
-    ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, FamilyCollector, Family,
+    ByName, CounterFamily, CounterFamily2, CounterFamily3, CounterFamily4, Family, FamilyCollector,
     GaugeFamily, GaugeFamily3, HistogramFamily, HistogramFamily2, SecondsFamily, Series,
 };
 use crate::growing::DynamicFamily;

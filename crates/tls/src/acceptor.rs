@@ -8,7 +8,7 @@ use rustls::server::NoServerSessionStorage;
 
 use crate::error::TlsError;
 use crate::session::TlsSession;
-use crate::store::{CertificateStore, CertificateSnapshot};
+use crate::store::{CertificateSnapshot, CertificateStore};
 
 /// Makes the sessions of one kind of listener. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -11,10 +11,10 @@ use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::oid_registry::OID_PKIX_ACCESS_DESCRIPTOR_CA_ISSUERS;
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
 
+use crate::actual_content::ActualContent;
 use crate::end_point::server_end_point;
 use crate::error::CertificateError;
 use crate::files::FileContents;
-use crate::actual_content::ActualContent;
 use crate::pem::{self, PemKind};
 
 /// A chain with its key.

@@ -8,7 +8,7 @@ use rustls::{Error, RootCertStore};
 use sha2::{Digest, Sha256, Sha512};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::servers::{ServerIdentity, IdentityError};
+use crate::servers::{IdentityError, ServerIdentity};
 
 /// A TLSA record (§2.1) with supported parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +100,11 @@ impl ServerIdentity {
     ///
     /// # Errors
     /// Fails if there is no certificate or no record matches.
-    pub fn is_published(&self, as_one_of: &[TlsaRecord], names: &[&str]) -> Result<(), IdentityError> {
+    pub fn is_published(
+        &self,
+        as_one_of: &[TlsaRecord],
+        names: &[&str],
+    ) -> Result<(), IdentityError> {
         let (own, _) = self.chain.split_first().ok_or(IdentityError::Absent)?;
         let proves = |identity: &Self| names.iter().any(|name| identity.proves(name).is_ok());
         let is_signed = |by: &TlsaRecord| {
@@ -161,7 +165,8 @@ mod tests {
         others
             .add(params.self_signed(&other).unwrap().der().clone())
             .unwrap();
-        let pkix_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
+        let pkix_verifier =
+            WebPkiServerVerifier::builder_with_provider(Arc::new(others), provider.clone());
         ServerIdentity {
             chain: vec![own.der().clone(), root.der().clone()],
             unsupported: None,

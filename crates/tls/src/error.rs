@@ -43,7 +43,9 @@ pub enum CertificateError {
         source: io::Error,
     },
     /// A file is larger than any chain or key.
-    #[error("{path} is larger than {limit} bytes, too large for a certificate or key file; check the path")]
+    #[error(
+        "{path} is larger than {limit} bytes, too large for a certificate or key file; check the path"
+    )]
     TooLarge {
         /// The file.
         path: PathBuf,

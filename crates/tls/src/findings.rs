@@ -77,12 +77,22 @@ fn load_sources(
     for (host, config) in hosts {
         let (table, host) = (format!("host[{host}].tls"), ascii(host));
         match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
-            Some(paths) => sources.push(CertificateSource::load(table, vec![host], paths, &provider)?),
+            Some(paths) => sources.push(CertificateSource::load(
+                table,
+                vec![host],
+                paths,
+                &provider,
+            )?),
             None => others.push(host),
         }
     }
     if let Some(paths) = pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-        sources.push(CertificateSource::load("tls".to_owned(), others, paths, &provider)?);
+        sources.push(CertificateSource::load(
+            "tls".to_owned(),
+            others,
+            paths,
+            &provider,
+        )?);
     }
     Ok(sources)
 }
@@ -95,7 +105,12 @@ pub(crate) fn log(table: &str, findings: &[Finding]) {
 }
 
 /// Checks the certificate in `path` for these hosts at `now`, in Unix seconds.
-pub(crate) fn about(path: &Path, pair: &CertifiedChain, hosts: &[String], now: i64) -> Vec<Finding> {
+pub(crate) fn about(
+    path: &Path,
+    pair: &CertifiedChain,
+    hosts: &[String],
+    now: i64,
+) -> Vec<Finding> {
     let facts = &pair.facts;
     let certain = |text| Finding {
         is_certain: true,

@@ -12,6 +12,7 @@
 //! This crate does not know what a stream is: it never looks at the plaintext.
 
 mod acceptor;
+mod actual_content;
 mod certificate;
 mod client_identity;
 mod client_trust;
@@ -22,7 +23,6 @@ mod end_point;
 mod error;
 mod files;
 mod findings;
-mod actual_content;
 mod metrics;
 mod nodes;
 mod peer_verifier;
@@ -37,6 +37,7 @@ mod watch;
 mod tests;
 
 pub use acceptor::Acceptor;
+pub use actual_content::ActualContent;
 pub use client_identity::xmpp_addresses;
 pub use config::{Config, HostConfig, MinimumVersion};
 pub use dane::TlsaRecord;
@@ -44,11 +45,10 @@ pub use development::{DevelopmentFiles, ensure_development_certificate};
 pub use end_point::server_end_point;
 pub use error::{CertificateError, TlsError};
 pub use findings::{Finding, findings, uncovered_services};
-pub use actual_content::ActualContent;
 pub use metrics::{HandshakeResult, ReloadResult};
 pub use nodes::{NodeConfig, NodeStream, NodeTls};
 pub use pem::{PemKind, clean_pem};
-pub use servers::{ServerIdentity, ServerTls, IdentityError};
+pub use servers::{IdentityError, ServerIdentity, ServerTls};
 pub use session::{TlsInfo, TlsSession};
 pub use source::ascii;
 pub use store::{CertificateInfo, CertificateStore, ReloadReport};

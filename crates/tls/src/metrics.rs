@@ -1,6 +1,6 @@
 //! Certificate metrics, and the labels for TLS handshake results.
 
-use rookery_telemetry::{CounterFamily, FileKind, Gauge, DynamicFamily, Registry, Reloads, label};
+use rookery_telemetry::{CounterFamily, DynamicFamily, FileKind, Gauge, Registry, Reloads, label};
 
 label! {
     /// How a handshake ended.

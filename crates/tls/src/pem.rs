@@ -6,8 +6,8 @@ use std::path::Path;
 use rustls::pki_types::pem::PemObject;
 use zeroize::Zeroizing;
 
-use crate::error::CertificateError;
 use crate::actual_content::ActualContent;
+use crate::error::CertificateError;
 
 /// The kind of PEM block expected in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -102,7 +102,9 @@ impl ServerTls {
         let trusted = trusted(authorities)?;
         let pkix_verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(trusted), Arc::clone(&provider));
-        let pkix_verifier = pkix_verifier.build().map_err(|error| distrusted(path, &error))?;
+        let pkix_verifier = pkix_verifier
+            .build()
+            .map_err(|error| distrusted(path, &error))?;
         Ok(Self {
             store: Arc::clone(store),
             provider,
@@ -172,7 +174,8 @@ impl ServerTls {
     ) -> io::Result<(client::TlsStream<TcpStream>, ServerIdentity)> {
         let name = ServerName::try_from(ascii(remote)).map_err(io::Error::other)?;
         let pair = Arc::clone(self.store.loaded().pair(Some(&ascii(local))));
-        let own: Arc<dyn ResolvesClientCert> = Arc::new(OwnCertificate(Arc::clone(&pair.certified)));
+        let own: Arc<dyn ResolvesClientCert> =
+            Arc::new(OwnCertificate(Arc::clone(&pair.certified)));
         let verifier = PeerVerifier::new(&self.provider);
         let mut config = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_protocol_versions(self.store.versions())
@@ -245,9 +248,9 @@ impl ServerIdentity {
         }
         let (own, others) = self.chain.split_first().ok_or(IdentityError::Absent)?;
         let name = ServerName::try_from(ascii(domain)).map_err(|_| IdentityError::Name)?;
-        let verified = self
-            .pkix_verifier
-            .verify_server_cert(own, others, &name, &[], UnixTime::now());
+        let verified =
+            self.pkix_verifier
+                .verify_server_cert(own, others, &name, &[], UnixTime::now());
         verified.map(drop).map_err(IdentityError::Invalid)
     }
 }

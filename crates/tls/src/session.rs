@@ -49,7 +49,10 @@ pub struct TlsInfo {
 // === impl TlsSession ===
 
 impl TlsSession {
-    pub(crate) fn new(config: Arc<ServerConfig>, loaded: Arc<CertificateSnapshot>) -> Result<Self, TlsError> {
+    pub(crate) fn new(
+        config: Arc<ServerConfig>,
+        loaded: Arc<CertificateSnapshot>,
+    ) -> Result<Self, TlsError> {
         let mut connection = ServerConnection::new(config)?;
         // The caller bounds what it sends; a second bound here could only cut a batch in two.
         connection.set_buffer_limit(None);

@@ -222,7 +222,12 @@ impl CertificateStore {
 
     /// The certificates in use.
     pub fn certificates(&self) -> Vec<CertificateInfo> {
-        self.files.lock().sources.iter().map(CertificateSource::info).collect()
+        self.files
+            .lock()
+            .sources
+            .iter()
+            .map(CertificateSource::info)
+            .collect()
     }
 
     pub(crate) fn loaded(&self) -> Arc<CertificateSnapshot> {
@@ -340,12 +345,19 @@ impl CertificateFiles {
             let table = format!("host[{host}].tls");
             let host = ascii(host);
             match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
-                Some(paths) => sources.push(CertificateSource::load(table, vec![host], paths, provider)?),
+                Some(paths) => {
+                    sources.push(CertificateSource::load(table, vec![host], paths, provider)?)
+                }
                 None => others.push(host),
             }
         }
         match pair_paths("tls", default.certificate.as_ref(), default.key.as_ref())? {
-            Some(paths) => sources.push(CertificateSource::load("tls".to_owned(), others, paths, provider)?),
+            Some(paths) => sources.push(CertificateSource::load(
+                "tls".to_owned(),
+                others,
+                paths,
+                provider,
+            )?),
             None if others.is_empty() && !sources.is_empty() => sources.rotate_left(1),
             None => {
                 return Err(CertificateError::NotConfigured {

@@ -21,9 +21,9 @@ mod socket;
 
 pub use administration::Administration;
 pub use clients::{
-    AcmeClient, AcmeConfig, AcmeError, Binding, Challenges, HttpListener, IssuedCertificate, NotAdmitted,
-    BoshForwarder, StreamPermit, Streams, Upgraded, WebLimits, WebListener, WebMetrics, WebSources, serve,
-    write_private,
+    AcmeClient, AcmeConfig, AcmeError, Binding, BoshForwarder, Challenges, HttpListener,
+    IssuedCertificate, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits, WebListener,
+    WebMetrics, WebSources, serve, write_private,
 };
 pub use health::{Gate, Health, Phase, State};
 pub use heartbeats::Heartbeats;

@@ -17,7 +17,8 @@ use async_trait::async_trait;
 use rookery_admin::access::{Token, new_token};
 use rookery_admin::cluster::{Cluster, Nodes, State};
 use rookery_admin::{
-    Client, MAX_USERS_PER_BATCH, NewUser, Operations, Request, Response, Role, Secret, Sessions, Tokens,
+    Client, MAX_USERS_PER_BATCH, NewUser, Operations, Request, Response, Role, Secret, Sessions,
+    Tokens,
 };
 use rookery_auth::{Accounts, Authenticator, Services};
 use rookery_lifecycle::{Clock, TaskScope};

@@ -137,7 +137,9 @@ impl TargetedCaller {
     /// # Errors
     /// When it is meant for another one.
     pub fn is_for(member: u64, metadata: &MetadataMap) -> Result<(), CallerError> {
-        let meant = metadata.get(TARGET_KEY).and_then(|value| value.to_str().ok());
+        let meant = metadata
+            .get(TARGET_KEY)
+            .and_then(|value| value.to_str().ok());
         match meant.and_then(|value| value.parse().ok()) {
             None | Some(0) => Ok(()),
             Some(meant) if meant == member => Ok(()),
@@ -149,7 +151,9 @@ impl TargetedCaller {
 impl Interceptor for TargetedCaller {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let mut request = self.caller.call(request)?;
-        request.metadata_mut().insert(TARGET_KEY, self.member.into());
+        request
+            .metadata_mut()
+            .insert(TARGET_KEY, self.member.into());
         Ok(request)
     }
 }
@@ -213,7 +217,9 @@ mod tests {
         let caller = caller("verona");
         let call = |member| {
             let caller = caller.clone();
-            TargetedCaller { caller, member }.call(Request::new(())).unwrap()
+            TargetedCaller { caller, member }
+                .call(Request::new(()))
+                .unwrap()
         };
         assert_eq!(TargetedCaller::is_for(9, call(9).metadata()), Ok(()));
         assert_eq!(TargetedCaller::is_for(9, call(0).metadata()), Ok(()));
@@ -227,7 +233,9 @@ mod tests {
         assert_eq!(check(foreign).unwrap_err(), Code::PermissionDenied);
         assert_eq!(check(Request::new(())).unwrap_err(), Code::Unauthenticated);
         let mut newer = caller("verona").call(Request::new(())).unwrap();
-        newer.metadata_mut().insert(VERSION_KEY, (VERSION + 1).into());
+        newer
+            .metadata_mut()
+            .insert(VERSION_KEY, (VERSION + 1).into());
         assert_eq!(check(newer).unwrap_err(), Code::FailedPrecondition);
     }
 }

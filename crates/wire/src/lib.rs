@@ -9,7 +9,7 @@ pub mod caller;
 #[cfg(test)]
 mod tests;
 
-pub use caller::{Caller, CallerError, TargetedCaller, ClusterCheck, VERSION};
+pub use caller::{Caller, CallerError, ClusterCheck, TargetedCaller, VERSION};
 
 /// Code generated from `proto/rookery/cluster/v1`: `raft.proto` (the replicated log), `forwarding.proto` (peer
 /// messages), `sessions.proto` (session transfer) and `leases.proto`.

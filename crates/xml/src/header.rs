@@ -7,7 +7,7 @@ use crate::error::XmlError;
 use crate::limits::Limits;
 use crate::namespaces::StreamNamespaces;
 use crate::reader::{Reader, checked_text};
-use crate::tag::{Attributes, Tag, RawAttribute};
+use crate::tag::{Attributes, RawAttribute, Tag};
 
 /// The well-formed start tag of a stream's root element. The caller validates it against RFC 6120 §4.7 and §4.8.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -215,7 +215,9 @@ fn refusal(error: &Error, rest: &str) -> XmlError {
     XmlError::NotWellFormed(match error {
         Error::IllFormed(IllFormedError::MismatchedEndTag { .. }) => "mismatched end tag",
         Error::IllFormed(IllFormedError::UnmatchedEndTag(_)) => "end tag without a start tag",
-        Error::IllFormed(IllFormedError::UnclosedReference) => "'&' that does not start a reference",
+        Error::IllFormed(IllFormedError::UnclosedReference) => {
+            "'&' that does not start a reference"
+        }
         Error::Syntax(_) => "unterminated markup",
         _ => "illegal markup",
     })

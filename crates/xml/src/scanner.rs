@@ -184,7 +184,11 @@ impl Scanner {
             },
             State::Bang => self.bang(next)?,
             State::Dash if next == b'-' => return Err(XmlError::Restricted("comment")),
-            State::Dash => return Err(XmlError::NotWellFormed("'<!-' that does not start a comment")),
+            State::Dash => {
+                return Err(XmlError::NotWellFormed(
+                    "'<!-' that does not start a comment",
+                ));
+            }
             State::Section(expected) => self.section(next, expected)?,
             State::Declaration(expected) => self.declaration(next, expected, rest, window)?,
             State::CData => {

@@ -272,7 +272,10 @@ mod tests {
     #[test]
     fn the_table_has_its_header() {
         assert_eq!(check("", &KnownEvidence::default()).len(), 1);
-        assert_eq!(check("standard\tsection\n", &KnownEvidence::default()).len(), 1);
+        assert_eq!(
+            check("standard\tsection\n", &KnownEvidence::default()).len(),
+            1
+        );
     }
 
     #[test]

@@ -216,9 +216,5 @@ async fn a_collector_that_is_away_harms_nobody() {
     };
     timeout(PATIENCE, waiting).await.unwrap();
     let log = server.log();
-    assert_eq!(
-        log.matches("trace export failed").count(),
-        1,
-        "{log}"
-    );
+    assert_eq!(log.matches("trace export failed").count(), 1, "{log}");
 }

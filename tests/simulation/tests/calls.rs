@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use rookery_extension::{AccountView, Feature, Order, Registry, Spec, WaitingMessageHandler, WaitingMessage};
+use rookery_extension::{
+    AccountView, Feature, Order, Registry, Spec, WaitingMessage, WaitingMessageHandler,
+};
 use rookery_stanza::{Jid, StanzaError};
 
 use crate::hazard::Hazard;

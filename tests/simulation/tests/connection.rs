@@ -9,10 +9,10 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context, Handler, Recipient};
 use bytes::Bytes;
 use rookery_delivery::{Budget, Close, Credit, Delivery, Load};
-use rookery_session::stream_management::{Requester, Failed, Origin, Resume, SmId};
+use rookery_session::stream_management::{Failed, Origin, Requester, Resume, SmId};
 use rookery_session::{
-    PositionedInput, ConnectionClosed, FromClient, ConnectionId, NotResumed, Resumed, ClientInput, SessionActor,
-    SessionContext, SessionLocation, Takeover, ToConnection, RowsWritten,
+    ClientInput, ConnectionClosed, ConnectionId, FromClient, NotResumed, PositionedInput, Resumed,
+    RowsWritten, SessionActor, SessionContext, SessionLocation, Takeover, ToConnection,
 };
 use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
@@ -118,7 +118,12 @@ impl Connection {
     }
 
     /// There is a session behind it from now on.
-    pub(crate) fn attach(&mut self, address: Addr<SessionActor>, link: ConnectionId, budget: Arc<Budget>) {
+    pub(crate) fn attach(
+        &mut self,
+        address: Addr<SessionActor>,
+        link: ConnectionId,
+        budget: Arc<Budget>,
+    ) {
         self.session = Some(Session {
             address,
             link,

@@ -6,7 +6,7 @@ use rookery_extension::Outcome;
 use rookery_storage::message_log::{Appended, Row};
 use rookery_storage::{DataWritten, StoreError};
 
-use super::{Change, StoreResult, LogSummary};
+use super::{Change, LogSummary, StoreResult};
 
 /// The store's results for one job.
 #[derive(Debug, Default)]

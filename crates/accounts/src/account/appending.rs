@@ -16,9 +16,9 @@ use rookery_stanza::{Condition, Jid, RowId, Stanza, StanzaError};
 use rookery_storage::message_log::{IngressId, NewMessage, Origin, Purpose};
 
 use super::effect::{Change, Effect, Effects, Step, Write};
-use super::session::Session;
 use super::notifications::is_call;
-use super::{Account, Context, Input, Existence, durable};
+use super::session::Session;
+use super::{Account, Context, Existence, Input, durable};
 use crate::labels::Outcome;
 
 /// A message to append to the account's log, with the action that follows.

@@ -40,7 +40,10 @@ impl Attention {
 impl Session {
     /// Whether the user is attending this session's client.
     pub(super) fn is_attended(&self, cx: &Context<'_>) -> bool {
-        let Attention { reports_state, until } = self.attention;
+        let Attention {
+            reports_state,
+            until,
+        } = self.attention;
         let is_trusted = reports_state && cx.rules.config.get().attention_seconds > 0;
         let is_seen = is_trusted || cx.now < until;
         is_seen && self.is_active() && !self.is_away()

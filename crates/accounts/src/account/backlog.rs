@@ -150,16 +150,21 @@ impl Account {
 
     /// Whether any backlog or offline message is pending.
     pub(super) fn is_any_behind(&self) -> bool {
-        self.owed.left || self.owed.offline_recipient.is_some() || self.sessions.iter().any(Session::is_behind)
+        self.owed.left
+            || self.owed.offline_recipient.is_some()
+            || self.sessions.iter().any(Session::is_behind)
     }
 
     /// Picks the session that receives offline messages. Replaces one that stops accepting messages, or is detached
     /// while another is connected.
     pub(super) fn choose_offline_recipient(&mut self) {
-        let next = self.first_accepting(false).or_else(|| self.first_accepting(true));
+        let next = self
+            .first_accepting(false)
+            .or_else(|| self.first_accepting(true));
         if let Some(offline_recipient) = self.owed.offline_recipient {
             let session = self.sessions.get(offline_recipient);
-            let is_there = |session: &Session| !session.is_detached() || next == Some(offline_recipient);
+            let is_there =
+                |session: &Session| !session.is_detached() || next == Some(offline_recipient);
             if session.is_some_and(|session| takes(session) && is_there(session)) {
                 return;
             }
@@ -179,8 +184,14 @@ impl Account {
 
     /// The session that receives, or would receive, offline messages.
     pub(super) fn next_offline_recipient(&self) -> Option<SessionId> {
-        let next = || self.first_accepting(false).or_else(|| self.first_accepting(true));
-        self.owed.offline_recipient.or_else(next).filter(|_| !self.is_withheld())
+        let next = || {
+            self.first_accepting(false)
+                .or_else(|| self.first_accepting(true))
+        };
+        self.owed
+            .offline_recipient
+            .or_else(next)
+            .filter(|_| !self.is_withheld())
     }
 
     /// The first session that accepts messages, among the detached or the connected ones.

@@ -361,7 +361,9 @@ pub fn messages(kind: Kind) -> i64 {
 
 impl fmt::Debug for FeatureRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("FeatureRequest").field(&self.request).finish()
+        f.debug_tuple("FeatureRequest")
+            .field(&self.request)
+            .finish()
     }
 }
 

@@ -9,7 +9,7 @@ use rookery_storage::message_log::Tail;
 
 use super::effect::{Effect, Effects, Step};
 use super::subscription::removed_contacts;
-use super::{Account, JobResults, Cause, Context, OwedSummary, Input, InputQueue, QueuedInput};
+use super::{Account, Cause, Context, Input, InputQueue, JobResults, OwedSummary, QueuedInput};
 
 /// Steps that wait for the store, with their causes.
 pub type PendingSteps = Vec<(Step, Cause)>;
@@ -66,7 +66,11 @@ impl Home {
     }
 
     /// Initialises the account from the store.
-    pub fn loaded(&mut self, stored: Option<(AccountState, FeatureState, Tail)>, owed_summary: OwedSummary) {
+    pub fn loaded(
+        &mut self,
+        stored: Option<(AccountState, FeatureState, Tail)>,
+        owed_summary: OwedSummary,
+    ) {
         if let Some((state, ..)) = &stored {
             for removed in removed_contacts(self.account.jid(), &state.data) {
                 self.waiting.push_front((removed, Cause::default()));
@@ -138,7 +142,11 @@ impl Home {
 
     /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted
     /// inputs can go back to their senders in order. What sessions report about themselves is still handled.
-    fn next_while_paused(&mut self, turn: &Turn, first: &mut Option<QueuedInput>) -> Option<QueuedInput> {
+    fn next_while_paused(
+        &mut self,
+        turn: &Turn,
+        first: &mut Option<QueuedInput>,
+    ) -> Option<QueuedInput> {
         if let Some(first) = first.take() {
             self.waiting.push_front(first);
         }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use rookery_delivery::{BindParams, Delivery, Permit, RejectReason, Registration, SessionId, SessionKey};
+use rookery_delivery::{
+    BindParams, Delivery, Permit, Registration, RejectReason, SessionId, SessionKey,
+};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{IqType, Jid, Kind, MessageType, PresenceType, RowId, Stanza, ns};
 use rookery_storage::message_log::IngressId;

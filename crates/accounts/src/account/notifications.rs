@@ -50,7 +50,9 @@ impl Account {
         for (stanza, row) in readable {
             let is_handed = |row| self.sessions.iter().any(|it| it.unconfirmed.contains(row));
             let is_expected = || self.owed.expected.iter().any(|(_, it)| it == row);
-            if row.is_some_and(|row| !is_handed(row) && self.reaches_attended_client(row, cx)) && !is_expected() {
+            if row.is_some_and(|row| !is_handed(row) && self.reaches_attended_client(row, cx))
+                && !is_expected()
+            {
                 self.owed.expected.push_front((stanza.clone(), *row));
                 self.owed.expected.truncate(MAX_EXPECTED);
             }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_extension::{AccountView, Order, Outcome, ClientQuery, Verdict};
+use rookery_extension::{AccountView, ClientQuery, Order, Outcome, Verdict};
 use rookery_stanza::{Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_storage::Fence;
 use rookery_xml::Element;

@@ -233,7 +233,13 @@ impl Account {
 
     /// Handles a remote stanza while federation is off (RFC 6120 §10.4). Cancellations and pre-approvals of
     /// subscriptions (RFC 6121 §3.4) still change the roster; errors and results are dropped.
-    fn sent_without_federation(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
+    fn sent_without_federation(
+        &mut self,
+        stanza: Stanza,
+        to: &Jid,
+        cx: &Context<'_>,
+        step: &mut Step,
+    ) {
         if let Kind::Presence(
             kind @ (PresenceType::Subscribed
             | PresenceType::Unsubscribe

@@ -271,8 +271,12 @@ impl Account {
     /// Makes a row an offline message. The receiving session gets it if it has not read past it; otherwise a new scan
     /// starts.
     pub(super) fn leave(&mut self, row: RowId) {
-        let offline_recipient = self.owed.offline_recipient.and_then(|offline_recipient| self.sessions.get(offline_recipient));
-        let backlog = offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_ref());
+        let offline_recipient = self
+            .owed
+            .offline_recipient
+            .and_then(|offline_recipient| self.sessions.get(offline_recipient));
+        let backlog =
+            offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_ref());
         self.owed.left |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
     }
 

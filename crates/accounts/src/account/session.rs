@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use rookery_delivery::{Custody, Delivery, SessionKey};
-use rookery_extension::{FeatureState, StateUpdate, SessionView};
+use rookery_extension::{FeatureState, SessionView, StateUpdate};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{ClientId, Jid, Kind, RowId, Stanza};
 

@@ -121,8 +121,13 @@ impl Session {
 impl Account {
     /// Keeps messages that a session returned before this row ahead of it for the next session too.
     pub(super) fn returned_before(&mut self, row: RowId) {
-        let offline_recipient = self.owed.offline_recipient.and_then(|offline_recipient| self.sessions.get_mut(offline_recipient));
-        if let Some(backlog) = offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_mut()) {
+        let offline_recipient = self
+            .owed
+            .offline_recipient
+            .and_then(|offline_recipient| self.sessions.get_mut(offline_recipient));
+        if let Some(backlog) =
+            offline_recipient.and_then(|offline_recipient| offline_recipient.backlog.as_mut())
+        {
             backlog.unlogged.precede(row);
         }
     }

@@ -72,7 +72,11 @@ async fn drain(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), St
 
 /// Moves leadership from `node` to `successor`, or to any other node that is elected meanwhile.
 /// On a busy machine `node` may be re-elected, so this retries.
-async fn transfer_leadership(nodes: &dyn Nodes, mut successor: u64, node: u64) -> Result<(), String> {
+async fn transfer_leadership(
+    nodes: &dyn Nodes,
+    mut successor: u64,
+    node: u64,
+) -> Result<(), String> {
     let mut attempts = 1;
     while let Err(reason) = nodes.lead(successor).await {
         let cluster = nodes.look().await;
@@ -167,6 +171,9 @@ mod tests {
         assert_eq!(drained(1), Response::Done);
         assert_eq!(drained(MAX_TRANSFER_ATTEMPTS), Response::Done);
         let reason = "node 3 was not elected in time".to_owned();
-        assert_eq!(drained(MAX_TRANSFER_ATTEMPTS + 1), Response::Failed { reason });
+        assert_eq!(
+            drained(MAX_TRANSFER_ATTEMPTS + 1),
+            Response::Failed { reason }
+        );
     }
 }

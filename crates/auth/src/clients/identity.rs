@@ -78,13 +78,21 @@ mod tests {
         let resource = client_secret.resource(&juliet, "a");
         assert_eq!(resource.len(), 12);
         assert!(!client.to_string().contains(&resource));
-        let secret = |seed| client_secret.token(&juliet, client, &token(seed)).0.to_string();
+        let secret = |seed| {
+            client_secret
+                .token(&juliet, client, &token(seed))
+                .0
+                .to_string()
+        };
         assert_eq!(secret(1).len(), 43);
         assert_ne!(secret(1), secret(2));
         let other = Token {
             mechanism: "HT-SHA-256-EXPR".to_owned(),
             ..token(1)
         };
-        assert_ne!(secret(1), client_secret.token(&juliet, client, &other).0.to_string());
+        assert_ne!(
+            secret(1),
+            client_secret.token(&juliet, client, &other).0.to_string()
+        );
     }
 }

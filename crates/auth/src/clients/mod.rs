@@ -149,7 +149,9 @@ impl Clients {
             };
             let slot = token.is_some().then_some(slot);
             TokenCandidate {
-                secret: inner.client_secret.token(account, id, token.unwrap_or(&made_up)),
+                secret: inner
+                    .client_secret
+                    .token(account, id, token.unwrap_or(&made_up)),
                 slot: slot.filter(|_| credentials.is_some()),
             }
         });

@@ -8,7 +8,7 @@ use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, ns};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore as _, Credentials, DataStore as _, ScramHash, StoreError};
-use rookery_stream::{GrantedToken, LoginGrants, SaslCondition, TokenUse, Sasl2Options};
+use rookery_stream::{GrantedToken, LoginGrants, Sasl2Options, SaslCondition, TokenUse};
 use rookery_telemetry::Registry;
 use rookery_xml::Element;
 use tokio::runtime::Handle;
@@ -180,7 +180,10 @@ async fn a_client_that_names_itself_is_known_again_xep_0386() {
         ..Sasl2Options::default()
     };
     assert_ne!(first.client, grants(other).await.client);
-    assert_eq!(grants(Sasl2Options::default()).await, LoginGrants::default());
+    assert_eq!(
+        grants(Sasl2Options::default()).await,
+        LoginGrants::default()
+    );
 }
 
 #[tokio::test]

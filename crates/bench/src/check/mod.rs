@@ -4,8 +4,8 @@ mod login;
 mod nodes;
 
 use crate::error::BenchError;
-use crate::options::{Mechanism, Mode, Options};
 use crate::harness::Harness;
+use crate::options::{Mechanism, Mode, Options};
 
 pub use login::{LoggedIn, login};
 pub use nodes::{Flow, exchange};

@@ -8,10 +8,10 @@ use tokio::time::{Instant, sleep_until};
 
 use super::{Account, Security};
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::latency::{Latency, Percentiles};
 use crate::ledger::{DeliveryCounts, Ledger};
 use crate::session::{Session, quote};
-use crate::harness::Harness;
 use crate::stamp::Stamp;
 
 /// Messages that each side sends per round. A round ends when both have received all of them.

@@ -6,9 +6,9 @@ use tokio::time::sleep;
 
 use crate::accounts;
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::options::Command;
 use crate::report::{DetachedMemory, Report};
-use crate::harness::Harness;
 
 /// Messages that are sent at once.
 const BATCH: u32 = 100;

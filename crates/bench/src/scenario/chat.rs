@@ -7,12 +7,12 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::accounts;
 use crate::error::BenchError;
+use crate::harness::{Harness, Window};
 use crate::latency::Latency;
 use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::{Command, Scenario};
 use crate::report::Report;
 use crate::session::Session;
-use crate::harness::{Harness, Window};
 use crate::stamp::{self, Stamp};
 
 /// Timer lateness that is not counted as server latency. Timers have a resolution of one millisecond.

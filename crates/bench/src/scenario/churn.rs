@@ -4,10 +4,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::error::BenchError;
+use crate::harness::{Harness, Window};
 use crate::latency::Latency;
 use crate::options::Command;
 use crate::report::Report;
-use crate::harness::{Harness, Window};
 
 pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
     let window = harness.window();

@@ -8,10 +8,10 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::options::Command;
 use crate::report::{Memory, Report};
 use crate::session::Session;
-use crate::harness::Harness;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 

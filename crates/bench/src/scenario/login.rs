@@ -1,9 +1,9 @@
 //! Every account logs in once and stays.
 
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::options::Command;
 use crate::report::Report;
-use crate::harness::Harness;
 
 pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
     let users = command.options.users;

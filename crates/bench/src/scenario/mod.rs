@@ -11,9 +11,9 @@ mod rosters;
 mod travel;
 
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::options::{Command, Scenario};
 use crate::report::Report;
-use crate::harness::Harness;
 
 /// Runs a scenario to its end.
 pub(crate) async fn run(command: &Command) -> Result<Report, BenchError> {

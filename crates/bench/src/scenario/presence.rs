@@ -10,12 +10,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
+use crate::harness::{Harness, Window};
 use crate::latency::Latency;
 use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
 /// Delivery feedback from the receivers to one sender.
@@ -176,7 +176,10 @@ impl Member {
             let stamp = Stamp::find(stanza, b"<status>", harness.run);
             let stamp = stamp.filter(|stamp| stamp.sender != *index);
             let Some(stamp) = stamp else { return Ok(()) };
-            ledgers.entry(stamp.sender).or_default().receive(stamp.number);
+            ledgers
+                .entry(stamp.sender)
+                .or_default()
+                .receive(stamp.number);
             if window.contains(now) {
                 *done += 1;
                 latency.record(harness.since(stamp.nanoseconds, now));

@@ -9,12 +9,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::error::BenchError;
+use crate::harness::{Harness, Window};
 use crate::latency::Latency;
 use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
 /// The options of the scenario.

@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::accounts;
 use crate::error::BenchError;
+use crate::harness::Harness;
 use crate::options::{Command, Options};
 use crate::report::Report;
 use crate::session::Session;
-use crate::harness::Harness;
 
 const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
 /// The timeout for completing all subscriptions.

@@ -8,12 +8,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 
 use crate::accounts;
 use crate::error::BenchError;
+use crate::harness::{Harness, Window};
 use crate::latency::Latency;
 use crate::ledger::{DeliveryCounts, Ledger};
 use crate::options::Command;
 use crate::report::Report;
 use crate::session::Session;
-use crate::harness::{Harness, Window};
 use crate::stamp::Stamp;
 
 /// The interval between the writer's batches.

@@ -7,7 +7,7 @@ use rookery_session::ToConnection;
 use rookery_stream::{Input, Negotiation, Security, StartTls, TlsFacts};
 
 use super::pump::Pump;
-use super::{ConnectionInfo, AcceptedConnection, Connection, ConnectionGauge, PendingLogin, Phase};
+use super::{AcceptedConnection, Connection, ConnectionGauge, ConnectionInfo, PendingLogin, Phase};
 use crate::context::ConnectionContext;
 use crate::metrics::{CloseReason, Listener};
 use crate::outgoing::{OutputItem, OutputQueue};
@@ -23,7 +23,11 @@ pub(super) struct ConnectionActor {
 }
 
 /// Starts a connection on the current arbiter, whose index is `arbiter`.
-pub(crate) fn accept(accepted: AcceptedConnection, context: Arc<ConnectionContext>, arbiter: usize) {
+pub(crate) fn accept(
+    accepted: AcceptedConnection,
+    context: Arc<ConnectionContext>,
+    arbiter: usize,
+) {
     let AcceptedConnection {
         listener,
         transport,
@@ -119,7 +123,9 @@ impl Handler<ToConnection> for ConnectionActor {
             ToConnection::Bound(answer) => connection.bound(answer, ctx),
             ToConnection::Resumed(answer) => connection.resumed(answer, ctx),
             ToConnection::Deliver(batch) => connection.deliver(batch, OutputItem::Delivery),
-            ToConnection::Kept(batch) => connection.deliver(batch, |one| OutputItem::Kept(one.stanza)),
+            ToConnection::Kept(batch) => {
+                connection.deliver(batch, |one| OutputItem::Kept(one.stanza))
+            }
             ToConnection::Reply(bytes) => connection.reply(bytes),
             ToConnection::Close(close) => connection.shut_down(close, ctx),
             ToConnection::Fail(error) => connection.fail(*error, ctx),

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use actix::{Addr, AsyncContext};
-use rookery_delivery::{BindRefused, BindParams, Budget, Close, Credit, Delivery, Load, SessionId};
-use rookery_session::{Bound, SessionClaim, ConnectionClosed, ConnectionId, SessionActor, BindParameters};
+use rookery_delivery::{BindParams, BindRefused, Budget, Close, Credit, Delivery, Load, SessionId};
+use rookery_session::{
+    BindParameters, Bound, ConnectionClosed, ConnectionId, SessionActor, SessionClaim,
+};
 use rookery_stanza::{Condition, IqType, Kind, StanzaError};
 use rookery_stream::{BindOptions, Input};
 use rookery_telemetry::span;

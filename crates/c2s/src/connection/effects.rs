@@ -2,7 +2,7 @@
 
 use actix::ActorContext;
 use rookery_delivery::Load;
-use rookery_session::{PositionedInput, FromClient, ClientInput};
+use rookery_session::{ClientInput, FromClient, PositionedInput};
 use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError};
 use rookery_stream::{Effect, Ending, Input};
 use rookery_telemetry::Span;

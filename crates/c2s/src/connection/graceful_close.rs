@@ -84,7 +84,9 @@ impl GracefulClose {
                 *self = Self::Writing(deadline);
                 deadline
             }
-            Self::Writing(deadline) | Self::AwaitingClient(deadline) | Self::Ended(deadline) => deadline,
+            Self::Writing(deadline) | Self::AwaitingClient(deadline) | Self::Ended(deadline) => {
+                deadline
+            }
         }
     }
 

@@ -9,15 +9,15 @@ use rookery_auth::{Login, Origin, Reply, Request, Step};
 use rookery_delivery::Limit;
 use rookery_extension::IqMethod;
 use rookery_stanza::{Condition, IqType, Kind, StanzaError, StreamCondition, StreamError};
-use rookery_stream::{PreAuthRequest, Input, SaslReply, SaslRequest};
+use rookery_stream::{Input, PreAuthRequest, SaslReply, SaslRequest};
 use rookery_tls::{HandshakeResult, TlsSession};
 use rookery_xml::Element;
 
 use super::actor::ConnectionActor;
 use super::{Connection, Ctx};
-use crate::tls_facts::EstablishedTls;
 use crate::metrics::{CloseReason, Listener};
 use crate::security::{HTTPS, LoginSecurity};
+use crate::tls_facts::EstablishedTls;
 use crate::transport::TransportError;
 
 impl Connection {

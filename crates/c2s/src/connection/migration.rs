@@ -8,7 +8,7 @@ use rookery_stanza::BareJid;
 use rookery_stream::Negotiation;
 
 use super::actor::ConnectionActor;
-use super::{ConnectionInfo, Connection, Ctx, Phase};
+use super::{Connection, ConnectionInfo, Ctx, Phase};
 use crate::context::ConnectionContext;
 use crate::outgoing::OutputQueue;
 use crate::throttle::ReadThrottle;

@@ -41,8 +41,8 @@ use crate::context::ConnectionContext;
 use crate::handshakes::ReadTurn;
 use crate::metrics::{CloseReason, Listener};
 use crate::outgoing::{OutputItem, OutputQueue};
-use crate::throttle::ReadThrottle;
 use crate::security::LoginSecurity;
+use crate::throttle::ReadThrottle;
 use crate::transport::{Detached, Transport};
 use actor::ConnectionActor;
 pub(crate) use actor::accept;
@@ -135,7 +135,12 @@ enum Phase {
 
 impl ConnectionInfo {
     /// Creates the metadata of an unauthenticated connection.
-    fn new(counted: ConnectionGauge, peer: SocketAddr, permit: ConnectionPermit, accepted: Instant) -> Self {
+    fn new(
+        counted: ConnectionGauge,
+        peer: SocketAddr,
+        permit: ConnectionPermit,
+        accepted: Instant,
+    ) -> Self {
         Self {
             listener: counted.listener,
             peer,

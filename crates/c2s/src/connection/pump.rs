@@ -364,7 +364,12 @@ impl Connection {
             return;
         };
         attached.budget.give_back(flushed.bytes);
-        if !flushed.rows.is_empty() && attached.session.try_send(RowsWritten(flushed.rows)).is_err() {
+        if !flushed.rows.is_empty()
+            && attached
+                .session
+                .try_send(RowsWritten(flushed.rows))
+                .is_err()
+        {
             // The messages stay owed and are delivered again.
             tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session");
         }

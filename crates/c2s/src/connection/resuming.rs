@@ -2,7 +2,7 @@
 
 use actix::fut::wrap_future;
 use actix::{ActorFutureExt, Addr, AsyncContext};
-use rookery_session::stream_management::{Requester, Command, Failed, Origin, Reply, Resume};
+use rookery_session::stream_management::{Command, Failed, Origin, Reply, Requester, Resume};
 use rookery_session::{NotResumed, Resumed, SessionActor, SessionLocation, Takeover};
 use rookery_stanza::Condition;
 use rookery_stream::Input;

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Delivery, LocalSessions, MoveReason, NodeId, MoveError, SessionKey, SessionPort,
+    Close, Delivery, LocalSessions, MoveError, MoveReason, NodeId, SessionKey, SessionPort,
     SessionTransfer,
 };
 use rookery_stanza::BareJid;

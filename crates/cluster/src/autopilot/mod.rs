@@ -15,7 +15,7 @@ use rookery_routing::{MemberId, Members};
 use tokio::time::{Instant, timeout};
 
 use crate::member::Member;
-use crate::metrics::{Operation, ChangeResult};
+use crate::metrics::{ChangeResult, Operation};
 use crate::raft::{Address, Membership};
 use voters::{Availability, Electorate};
 
@@ -97,7 +97,11 @@ pub(crate) async fn run(member: Arc<Member>, max_voters: usize) {
 
 /// Removes a member that lost its disk, once a newer member has its address. If the old member still replicates, the
 /// address is a configuration error instead, which is logged once per pair.
-async fn remove_replaced_member(member: &Member, members: &Members, conflict: &mut Option<AddressConflict>) {
+async fn remove_replaced_member(
+    member: &Member,
+    members: &Members,
+    conflict: &mut Option<AddressConflict>,
+) {
     let Some(pair) = address_conflict(members) else {
         return;
     };
@@ -135,7 +139,9 @@ async fn remove_replaced_member(member: &Member, members: &Members, conflict: &m
         }
     }
     match member.remove(former).await {
-        Ok(_) => tracing::info!(%former, %successor, "removed a member that lost its disk; a new member has its address"),
+        Ok(_) => {
+            tracing::info!(%former, %successor, "removed a member that lost its disk; a new member has its address")
+        }
         Err(error) => {
             tracing::warn!(%former, %error, "failed to remove a member that lost its disk");
         }
@@ -220,20 +226,27 @@ async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
         member.peers.status(id, address).await
     };
     status.is_some_and(|status| {
-        let is_ready = status.closed_gates.is_empty() && status.applied + MAX_LEARNER_LAG >= committed;
+        let is_ready =
+            status.closed_gates.is_empty() && status.applied + MAX_LEARNER_LAG >= committed;
         status.member == id && !status.stopping && (votes || is_ready)
     })
 }
 
 async fn take(member: &Member, voters: &BTreeSet<u64>, step: MembershipChange) {
     let (operation, change) = match step.clone() {
-        MembershipChange::AddLearners(nodes) => (Operation::AddLearner, ChangeMembers::AddNodes(nodes)),
+        MembershipChange::AddLearners(nodes) => {
+            (Operation::AddLearner, ChangeMembers::AddNodes(nodes))
+        }
         MembershipChange::SetAddresses(nodes) => (Operation::Move, ChangeMembers::SetNodes(nodes)),
-        MembershipChange::RemoveLearners(ids) => (Operation::Remove, ChangeMembers::RemoveNodes(ids)),
+        MembershipChange::RemoveLearners(ids) => {
+            (Operation::Remove, ChangeMembers::RemoveNodes(ids))
+        }
         MembershipChange::SetVoters(ids) if ids.is_subset(voters) => {
             (Operation::Demote, ChangeMembers::ReplaceAllVoters(ids))
         }
-        MembershipChange::SetVoters(ids) => (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids)),
+        MembershipChange::SetVoters(ids) => {
+            (Operation::Promote, ChangeMembers::ReplaceAllVoters(ids))
+        }
     };
     let changed = match timeout(CHANGE_TIMEOUT, member.raft.change_membership(change, true)).await {
         Ok(changed) => changed.map_err(|error| error.to_string()),

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_routing::{Members, MemberState};
+use rookery_routing::{MemberState, Members};
 
 /// A member's availability as a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

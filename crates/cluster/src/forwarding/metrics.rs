@@ -1,7 +1,7 @@
 //! Forwarding metrics, by peer.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, Gauge, DynamicFamily, Histogram, Registry, Seconds, label,
+    Counter, CounterFamily, DynamicFamily, Gauge, Histogram, Registry, Seconds, label,
 };
 
 use crate::metrics::PEER;

@@ -40,7 +40,7 @@ use rookery_wire::forwarding::Batch;
 use tokio::sync::SetOnce;
 use tonic::Status;
 
-use crate::peer_api::{ProgressStream, PeerApi};
+use crate::peer_api::{PeerApi, ProgressStream};
 pub(crate) use metrics::Metrics;
 use peer_queue::PeerQueue;
 pub(crate) use receiving::ForwardingService;

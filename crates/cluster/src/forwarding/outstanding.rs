@@ -131,7 +131,8 @@ impl SendWindow {
         self.sent += settled.take_while(|message| message.is_none()).count();
         let first = self.first + self.sent as u64;
         let (mut bytes, mut stanzas) = (0, 0);
-        let mut messages = Vec::with_capacity(MAX_BATCH_MESSAGES.min(self.messages.len() - self.sent));
+        let mut messages =
+            Vec::with_capacity(MAX_BATCH_MESSAGES.min(self.messages.len() - self.sent));
         for entry in self.messages.range(self.sent..).map_while(Option::as_ref) {
             messages.push(self.writer.write(&entry.envelope));
             bytes += entry.bytes;
@@ -143,7 +144,9 @@ impl SendWindow {
         self.sent += messages.len();
         OutgoingBatch {
             // It also ends where a peer message is settled already.
-            is_followed: messages.len() == MAX_BATCH_MESSAGES || bytes >= MAX_BATCH_BYTES || self.has_more(),
+            is_followed: messages.len() == MAX_BATCH_MESSAGES
+                || bytes >= MAX_BATCH_BYTES
+                || self.has_more(),
             stanzas,
             batch: wire::Batch {
                 first,
@@ -169,7 +172,10 @@ impl SendWindow {
 
     /// Removes the messages, or parts of them, that the peer has not processed. Returns these, and the entries that
     /// are now empty.
-    pub(super) fn take_back(&mut self, unbegun: &[UnprocessedItems]) -> (Vec<Envelope>, Vec<QueuedMessage>) {
+    pub(super) fn take_back(
+        &mut self,
+        unbegun: &[UnprocessedItems],
+    ) -> (Vec<Envelope>, Vec<QueuedMessage>) {
         let (mut back, mut done) = (Vec::with_capacity(unbegun.len()), Vec::new());
         for UnprocessedItems { number, items } in unbegun {
             let index = self.index(*number);

@@ -11,7 +11,7 @@ use rookery_wire::forwarding as wire;
 use tokio::sync::Notify;
 
 use super::metrics::PeerMetrics;
-use super::outstanding::{QueuedMessage, OutgoingBatch, SendWindow};
+use super::outstanding::{OutgoingBatch, QueuedMessage, SendWindow};
 use super::{QueueLimits, TableView, load};
 
 /// The ordered queue of peer messages to one run of a node.
@@ -219,7 +219,11 @@ impl PeerQueue {
     }
 
     /// The next peer messages for a stream; `None` when it is to end.
-    pub(super) fn poll_batch(&self, stream: u64, context: &Context<'_>) -> Poll<Option<OutgoingBatch>> {
+    pub(super) fn poll_batch(
+        &self,
+        stream: u64,
+        context: &Context<'_>,
+    ) -> Poll<Option<OutgoingBatch>> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
         if !outstanding.is_present(stream) || posted.is_closed {

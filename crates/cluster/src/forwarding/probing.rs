@@ -66,7 +66,11 @@ impl Forwarder {
         if is_settled {
             queue.metrics.probe_time.observe(begun.elapsed());
         }
-        let result = if is_settled { ProbeResult::Ok } else { ProbeResult::Lost };
+        let result = if is_settled {
+            ProbeResult::Ok
+        } else {
+            ProbeResult::Lost
+        };
         queue.metrics.probes.of(result).increment();
     }
 }

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::ForwarderState;
 use super::pace::Pacer;
-use super::peer_queue::{QueueDepth, PeerQueue};
+use super::peer_queue::{PeerQueue, QueueDepth};
 
 /// Backoff after the first failure. It doubles after each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -78,7 +78,9 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &ForwarderState) -> Status {
         let ended = || Status::unavailable("the stream has ended");
         let first = answers.try_next().await?.ok_or_else(ended)?;
         if u64::from(first.run) != queue.node.0 {
-            return Err(Status::failed_precondition("the address belongs to a different run"));
+            return Err(Status::failed_precondition(
+                "the address belongs to a different run",
+            ));
         }
         queue.metrics.connected.increment();
         queue.progress(&first);

@@ -8,14 +8,14 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::boot_time;
-use rookery_routing::{Command, MemberId, RunId, MemberState};
+use rookery_routing::{Command, MemberId, MemberState, RunId};
 use rookery_wire::leases::InquireRequest;
 use tokio::time::MissedTickBehavior;
 use tonic::Request;
 
-use super::{RPC_TIMEOUT, RENEW_INTERVAL, in_time};
-use crate::rpc_metrics::Rpc;
+use super::{RENEW_INTERVAL, RPC_TIMEOUT, in_time};
 use crate::member::Member;
+use crate::rpc_metrics::Rpc;
 
 /// The voters' replies expire after this time. No voter can restart and register again within it.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
@@ -79,7 +79,9 @@ async fn end(member: &Member, run: RunId, is_odd: bool) {
             member.metrics.leases.given_up.increment();
             tracing::warn!(%id, address, %run, "node declared dead; the other nodes take over its work");
         }
-        Err(error) => tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed"),
+        Err(error) => {
+            tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed")
+        }
     }
 }
 

@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rookery_lifecycle::{Lease, boot_time};
-use rookery_routing::{MemberId, Members, RunId, MemberState};
+use rookery_routing::{MemberId, MemberState, Members, RunId};
 use rookery_wire::leases::RenewRequest;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tonic::{Code, Request, Response};
 
-use super::{RPC_TIMEOUT, LEASE_DURATION, RENEW_INTERVAL, UNREACHABLE, in_time};
-use crate::rpc_metrics::Rpc;
+use super::{LEASE_DURATION, RENEW_INTERVAL, RPC_TIMEOUT, UNREACHABLE, in_time};
 use crate::member::Member;
 use crate::peers::Peers;
+use crate::rpc_metrics::Rpc;
 
 /// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,7 +24,10 @@ pub(crate) struct Service(pub(crate) Arc<Member>);
 impl Service {
     /// Rejects a call for another member that had this address before.
     fn is_meant<T>(&self, request: &Request<T>) -> Result<(), Status> {
-        Ok(TargetedCaller::is_for(self.0.identity.member, request.metadata())?)
+        Ok(TargetedCaller::is_for(
+            self.0.identity.member,
+            request.metadata(),
+        )?)
     }
 }
 

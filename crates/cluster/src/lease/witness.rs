@@ -107,7 +107,8 @@ impl Witness {
     /// The unreachable peers that each run has recently reported.
     pub(crate) fn reports(&self, now: Duration) -> impl Iterator<Item = (RunId, &BTreeSet<RunId>)> {
         let recent = self.heard.iter();
-        let recent = recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
+        let recent =
+            recent.filter(move |(_, heard)| now.saturating_sub(heard.at) < DEAD_AFTER_EXIT);
         recent.map(|(run, heard)| (*run, &heard.unreachable))
     }
 

@@ -67,7 +67,9 @@ impl SnapshotReceiver {
                 _turn: Some(turn),
             })
         });
-        let kept = kept.await.map_err(|_| Status::internal("cannot write the snapshot"))??;
+        let kept = kept
+            .await
+            .map_err(|_| Status::internal("cannot write the snapshot"))??;
         let snapshot = Box::new(kept);
         Ok((vote, Snapshot { meta, snapshot }))
     }

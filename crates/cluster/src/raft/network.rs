@@ -22,10 +22,10 @@ use tonic::{Code, Request, Status};
 use super::message::{self, MissingField};
 use super::snapshot_file::{FileError, Reader};
 use super::{Address, Group, Vote};
-use crate::rpc_metrics::Rpc;
+use crate::last_contact::LastContact;
 use crate::metrics::{Metrics, Snapshot as Operation};
 use crate::peers::{Client, Peers};
-use crate::last_contact::LastContact;
+use crate::rpc_metrics::Rpc;
 
 /// Creates Raft clients, which connect on first use.
 #[derive(Clone, Debug)]

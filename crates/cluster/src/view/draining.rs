@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, MoveError};
+use rookery_delivery::{LocalSessions, MoveError, MoveReason, NodeId, Nodes as _};
 use rookery_routing::MemberState;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -130,7 +130,11 @@ impl ClusterHomes {
         }
     }
 
-    async fn propose(&self, key: &SessionKey, conflict: OnConflict) -> Result<Outcome, ChangeError> {
+    async fn propose(
+        &self,
+        key: &SessionKey,
+        conflict: OnConflict,
+    ) -> Result<Outcome, ChangeError> {
         match named(key) {
             Some(named) => {
                 let change = Change::Bind(named, conflict);

@@ -24,7 +24,7 @@ use rookery_delivery::{
     SessionKey, UnprocessedItems,
 };
 use rookery_lifecycle::{ScopeClosed, TaskScope};
-use rookery_routing::{Change, MemberId, SessionName, Route, RunId, MemberState, Table};
+use rookery_routing::{Change, MemberId, MemberState, Route, RunId, SessionName, Table};
 use rookery_stanza::BareJid;
 use tokio::sync::{mpsc, watch};
 

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready, select};
 use rookery_delivery::{
-    HttpSessions, NodeId, Nodes as _, MoveError, Peers, SessionId, SessionKey, SessionTransfer,
+    HttpSessions, MoveError, NodeId, Nodes as _, Peers, SessionId, SessionKey, SessionTransfer,
 };
-use rookery_routing::{Change, OnConflict, Outcome, Route, RunId, MemberState};
+use rookery_routing::{Change, MemberState, OnConflict, Outcome, Route, RunId};
 use rookery_stanza::BareJid;
 use rookery_wire::sessions::{GiveRequest, GiveResponse, Given, TakeRequest};
 use tokio::time::{Instant, sleep};
@@ -95,7 +95,8 @@ impl PeerSessions {
             if answers.contains(&Ok(())) {
                 return Ok(());
             }
-            let is_over = |answer: &&Result<(), MoveError>| matches!(answer, Err(MoveError::Over(_)));
+            let is_over =
+                |answer: &&Result<(), MoveError>| matches!(answer, Err(MoveError::Over(_)));
             if let Some(over) = answers.iter().find(is_over) {
                 return *over;
             }
@@ -105,7 +106,8 @@ impl PeerSessions {
             }
             if is_moving {
                 unknown_since = None;
-            } else if unknown_since.get_or_insert_with(Instant::now).elapsed() >= UNKNOWN_SESSION_TIMEOUT
+            } else if unknown_since.get_or_insert_with(Instant::now).elapsed()
+                >= UNKNOWN_SESSION_TIMEOUT
                 || (routes.is_empty() && std::mem::replace(&mut is_sure, true))
             {
                 return Err(MoveError::Unknown);

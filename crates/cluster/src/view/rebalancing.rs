@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rookery_delivery::{LocalSessions, MoveReason, NodeId, Nodes as _, MoveError};
+use rookery_delivery::{LocalSessions, MoveError, MoveReason, NodeId, Nodes as _};
 use rookery_routing::{MemberId, RunId};
 use rookery_stanza::BareJid;
 use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
@@ -130,7 +130,8 @@ impl Rebalancing {
 fn shares(own: u64, others: &BTreeMap<RunId, u64>) -> Vec<(RunId, u64)> {
     let all = own.saturating_add(others.values().sum());
     let average = all / (others.len() as u64 + 1);
-    if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(THRESHOLD_PERCENT) {
+    if own.saturating_sub(average).saturating_mul(100) <= average.saturating_mul(THRESHOLD_PERCENT)
+    {
         return Vec::new();
     }
     // Other nodes may have a surplus too; each contributes in proportion.
@@ -196,7 +197,10 @@ impl PeerSessions {
             if let Some(pace) = pace {
                 let moves = self.surplus(local_sessions, pace.age).await;
                 let sessions = moves.len();
-                tracing::info!(sessions, "rebalancing: moving sessions to nodes that have fewer");
+                tracing::info!(
+                    sessions,
+                    "rebalancing: moving sessions to nodes that have fewer"
+                );
                 let is_wanted = || !wanted.has_changed().unwrap_or(true);
                 self.give_some(local_sessions, (moves, pace.pause), is_wanted, &metrics)
                     .await;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rookery_delivery::{HttpSessions, LocalSessions, MoveReason, NodeId, MoveError, SessionId};
+use rookery_delivery::{HttpSessions, LocalSessions, MoveError, MoveReason, NodeId, SessionId};
 use rookery_stanza::{BareJid, Jid};
 use rookery_wire::Caller;
 use rookery_wire::sessions::sessions_server::Sessions;
@@ -52,8 +52,8 @@ impl SessionsService {
         let local_sessions = self.local_sessions.get();
         let local_sessions = local_sessions.ok_or_else(not_yet)?;
         let GiveRequest { account, stream } = request;
-        let account =
-            BareJid::parse(&account).map_err(|_| Status::invalid_argument("invalid account JID"))?;
+        let account = BareJid::parse(&account)
+            .map_err(|_| Status::invalid_argument("invalid account JID"))?;
         let given = local_sessions.give(&account, &stream, to, MoveReason::Resumed);
         let (given, handled) = match given.await {
             Ok(()) => (Given::Sent, 0),
@@ -78,7 +78,9 @@ impl SessionsService {
         if self.arriving.keep(jid.bare(), SessionId(id), written) {
             Ok(())
         } else {
-            Err(Status::resource_exhausted("too many incoming session transfers"))
+            Err(Status::resource_exhausted(
+                "too many incoming session transfers",
+            ))
         }
     }
 }

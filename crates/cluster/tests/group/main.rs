@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use rookery_cluster::{ClusterError, IdentityError};
 use rookery_delivery::SessionId;
-use rookery_routing::{Answer, Change, Command, MemberId, SessionName, Outcome, RunId};
+use rookery_routing::{Answer, Change, Command, MemberId, Outcome, RunId, SessionName};
 
 use tempfile::TempDir;
 

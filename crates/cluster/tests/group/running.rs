@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rookery_cluster::{AppliedEntry, Bootstrap, ClusterError, Node, Proposals, Secret, Settings};
 use rookery_delivery::SessionId;
 use rookery_lifecycle::{Clock, TaskScope, WaitStatus};
-use rookery_routing::{Answer, Change, SessionName, OnConflict, Outcome, Table};
+use rookery_routing::{Answer, Change, OnConflict, Outcome, SessionName, Table};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry;
 use rookery_testkit::Wire;

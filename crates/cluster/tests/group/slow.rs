@@ -10,7 +10,7 @@ use rookery_cluster::{Forwarder, QueueLimits};
 use rookery_delivery::{
     ClusterHandler, Envelope, NodeId, PeerMessage, SessionId, SessionKey, ToSession,
 };
-use rookery_routing::{Answer, Change, Command, SessionName, OnConflict, Outcome, Table};
+use rookery_routing::{Answer, Change, Command, OnConflict, Outcome, SessionName, Table};
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 

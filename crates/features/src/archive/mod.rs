@@ -22,7 +22,7 @@ use rookery_stanza::{Condition, StanzaError, ns};
 pub use config::{Config, ConfigError};
 
 use crate::FeatureContext;
-use preferences::{ArchivePreferences, PreferencesHandler, PreferencesFilter};
+use preferences::{ArchivePreferences, PreferencesFilter, PreferencesHandler};
 use query::{MetadataHandler, QueryHandler};
 use rookery_storage::records::AccountRecords;
 

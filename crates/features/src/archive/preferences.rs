@@ -5,7 +5,7 @@ use prost::Message;
 use rookery_archive::preferences::archives;
 use rookery_extension::{
     AccountData, AccountView, Answer, Archiving, Host, IqContext, IqHandler, IqMethod, IqRequest,
-    StateUpdate, Order, Outcome, Scope,
+    Order, Outcome, Scope, StateUpdate,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::payload::archive::{Policy, Preferences};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use rookery_archive::ArchiveQuery;
 use rookery_archive::query::Results as QueryResults;
-use rookery_archive::query::{LogReadResult, QueryParties, QueryStep, LogRead, metadata};
+use rookery_archive::query::{LogRead, LogReadResult, QueryParties, QueryStep, metadata};
 use rookery_extension::{Answer, IqContext, IqHandler, IqMethod, IqRequest, ResultStream, Scope};
 use rookery_lifecycle::{Clock, Settings};
 use rookery_stanza::payload::archive::{Metadata, Query, form};
@@ -73,10 +73,7 @@ impl QueryHandler {
             settings: parts.archive.clone(),
             clock: parts.clock.clone(),
             metrics: Metrics {
-                queries: metrics.counters(
-                    "archive_queries_total",
-                    "Archive queries, by result.",
-                ),
+                queries: metrics.counters("archive_queries_total", "Archive queries, by result."),
                 messages: metrics.counter(
                     "archive_results_total",
                     "Messages sent as results of archive queries.",

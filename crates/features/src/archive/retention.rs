@@ -240,7 +240,10 @@ impl Trimmer {
                 lost,
                 more,
             } = self.log.trim(account, retention, ROWS_PER_STEP).await?;
-            self.metrics.rows.of(RemovedRow::Archived).add(removed as u64);
+            self.metrics
+                .rows
+                .of(RemovedRow::Archived)
+                .add(removed as u64);
             self.metrics.rows.of(RemovedRow::Owed).add(lost as u64);
             // The ledger settled these when they were stored, so accept them again before counting the loss.
             self.ledger.accept(lost as u64);

@@ -104,8 +104,12 @@ impl AccountData for BlockList {
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
         let read = |datum: &Datum| {
             BlockedRecord::from_record(&datum.value)?;
-            let corrupt =
-                |_| StoreError::Corrupt(format!("{}: the record name is not a valid JID", BlockedRecord::NAME));
+            let corrupt = |_| {
+                StoreError::Corrupt(format!(
+                    "{}: the record name is not a valid JID",
+                    BlockedRecord::NAME
+                ))
+            };
             Jid::parse(&datum.name).map_err(corrupt)
         };
         let jids: BTreeSet<Jid> = records.iter().map(read).collect::<Result<_, _>>()?;

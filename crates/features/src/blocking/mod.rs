@@ -12,8 +12,8 @@ mod tests;
 use futures_util::FutureExt;
 use futures_util::future::ready;
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, StateUpdate, Order, Outcome,
-    Registry, Relation, Scope, Spec, Standard, Status,
+    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, Order, Outcome, Registry,
+    Relation, Scope, Spec, Standard, StateUpdate, Status,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
@@ -194,7 +194,10 @@ impl IqHandler for BlockHandler {
             // Send unavailable presence first, before the new list would block it.
             Ok(Outcome {
                 answer: Ok(None),
-                before: vec![Order::Hide(hidden), Order::Keep(StateUpdate::new(Some(after)))],
+                before: vec![
+                    Order::Hide(hidden),
+                    Order::Keep(StateUpdate::new(Some(after))),
+                ],
                 after: then,
             })
         };

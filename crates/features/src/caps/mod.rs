@@ -101,7 +101,9 @@ impl Feature for Caps {
     fn install(self: Box<Self>, registry: &mut Registry) {
         registry.stream_feature(OwnCapabilities);
         let cache = self.discovery.cache();
-        registry.session_data(move |record| Ok(CapsBySession::from_record(record)?.shared_with(&cache)));
+        registry.session_data(move |record| {
+            Ok(CapsBySession::from_record(record)?.shared_with(&cache))
+        });
         registry.session_data(ContactClients::from_record);
         registry.session_events(self.discovery);
     }

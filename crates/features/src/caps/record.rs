@@ -9,7 +9,7 @@ use rookery_storage::record::{Record, RecordError};
 
 use super::announcement::Announcement;
 use super::cache::Cache;
-use super::capabilities::{Capabilities, SessionCaps, CapsBySession};
+use super::capabilities::{Capabilities, CapsBySession, SessionCaps};
 
 #[derive(Clone, PartialEq, Message)]
 struct SessionsMessage {

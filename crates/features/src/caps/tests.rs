@@ -10,7 +10,7 @@ use rookery_xml::Element;
 use sha1::{Digest as _, Sha1};
 
 use super::own::{SOFTWARE, verification_string};
-use super::verification::{Algorithm, VerificationError, Info};
+use super::verification::{Algorithm, Info, VerificationError};
 use super::{Config, node};
 use crate::disco::info;
 use crate::fixture::{Scene, host_with_contacts};
@@ -149,7 +149,10 @@ fn what_is_there_twice_makes_an_answer_ill_formed_by_s5_4() {
     let twice = |part: &str| verified(&format!("{CLIENT}<feature var='a'/>{part}{part}"));
     let identity = "<identity category='client' type='pc' xml:lang='en' name='x'/>";
     assert_eq!(twice(identity), Err(VerificationError::IllFormed));
-    assert_eq!(twice("<feature var='b'/>"), Err(VerificationError::IllFormed));
+    assert_eq!(
+        twice("<feature var='b'/>"),
+        Err(VerificationError::IllFormed)
+    );
     assert_eq!(twice(&form("x", "")), Err(VerificationError::IllFormed));
     let other = identity.replace("'en'", "'de'");
     let both = format!("{identity}{other}<feature var='a'/>");
@@ -196,7 +199,10 @@ fn answers_that_are_too_large_are_not_looked_at() {
     assert_eq!(verified(&many(513)), Err(VerificationError::TooLarge));
     let long = |count: usize| format!("<feature var='{}'/>", "x".repeat(count - 1));
     assert_eq!(verified(&long(16 * 1024)), Ok(()));
-    assert_eq!(verified(&long(16 * 1024 + 1)), Err(VerificationError::TooLarge));
+    assert_eq!(
+        verified(&long(16 * 1024 + 1)),
+        Err(VerificationError::TooLarge)
+    );
 }
 
 /// Each of these has the hash of a client that has the features e, f and g.

@@ -4,7 +4,7 @@ use rookery_auth::KnownClient;
 use rookery_extension::Relation;
 use rookery_stanza::{ClientId, Condition};
 
-use super::{Connected, NAMESPACE};
+use super::{ConnectedClients, NAMESPACE};
 use crate::fixture::Scene;
 
 const LIST: &str = "<list xmlns='urn:xmpp:cam:0'/>";
@@ -23,7 +23,7 @@ fn known(id: u8) -> KnownClient {
 
 #[test]
 fn clients_are_described_by_s_listing_clients() {
-    let connected = Connected {
+    let connected = ConnectedClients {
         clients: [ClientId::new([1; 16])].into(),
         resources: vec!["balcony".to_owned()],
     };
@@ -45,7 +45,7 @@ fn who_was_seen_last_comes_first() {
         last_seen: u64::MAX / 2000,
         ..known(2)
     };
-    let list = Connected::default().list(vec![known(1), late]);
+    let list = ConnectedClients::default().list(vec![known(1), late]);
     let ids: Vec<_> = list
         .children()
         .filter_map(|client| client.attribute("id"))

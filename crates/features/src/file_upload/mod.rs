@@ -12,7 +12,7 @@ use rookery_extension::{
     Answer, Feature, Host, Identity, IqContext, IqHandler, IqMethod, IqRequest, Registry, Scope,
     Spec, Standard, Status,
 };
-use rookery_files::{Files, SlotError, SlotUrls, SlotRequest};
+use rookery_files::{Files, SlotError, SlotRequest, SlotUrls};
 use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use rookery_stanza::{BareJid, Condition, ErrorType, StanzaError, date};
 use rookery_storage::Store;
@@ -51,7 +51,7 @@ pub(crate) struct FileUpload {
 }
 
 /// A request for an upload slot ("Requesting a slot").
-pub(crate) struct SlotRequest(SlotRequest);
+pub(crate) struct SlotIq(SlotRequest);
 
 // === impl FileUpload ===
 
@@ -102,13 +102,13 @@ fn form(host: &Host) -> Option<Form> {
 }
 
 impl IqHandler for FileUpload {
-    type Request = SlotRequest;
+    type Request = SlotIq;
     const SCOPE: Scope = Scope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, SlotRequest(wish): SlotRequest, context: IqContext<'_>) -> Answer {
+    fn handle(&self, SlotIq(wish): SlotIq, context: IqContext<'_>) -> Answer {
         let (Some(files), Some(uploads)) = (self.files.clone(), &context.host.uploads) else {
             return Answer::Now(Err(Condition::ServiceUnavailable.into()));
         };
@@ -173,9 +173,9 @@ fn refused(refusal: SlotError) -> StanzaError {
     }
 }
 
-// === impl SlotRequest ===
+// === impl SlotIq ===
 
-impl IqRequest for SlotRequest {
+impl IqRequest for SlotIq {
     const NAME: &'static str = "request";
     const NAMESPACE: &'static str = NAMESPACE;
 

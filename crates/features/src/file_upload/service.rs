@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use rookery_delivery::{
-    ServiceStanza, RejectedStanza, Permit, Routed, Service, ServiceInlet, Stanzas, Unreachable,
+    Permit, RejectedStanza, Routed, Service, ServiceInlet, ServiceStanza, Stanzas, Unreachable,
 };
 use rookery_extension::{Hosts, IqMethod, IqRequest};
 use rookery_files::Files;
@@ -15,7 +15,7 @@ use rookery_stanza::{Condition, IqType, Kind, Stanza, StanzaError, ns};
 use rookery_storage::Store;
 use rookery_xml::Element;
 
-use super::{FEATURES, IDENTITY, NAMESPACE, SlotRequest, form, slot};
+use super::{FEATURES, IDENTITY, NAMESPACE, SlotIq, form, slot};
 use crate::disco::info;
 
 /// The upload service. Cheap to clone.
@@ -110,7 +110,7 @@ impl UploadContext {
         let is_get = request.kind == Kind::Iq(IqType::Get);
         if let Some(payload) = payload("request", NAMESPACE) {
             let method = if is_get { IqMethod::Get } else { IqMethod::Set };
-            let SlotRequest(wish) = SlotRequest::parse(method, &payload)?;
+            let SlotIq(wish) = SlotIq::parse(method, &payload)?;
             let host = self.hosts.get(from.domain());
             let uploads = host.and_then(|host| host.uploads.as_ref());
             let url = &uploads.ok_or(Condition::Forbidden)?.url;

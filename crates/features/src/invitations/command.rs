@@ -3,7 +3,7 @@
 use data_encoding::BASE32_NOPAD;
 use futures_util::FutureExt;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use rookery_extension::{AdHocCommand, Answer, IqContext, StateUpdate, Order, Outcome};
+use rookery_extension::{AdHocCommand, Answer, IqContext, Order, Outcome, StateUpdate};
 use rookery_stanza::payload::command::{Command, CommandStatus};
 use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{BareJid, Condition, StanzaError, date};

@@ -10,8 +10,8 @@ mod records;
 mod tests;
 
 use rookery_extension::{
-    AccountView, Feature, StateUpdate, Order, PresenceEvent, Registry, SessionEvents, Spec, Standard,
-    Status,
+    AccountView, Feature, Order, PresenceEvent, Registry, SessionEvents, Spec, Standard,
+    StateUpdate, Status,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{BareJid, PresenceType, Stanza};

@@ -6,13 +6,13 @@
 use futures_util::FutureExt;
 use rookery_extension::{Answer, IqContext, Outcome};
 use rookery_pubsub::{
-    Requester, Change, Contacts, OwnerRequest, PUBSUB, Profile, Request, Service, Work, all_items,
+    Change, Contacts, OwnerRequest, PUBSUB, Profile, Request, Requester, Service, Work, all_items,
 };
 use rookery_stanza::{BareJid, Condition, Jid, StanzaError};
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
-use super::{SideEffects, PepState, PersonalEventing, fresh, make};
+use super::{PepState, PersonalEventing, SideEffects, fresh, make};
 use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 

@@ -1,6 +1,6 @@
 //! Applies PEP node changes and keeps their legacy equivalents (vCard, avatar hash, bookmarks) in sync.
 
-use rookery_extension::{AccountView, StateUpdate, Order, Outcome};
+use rookery_extension::{AccountView, Order, Outcome, StateUpdate};
 use rookery_pubsub::{Change, Nodes};
 use rookery_stanza::{BareJid, Jid, MessageType, Stanza, StanzaError, ns};
 use rookery_storage::records::AccountRecords;

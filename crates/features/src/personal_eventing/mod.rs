@@ -22,8 +22,8 @@ use rookery_extension::{
 };
 use rookery_lifecycle::Settings;
 use rookery_pubsub::{
-    Requester, Change, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request,
-    Service, Work,
+    Change, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request,
+    Requester, Service, Work,
 };
 use rookery_stanza::{Jid, StanzaError};
 use rookery_storage::records::AccountRecords;
@@ -346,9 +346,14 @@ impl IqHandler for PubsubOwnerHandler {
     type Request = PubsubOwnerRequest;
     const SCOPE: Scope = SCOPE;
 
-    fn handle(&self, PubsubOwnerRequest(request): PubsubOwnerRequest, context: IqContext<'_>) -> Answer {
+    fn handle(
+        &self,
+        PubsubOwnerRequest(request): PubsubOwnerRequest,
+        context: IqContext<'_>,
+    ) -> Answer {
         let eventing = self.0.for_node(request.node());
-        let decide = |service: Service<'_>, asker: &Requester<'_>| service.handle_owner(request, asker);
+        let decide =
+            |service: Service<'_>, asker: &Requester<'_>| service.handle_owner(request, asker);
         eventing.answer(context, decide)
     }
 }

@@ -4,7 +4,9 @@
 //! `+notify` (XEP-0060 §9.2). The publisher's home thus sends one message for all contacts and need not track their
 //! clients.
 
-use rookery_extension::{AccountView, StateUpdate, Order, SessionEvents, SessionView, StanzaFilter};
+use rookery_extension::{
+    AccountView, Order, SessionEvents, SessionView, StanzaFilter, StateUpdate,
+};
 use rookery_pubsub::{IMPLICIT, PERSONAL_EVENTING};
 use rookery_stanza::{BareJid, Jid, Kind, MessageType, PresenceType, Stanza, ns};
 use rookery_xml::Element;

@@ -131,7 +131,9 @@ impl List {
         let mut left: Vec<Item> = Vec::with_capacity(self.items.len());
         for item in self.items.drain(..) {
             match &item.matcher {
-                ItemMatcher::Jid(jid) if item.denies_all() && left.iter().all(|it| it.yields_to(jid)) => {
+                ItemMatcher::Jid(jid)
+                    if item.denies_all() && left.iter().all(|it| it.yields_to(jid)) =>
+                {
                     blocked.push(jid.clone());
                 }
                 _ => left.push(item),

@@ -13,8 +13,8 @@ mod tests;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountView, Answer, Feature, IqContext, IqHandler, StateUpdate, Order, Outcome, Registry, Relation,
-    Scope, SessionView, Spec, Standard, Status,
+    AccountView, Answer, Feature, IqContext, IqHandler, Order, Outcome, Registry, Relation, Scope,
+    SessionView, Spec, Standard, StateUpdate, Status,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};

@@ -313,6 +313,9 @@ mod tests {
     fn golden_bytes_are_written_and_read() {
         let golden = b"\x08\x01\x12\x06\x0a\x04work";
         assert_eq!(ActiveList("work".to_owned()).to_record(), golden);
-        assert_eq!(ActiveList::from_record(golden), Ok(ActiveList("work".to_owned())));
+        assert_eq!(
+            ActiveList::from_record(golden),
+            Ok(ActiveList("work".to_owned()))
+        );
     }
 }

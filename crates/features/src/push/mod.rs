@@ -8,8 +8,9 @@ mod tests;
 use futures_util::FutureExt;
 use rookery_archive::{Push, Side, Treatment};
 use rookery_extension::{
-    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, StateUpdate,
-    Order, Outcome, Registry, Relation, Scope, Spec, Standard, Status, WaitingMessageHandler, WaitingMessage,
+    AccountView, Answer, Feature, FeatureState, IqContext, IqHandler, IqMethod, IqRequest, Order,
+    Outcome, Registry, Relation, Scope, Spec, Standard, StateUpdate, Status, WaitingMessage,
+    WaitingMessageHandler,
 };
 use rookery_lifecycle::Settings;
 use rookery_stanza::payload::data_form::{Form, FormType};

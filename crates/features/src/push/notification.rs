@@ -223,7 +223,10 @@ mod tests {
         let given_up = (0..1000)
             .filter(|id| pending.expect(id.to_string(), target()))
             .count();
-        assert_eq!((pending.asked.len(), given_up), (MAX_PENDING, 1000 - MAX_PENDING));
+        assert_eq!(
+            (pending.asked.len(), given_up),
+            (MAX_PENDING, 1000 - MAX_PENDING)
+        );
     }
 
     #[test]

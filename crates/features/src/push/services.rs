@@ -109,8 +109,9 @@ impl PushServices {
 
     /// Returns the targets with this address and, if given, this node (§6).
     pub(super) fn of(&self, jid: &Jid, node: Option<&str>) -> Vec<PushTarget> {
-        let is_meant =
-            |target: &&PushTarget| target.jid == *jid && node.is_none_or(|node| target.node == node);
+        let is_meant = |target: &&PushTarget| {
+            target.jid == *jid && node.is_none_or(|node| target.node == node)
+        };
         self.enabled.keys().filter(is_meant).cloned().collect()
     }
 

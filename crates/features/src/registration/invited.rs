@@ -17,7 +17,7 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use super::newcomers::SignupHandler;
-use crate::invitations::{NAMESPACE, Invitee, PREAUTH};
+use crate::invitations::{Invitee, NAMESPACE, PREAUTH};
 
 /// The stream feature (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";

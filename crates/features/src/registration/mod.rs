@@ -258,12 +258,16 @@ impl AccountHandler {
             let state = match store.load_account(&account, &[]).await {
                 Ok(state) => state.unwrap_or_default(),
                 Err(error) => {
-                    counted.of(Action::Remove, RequestOutcome::Failed).increment();
+                    counted
+                        .of(Action::Remove, RequestOutcome::Failed)
+                        .increment();
                     return Outcome::from(Err(refusal(&error)));
                 }
             };
             let removed = accounts.delete(account.as_str()).await;
-            counted.of(Action::Remove, RequestOutcome::of(&removed)).increment();
+            counted
+                .of(Action::Remove, RequestOutcome::of(&removed))
+                .increment();
             if let Err(error) = removed {
                 return Outcome::from(Err(stanza_error(&error)));
             }

@@ -17,7 +17,7 @@ use rookery_xml::Element;
 
 use super::form::{self, RegistrationRequest, Submission};
 use super::invited::PreauthConnections;
-use super::{Action, RequestOutcome, NAMESPACE, stanza_error};
+use super::{Action, NAMESPACE, RequestOutcome, stanza_error};
 use crate::FeatureContext;
 
 /// The stream feature (§8).
@@ -187,7 +187,10 @@ impl Inner {
         let name = account.local().unwrap_or_default();
         if self.settings.get().registration.is_reserved(name) {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Err((RequestOutcome::Refused, error.with_text("this name cannot be taken")));
+            return Err((
+                RequestOutcome::Refused,
+                error.with_text("this name cannot be taken"),
+            ));
         }
         self.may_try(peer)?;
         if self

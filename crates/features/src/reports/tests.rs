@@ -90,7 +90,7 @@ fn nobody_floods_the_operators_with_reports() {
     let of_person =
         format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
     assert!(scene(forwarding()).received_at_host(&of_person).is_none());
-    let mut forwarded = Forwarded::default();
+    let mut forwarded = ForwardLimiter::default();
     assert_eq!((0..100).filter(|now| forwarded.take(*now)).count(), 20);
     assert!(forwarded.take(60_000));
 }

@@ -14,7 +14,7 @@ use rookery_stanza::BareJid;
 use rookery_storage::{Fence, Handle, StoreError};
 
 use super::{CloseProgress, Entity, OpenedEntity, Output, ServiceHomes, Usage};
-use crate::{Scheduler, Step, NextAction, Turn};
+use crate::{NextAction, Scheduler, Step, Turn};
 
 /// An unused home ends after one to two of these intervals without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);

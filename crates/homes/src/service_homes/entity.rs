@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
-use rookery_delivery::{ServiceStanza, Routed};
+use rookery_delivery::{Routed, ServiceStanza};
 use rookery_stanza::BareJid;
 use rookery_storage::{AccountState, Handle, StoreError};
 use tokio::time::{Instant, sleep};
@@ -41,7 +41,10 @@ pub trait Entity: Sized + Unpin + 'static {
     }
 
     /// Builds the entity from the store. The steps run before any input.
-    fn open(service: Arc<Self::Service>, opened: OpenedEntity) -> StoreFuture<(Self, Vec<Self::Step>)>;
+    fn open(
+        service: Arc<Self::Service>,
+        opened: OpenedEntity,
+    ) -> StoreFuture<(Self, Vec<Self::Step>)>;
 
     /// Handles a stanza.
     fn handle(&mut self, arrived: &ServiceStanza) -> Self::Step;
@@ -59,7 +62,12 @@ pub trait Entity: Sized + Unpin + 'static {
     fn written(&mut self, steps: Vec<&mut Self::Step>, written: Self::Written);
 
     /// Performs the effects of a step whose writes, and all earlier ones, are durable.
-    fn perform(&mut self, step: Self::Step, cause: Option<&ServiceStanza>, output: &mut Output<Self>);
+    fn perform(
+        &mut self,
+        step: Self::Step,
+        cause: Option<&ServiceStanza>,
+        output: &mut Output<Self>,
+    );
 
     /// Answers a stanza that a store failure has prevented. Returns a stanza to handle when the store works again.
     fn refuse(

@@ -14,7 +14,7 @@ use actix::dev::channel::channel;
 use actix::{Addr, ArbiterHandle, Context};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_delivery::{ServiceStanza, Nodes, RejectedStanza, ServiceInlet, Unreachable};
+use rookery_delivery::{Nodes, RejectedStanza, ServiceInlet, ServiceStanza, Unreachable};
 use rookery_lifecycle::Clock;
 use rookery_stanza::BareJid;
 use rookery_storage::Entities;
@@ -82,10 +82,13 @@ impl<E: Entity> ServiceHomes<E> {
             // Its actor has panicked.
             *entry = self.start(service, &key);
         }
-        entry.address.try_send(DeliverStanza(stanza)).map_err(|error| {
-            let (outward, why) = (error.into_inner().0, Unreachable::Unread);
-            Box::new(RejectedStanza { outward, why })
-        })?;
+        entry
+            .address
+            .try_send(DeliverStanza(stanza))
+            .map_err(|error| {
+                let (outward, why) = (error.into_inner().0, Unreachable::Unread);
+                Box::new(RejectedStanza { outward, why })
+            })?;
         entry.sent += 1;
         Ok(())
     }

@@ -13,8 +13,8 @@ use std::sync::{Arc, OnceLock};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Credit, Envelope, ServiceStanza, InFlight, Load, NodeId, Nodes, RejectedStanza, PeerMessage, Permit,
-    Placement, Services, Source, Unreachable,
+    Credit, Envelope, InFlight, Load, NodeId, Nodes, PeerMessage, Permit, Placement,
+    RejectedStanza, ServiceStanza, Services, Source, Unreachable,
 };
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_stanza::{BareJid, Jid, Kind};
@@ -221,7 +221,11 @@ impl ServiceRouter {
         self.send_to(state, key, refused.outward)
     }
 
-    fn post(&self, outbox: &mut Outbox<HeldStanza>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn post(
+        &self,
+        outbox: &mut Outbox<HeldStanza>,
+        stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         let kind = stanza.stanza.kind;
         let envelope = Envelope {
             permit: stanza.permit,

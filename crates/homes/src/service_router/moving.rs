@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_delivery::{ServiceStanza, RejectedStanza, PeerMessage, Unreachable};
+use rookery_delivery::{PeerMessage, RejectedStanza, ServiceStanza, Unreachable};
 use rookery_stanza::BareJid;
 use tokio::time::{Instant, sleep};
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use rookery_delivery::{
-    Envelope, ServiceStanza, NodeId, RejectedStanza, Notice, PeerMessage, Permit, ReturnedMessages, Source, Stanzas,
-    Unreachable,
+    Envelope, NodeId, Notice, PeerMessage, Permit, RejectedStanza, ReturnedMessages, ServiceStanza,
+    Source, Stanzas, Unreachable,
 };
 use rookery_stanza::{BareJid, Jid};
 
-use super::{HeldStanza, ServiceRouterDeps, Route, ServiceRouter, State, stanza_of};
+use super::{HeldStanza, Route, ServiceRouter, ServiceRouterDeps, State, stanza_of};
 
 impl ServiceRouter {
     /// Whether a peer message is for this router, and not for an account shard.
@@ -61,7 +61,11 @@ impl ServiceRouter {
         Ok(())
     }
 
-    fn deliver_or_return(&self, from: NodeId, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn deliver_or_return(
+        &self,
+        from: NodeId,
+        stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         let mut state = self.state.lock();
         if let Some(key) = self.key_of(&stanza)
             && (self.owner(&key) != self.parts.nodes.own()
@@ -75,7 +79,10 @@ impl ServiceRouter {
     }
 
     /// Handles a stanza of a node of the previous version, which cannot take it back, and does not mark its notices.
-    fn deliver_or_forward(self: &Arc<Self>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
+    fn deliver_or_forward(
+        self: &Arc<Self>,
+        stanza: ServiceStanza,
+    ) -> Result<(), Box<RejectedStanza>> {
         let ServiceRouterDeps {
             services, nodes, ..
         } = &self.parts;

@@ -12,7 +12,7 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use crate::AddressRange;
-pub use header::{HeaderError, HeaderReader, Source, ParseProgress};
+pub use header::{HeaderError, HeaderReader, ParseProgress, Source};
 
 /// Timeout for the header. A proxy sends it at once, and at least 3 seconds allow for a TCP retransmission
 /// (`proxy-protocol.txt` §2).

@@ -333,7 +333,12 @@ impl RoomHome {
 
     /// Writes and performs steps at once, as if the store had assigned these ids to their messages.
     #[cfg(test)]
-    pub(crate) fn run(&mut self, mut steps: Vec<RoomStep>, rows: &[RowId], now: u64) -> Vec<RoomOutput> {
+    pub(crate) fn run(
+        &mut self,
+        mut steps: Vec<RoomStep>,
+        rows: &[RowId],
+        now: u64,
+    ) -> Vec<RoomOutput> {
         if steps.iter().any(RoomStep::has_writes) {
             self.write(steps.iter_mut().collect());
             self.written(steps.iter_mut().collect(), rows);
@@ -342,7 +347,13 @@ impl RoomHome {
         effects.flatten().collect()
     }
 
-    fn carry_out(&mut self, effect: Effect, row: Option<RowId>, now: u64, out: &mut Vec<RoomOutput>) {
+    fn carry_out(
+        &mut self,
+        effect: Effect,
+        row: Option<RowId>,
+        now: u64,
+        out: &mut Vec<RoomOutput>,
+    ) {
         match effect {
             Effect::Send(stanza) => out.push(RoomOutput::One(stanza)),
             Effect::Fan(stanza, to) => out.push(RoomOutput::Many(stanza, to)),
@@ -377,7 +388,9 @@ impl RoomHome {
                 let earlier = self.room.earlier(wanted).into_iter();
                 out.extend(earlier.map(|stanza| RoomOutput::One(stanza.with_to(to.clone()))));
             }
-            Effect::Archive { request, sees_jids } => out.push(RoomOutput::Archive(request, sees_jids)),
+            Effect::Archive { request, sees_jids } => {
+                out.push(RoomOutput::Archive(request, sees_jids))
+            }
             Effect::Retract(retraction) => out.push(RoomOutput::Retract(retraction)),
             Effect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
         }

@@ -6,7 +6,7 @@ use rookery_stanza::{Condition, Jid, Stanza, StanzaError, ns as names};
 use rookery_xml::Element;
 
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
 /// The commands of every room.
@@ -117,7 +117,9 @@ impl Room {
                 CommandStage::Ask(form) => {
                     command.answer(CommandStatus::Executing, &session, [form.to_element()])
                 }
-                CommandStage::Done(result) => command.answer(CommandStatus::Completed, &session, result),
+                CommandStage::Done(result) => {
+                    command.answer(CommandStatus::Completed, &session, result)
+                }
             }
         };
         step.send(request.result_reply(Some(answer)));

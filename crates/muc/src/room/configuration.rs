@@ -10,7 +10,7 @@ use super::presence::{self, PresenceDetails, code_of, status};
 use super::record::RoomRecord;
 use super::settings::{AdminLists, Settings};
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 

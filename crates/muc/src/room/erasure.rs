@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use super::commands::bad_payload;
 use super::moderation::{moderated_by, notice, tombstone};
 use super::step::{Effect, Erasure, Moderation, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 
 /// The command's node.
@@ -39,7 +39,9 @@ impl Room {
         step: &mut Step,
     ) -> StanzaResult {
         let own = self.affiliation(from);
-        let account = form.value(AUTHOR_FIELD).and_then(|jid| self.account_of(jid));
+        let account = form
+            .value(AUTHOR_FIELD)
+            .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
             // Another error would tell outsiders which nicknames are in use.
@@ -70,7 +72,9 @@ impl Room {
         for row in rows {
             self.retracted(*row);
         }
-        let told = rows.iter().skip(rows.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
+        let told = rows
+            .iter()
+            .skip(rows.len().saturating_sub(MAX_ANNOUNCED_RETRACTIONS));
         let told = told.map(|row| {
             self.moderated(
                 *row,

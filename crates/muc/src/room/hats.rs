@@ -8,7 +8,7 @@ use rookery_storage::removal;
 use rookery_xml::Element;
 use sha1::{Digest, Sha1};
 
-use super::commands::{RoomCommand, CommandStage, bad_payload};
+use super::commands::{CommandStage, RoomCommand, bad_payload};
 use super::presence::{PresenceDetails, status};
 use super::record::HatRecord;
 use super::step::Step;

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::presence::user;
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -15,7 +15,12 @@ const MAX_INVITATIONS: usize = 50;
 
 impl Room {
     /// Handles a non-groupchat message to the room: an invitation, a decline or a form.
-    pub(super) fn handle_room_message(&mut self, stanza: &Stanza, from: &Jid, step: &mut Step) -> StanzaResult {
+    pub(super) fn handle_room_message(
+        &mut self,
+        stanza: &Stanza,
+        from: &Jid,
+        step: &mut Step,
+    ) -> StanzaResult {
         if let Ok(Some(x)) = stanza.child("x", ns::USER) {
             let invitations: Vec<&Element> = x
                 .children()
@@ -95,7 +100,13 @@ impl Room {
     }
 
     /// Forwards a decline to the inviter.
-    fn decline(&self, stanza: &Stanza, from: &Jid, decline: &Element, step: &mut Step) -> StanzaResult {
+    fn decline(
+        &self,
+        stanza: &Stanza,
+        from: &Jid,
+        decline: &Element,
+        step: &mut Step,
+    ) -> StanzaResult {
         let Some(Ok(inviter)) = decline.attribute("to").map(Jid::parse) else {
             return refuse(Condition::JidMalformed);
         };

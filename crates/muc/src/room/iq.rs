@@ -5,7 +5,7 @@ use rookery_stanza::payload::command::Command;
 use rookery_stanza::{Condition, IqType, Jid, Kind, Stanza, StanzaError, ns as names};
 
 use super::step::{Effect, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 

@@ -9,7 +9,7 @@ use super::occupants::{Client, Occupant};
 use super::presence::{self, PresenceDetails, status};
 use super::record::{OccupantRecord, OccupiedRecord};
 use super::step::{Effect, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 

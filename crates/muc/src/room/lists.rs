@@ -10,7 +10,7 @@ use super::occupants::Occupant;
 use super::presence::{PresenceDetails, status};
 use super::record::AffiliationRecord;
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 

@@ -19,12 +19,20 @@ const MAX_MENTIONS: usize = 50;
 
 impl Room {
     /// Forwards a message to the absent members who should be notified of it.
-    pub(super) fn notify_absent_members(&self, message: &Stanza, sender: &Occupant, step: &mut Step) {
+    pub(super) fn notify_absent_members(
+        &self,
+        message: &Stanza,
+        sender: &Occupant,
+        step: &mut Step,
+    ) {
         if !self.settings.talk.forwards_mentions || !message.has("body", names::CLIENT) {
             return;
         }
-        let mut members: BTreeSet<BareJid> =
-            self.mentioned(message).into_iter().take(MAX_MENTIONS).collect();
+        let mut members: BTreeSet<BareJid> = self
+            .mentioned(message)
+            .into_iter()
+            .take(MAX_MENTIONS)
+            .collect();
         members.extend(self.affiliations.notified_of_all().cloned());
         let is_away = |account: &&BareJid| {
             **account != sender.account

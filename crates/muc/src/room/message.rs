@@ -12,7 +12,7 @@ use rookery_stanza::{
 use super::occupants::Occupant;
 use super::presence::{is_of_room, occupant_id, user};
 use super::step::{Append, Effect, Retraction, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
 /// The burst size, in seconds' worth of the average message rate.
@@ -42,7 +42,13 @@ impl Room {
         }
     }
 
-    fn groupchat(&mut self, stanza: &Stanza, from: &Jid, now: u64, step: &mut Step) -> StanzaResult {
+    fn groupchat(
+        &mut self,
+        stanza: &Stanza,
+        from: &Jid,
+        now: u64,
+        step: &mut Step,
+    ) -> StanzaResult {
         let sender = self.occupant(from)?.clone();
         let is_subject = stanza.has("subject", names::CLIENT)
             && !stanza.has("body", names::CLIENT)
@@ -65,7 +71,13 @@ impl Room {
     }
 
     /// Broadcasts a message, after archiving it if `is_archived`.
-    pub(super) fn broadcast_message(&self, message: Stanza, sender: &Occupant, is_archived: bool, step: &mut Step) {
+    pub(super) fn broadcast_message(
+        &self,
+        message: Stanza,
+        sender: &Occupant,
+        is_archived: bool,
+        step: &mut Step,
+    ) {
         if is_archived {
             step.append = Some(self.archived(&message, sender));
         }

@@ -152,7 +152,9 @@ impl Room {
         let session = clients.find(|it| it.jid == *client).map(|it| it.session);
         match now {
             BindStatus::Nobody => true,
-            BindStatus::Session(id) => session.is_some_and(|session| session > 0 && session != id.0),
+            BindStatus::Session(id) => {
+                session.is_some_and(|session| session > 0 && session != id.0)
+            }
             BindStatus::Unknown => false,
         }
     }

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use super::presence::occupant_id;
 use super::step::{Effect, Moderation, Retraction, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 

@@ -6,7 +6,7 @@ use super::join::write_occupant;
 use super::occupants::{Client, Occupant};
 use super::presence::{self, PresenceDetails, status};
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 
 impl Room {
     /// Checks that no other account uses or has reserved the nickname.

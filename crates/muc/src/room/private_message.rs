@@ -4,7 +4,7 @@ use rookery_stanza::{Condition, Jid, Kind, MessageType, Stanza};
 use rookery_xml::Element;
 
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::ns;
 
 impl Room {

@@ -136,7 +136,11 @@ impl Room {
     ///
     /// # Errors
     /// When a record cannot be read.
-    pub fn load(jid: BareJid, rules: Arc<SharedRoomConfig>, records: &[Datum]) -> Result<Self, StoreError> {
+    pub fn load(
+        jid: BareJid,
+        rules: Arc<SharedRoomConfig>,
+        records: &[Datum],
+    ) -> Result<Self, StoreError> {
         let mut room = Self::new(jid, rules);
         let mut clients = Vec::new();
         for datum in records {

@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::affiliations::AffiliationEntry;
 use super::lists::ChangeOrigin;
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 
@@ -173,7 +173,10 @@ impl Room {
             .with_title("Registration request")
             .with_instructions("To make this person a member, submit the form with a yes.")
             .with_field(field(NICK, FieldType::TextSingle, "Nickname").with_value(nick.to_owned()))
-            .with_field(field(REQUESTER_FIELD, FieldType::JidSingle, "Address").with_value(account.to_string()))
+            .with_field(
+                field(REQUESTER_FIELD, FieldType::JidSingle, "Address")
+                    .with_value(account.to_string()),
+            )
             .with_field(
                 Field::new(NOTIFY_FIELD)
                     .with_type(FieldType::Hidden)
@@ -199,7 +202,9 @@ impl Room {
         if form.field(ALLOW).and_then(Field::boolean) != Some(true) {
             return Ok(());
         }
-        let account = form.value(REQUESTER_FIELD).and_then(|it| Jid::parse(it).ok());
+        let account = form
+            .value(REQUESTER_FIELD)
+            .and_then(|it| Jid::parse(it).ok());
         let (Some(account), Some(nick)) = (account.map(|it| it.bare()), form.value(NICK)) else {
             return refuse(Condition::BadRequest);
         };

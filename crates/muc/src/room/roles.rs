@@ -9,7 +9,7 @@ use super::occupants::Occupant;
 use super::presence::{self, PresenceDetails, status};
 use super::record::OccupantRecord;
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 

@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::occupants::Occupant;
 use super::record::SubjectRecord;
 use super::step::{Effect, Step};
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 
 /// The subject of a room.

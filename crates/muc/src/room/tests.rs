@@ -7,7 +7,7 @@ use rookery_xml::{Limits, StreamNamespaces};
 
 use super::join::write_occupant;
 use super::*;
-use crate::home::{RoomOutput, RoomHome};
+use crate::home::{RoomHome, RoomOutput};
 
 const ROOM: &str = "cave@rooms.example";
 

@@ -8,7 +8,7 @@ use sha1::{Digest, Sha1};
 use super::presence::status;
 use super::record::CardRecord;
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 use crate::ns;
 

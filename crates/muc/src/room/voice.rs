@@ -4,7 +4,7 @@ use rookery_stanza::payload::data_form::{Field, FieldType, Form, FormType};
 use rookery_stanza::{Condition, Jid, MessageType, Stanza, StanzaError, ns as names};
 
 use super::step::Step;
-use super::{StanzaResult, Room, refuse};
+use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Role;
 use crate::ns;
 

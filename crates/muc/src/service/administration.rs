@@ -10,7 +10,7 @@ use rookery_storage::{Created, DataUpdate, DataWritten, Entity, Fence, Store, St
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
-use super::{Rooms, RoomContext};
+use super::{RoomContext, Rooms};
 use crate::affiliation::Affiliation;
 use crate::ns;
 use crate::room::{Room, Step, erasure, record};
@@ -39,7 +39,9 @@ pub enum RoomAdminError {
     #[error("{0}")]
     Store(#[from] StoreError),
     /// The room did not carry out the request in time.
-    #[error("timed out waiting for the room; the change may still happen, so check again or see the nodes' logs")]
+    #[error(
+        "timed out waiting for the room; the change may still happen, so check again or see the nodes' logs"
+    )]
     TooLate,
 }
 
@@ -71,7 +73,13 @@ impl Rooms {
             }
             let left = limit.saturating_sub(rooms.len());
             let last = last.and_then(BareJid::local);
-            rooms.extend(context.store.store.list_accounts(&domain, last, left).await?);
+            rooms.extend(
+                context
+                    .store
+                    .store
+                    .list_accounts(&domain, last, left)
+                    .await?,
+            );
         }
         Ok(rooms)
     }
@@ -82,7 +90,11 @@ impl Rooms {
     /// See [`RoomAdminError`].
     pub async fn read(&self, room: &BareJid) -> Result<Room, RoomAdminError> {
         let context = self.context()?;
-        let state = context.store.store.load_account(room, record::KINDS).await?;
+        let state = context
+            .store
+            .store
+            .load_account(room, record::KINDS)
+            .await?;
         let state = state.ok_or_else(|| RoomAdminError::NoRoom(room.clone()))?;
         Ok(Room::load(
             room.clone(),
@@ -128,7 +140,11 @@ impl Rooms {
     ///
     /// # Errors
     /// See [`RoomAdminError`].
-    pub async fn destroy(&self, room: &BareJid, reason: Option<String>) -> Result<(), RoomAdminError> {
+    pub async fn destroy(
+        &self,
+        room: &BareJid,
+        reason: Option<String>,
+    ) -> Result<(), RoomAdminError> {
         let created = self.read(room).await?.created;
         let mut destroy = Element::new("destroy", ns::OWNER);
         if let Some(reason) = reason {
@@ -146,7 +162,9 @@ impl Rooms {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(REQUEST_TIMEOUT, gone).await.map_err(|_| RoomAdminError::TooLate)
+        timeout(REQUEST_TIMEOUT, gone)
+            .await
+            .map_err(|_| RoomAdminError::TooLate)
     }
 
     /// Gives an account an affiliation with a room.

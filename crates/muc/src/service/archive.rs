@@ -1,7 +1,9 @@
 //! XEP-0313 §5.1.2: the archive of a room.
 
 use rookery_archive::ArchiveQuery;
-use rookery_archive::query::{LogReadResult, QueryParties, Limits, QueryStep, LogRead, Results, metadata};
+use rookery_archive::query::{
+    Limits, LogRead, LogReadResult, QueryParties, QueryStep, Results, metadata,
+};
 use rookery_delivery::{Routed, Stanzas};
 use rookery_stanza::payload::archive::{Query, form};
 use rookery_stanza::{BareJid, Condition, IqType, Kind, Stanza, StanzaError, ns as names};
@@ -96,7 +98,9 @@ async fn put(
                 none @ PageResult::NoSuchRow(_) => none,
             })
         }
-        LogRead::Count(filter, limit) => LogReadResult::Count(log.count(room, filter, limit).await?),
+        LogRead::Count(filter, limit) => {
+            LogReadResult::Count(log.count(room, filter, limit).await?)
+        }
     })
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use rookery_delivery::{ServiceStanza, Routed, Stanzas};
+use rookery_delivery::{Routed, ServiceStanza, Stanzas};
 use rookery_stanza::payload::result_set::{Ends, PagePosition, SetRequest, SetResult};
 use rookery_stanza::{
     BareJid, Condition, IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns as names,
@@ -101,7 +101,10 @@ impl RoomContext {
 }
 
 /// The payload of the response; the outer `None` if the stanza gets no response.
-async fn answer(context: &RoomContext, stanza: &Stanza) -> Result<Option<Option<Element>>, StanzaError> {
+async fn answer(
+    context: &RoomContext,
+    stanza: &Stanza,
+) -> Result<Option<Option<Element>>, StanzaError> {
     let refused = |condition| Err(StanzaError::new(condition));
     let Kind::Iq(kind) = stanza.kind else {
         return match stanza.kind {
@@ -151,7 +154,11 @@ fn info() -> Element {
 }
 
 /// Lists the public rooms sorted by name, in pages (XEP-0059) if there are many.
-async fn items(context: &RoomContext, domain: &str, query: &Element) -> Result<Element, StanzaError> {
+async fn items(
+    context: &RoomContext,
+    domain: &str,
+    query: &Element,
+) -> Result<Element, StanzaError> {
     let request = SetRequest::of(query);
     let request = request.map_err(|_| StanzaError::new(Condition::BadRequest))?;
     let public = Term {
@@ -191,9 +198,9 @@ fn page<'a>(
     rooms: &'a [NamedRoom],
     request: &SetRequest,
 ) -> Result<(&'a [NamedRoom], SetResult), StanzaError> {
-    let most = request
-        .max
-        .map_or(PAGE_SIZE, |max| usize::try_from(max).unwrap_or(PAGE_SIZE).min(PAGE_SIZE));
+    let most = request.max.map_or(PAGE_SIZE, |max| {
+        usize::try_from(max).unwrap_or(PAGE_SIZE).min(PAGE_SIZE)
+    });
     let at = |id: &str| {
         let found = rooms.iter().position(|(room, _)| room.as_str() == id);
         found.ok_or_else(|| StanzaError::new(Condition::ItemNotFound))

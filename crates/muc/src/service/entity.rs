@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rookery_delivery::{BindStatus, ServiceStanza, Routed, Stanzas};
+use rookery_delivery::{BindStatus, Routed, ServiceStanza, Stanzas};
 use rookery_homes::{CloseProgress, Entity, OpenedEntity, Output, StoreFuture, Usage};
 use rookery_stanza::{
     BareJid, Condition, IngressId, Jid, Kind, MessageType, PresenceType, RowId, Stanza, StanzaError,
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::erasure::Retracted;
 use super::{RoomContext, erasure, opening, store};
-use crate::home::{RoomOutput, RoomHome, RoomStep};
+use crate::home::{RoomHome, RoomOutput, RoomStep};
 use crate::metrics::GaugeShare;
 use crate::ns;
 use crate::room::{Erasure, Room, record};
@@ -59,7 +59,10 @@ impl RoomEntity {
         if !from.is_some_and(|from| self.context.shared.may_create(from)) {
             return Err(Condition::NotAllowed);
         }
-        let mut room = Room::new(self.handle.entity().clone(), Arc::clone(&self.context.rules));
+        let mut room = Room::new(
+            self.handle.entity().clone(),
+            Arc::clone(&self.context.rules),
+        );
         room.created = self.context.shared.clock.unix_millis();
         Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
     }
@@ -93,7 +96,8 @@ impl RoomEntity {
             RoomOutput::Erase(erasure) => {
                 let (context, room) = task();
                 output.spawn(async move {
-                    let erased = (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
+                    let erased =
+                        (context.store).erase(&room, &erasure.occupant, &erasure.tombstone);
                     Some(RoomEvent::Erased(erased.await, erasure))
                 });
             }
@@ -193,7 +197,12 @@ impl Entity for RoomEntity {
         }
     }
 
-    fn perform(&mut self, step: RoomStep, cause: Option<&ServiceStanza>, output: &mut Output<Self>) {
+    fn perform(
+        &mut self,
+        step: RoomStep,
+        cause: Option<&ServiceStanza>,
+        output: &mut Output<Self>,
+    ) {
         let permit = cause.and_then(|cause| cause.permit.clone());
         let Some(home) = &mut self.home else {
             let replies = step.into_replies().map(|reply| Routed {

@@ -69,7 +69,10 @@ impl RoomStore {
             let request = moderation.and_then(|moderation| moderation.request);
             Err(request.map(|request| (request, condition)))
         };
-        match self.replace_with_tombstone(room, row, sender.as_deref(), tombstone).await {
+        match self
+            .replace_with_tombstone(room, row, sender.as_deref(), tombstone)
+            .await
+        {
             Ok(true) => Ok((row, moderation)),
             Ok(false) => refused(moderation, Condition::ItemNotFound),
             Err(_) => refused(moderation, Condition::ResourceConstraint),
@@ -108,7 +111,11 @@ impl RoomStore {
     }
 
     /// The ids of an occupant's archived messages that are not retracted.
-    pub(super) async fn messages_by(&self, room: &BareJid, id: &str) -> Result<Vec<RowId>, StoreError> {
+    pub(super) async fn messages_by(
+        &self,
+        room: &BareJid,
+        id: &str,
+    ) -> Result<Vec<RowId>, StoreError> {
         let mut said = Vec::new();
         let mut after = None;
         loop {
@@ -143,7 +150,8 @@ impl RoomStore {
     ) -> Result<Vec<RowId>, StoreError> {
         let said = self.messages_by(room, id).await?;
         for row in &said {
-            self.replace_with_tombstone(room, *row, Some(id), tombstone.clone()).await?;
+            self.replace_with_tombstone(room, *row, Some(id), tombstone.clone())
+                .await?;
         }
         Ok(said)
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    Credit, ServiceStanza, Load, Nodes, RejectedStanza, Permit, Placement, Service, ServiceInlet,
+    Credit, Load, Nodes, Permit, Placement, RejectedStanza, Service, ServiceInlet, ServiceStanza,
     Unreachable,
 };
 use rookery_homes::{Environment, ServiceHomes};
@@ -131,7 +131,9 @@ impl Rooms {
             rules: Arc::new(SharedRoomConfig { config, secret }),
         });
         let homes = ServiceHomes::new(environment);
-        let running = self.running.get_or_init(|| OpenedService { context, homes });
+        let running = self
+            .running
+            .get_or_init(|| OpenedService { context, homes });
         if running.context.nodes.is_none() {
             // The occupants of a killed server are gone. In a cluster, a change of the members triggers this.
             running.wake_rooms();

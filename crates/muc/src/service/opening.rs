@@ -20,7 +20,10 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits while a room whose home is here now is still being closed on another node.
-pub(super) async fn await_former_home(context: Arc<RoomContext>, room: BareJid) -> Result<(), StoreError> {
+pub(super) async fn await_former_home(
+    context: Arc<RoomContext>,
+    room: BareJid,
+) -> Result<(), StoreError> {
     let Some(nodes) = &context.nodes else {
         return Ok(());
     };
@@ -45,7 +48,10 @@ pub(super) async fn reopen(
     };
     let (jid, clock) = (opened.handle.entity().clone(), &context.shared.clock);
     let room = Room::load(jid, Arc::clone(&context.rules), &state.data)?;
-    let stored = context.store.load_history(room, clock.unix_millis()).await?;
+    let stored = context
+        .store
+        .load_history(room, clock.unix_millis())
+        .await?;
     let clients = stored.room.clients();
     let bound = context.inlet.bound(clients.clone()).await;
     let lost = lost(&stored.room, clients, bound);

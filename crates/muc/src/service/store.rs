@@ -10,7 +10,7 @@ use rookery_storage::message_log::{
 use rookery_storage::record::Record as _;
 use rookery_storage::{DataWritten, Handle, Store, StoreError};
 
-use crate::home::{PendingMessage, LoadedRoom, RoomWrite};
+use crate::home::{LoadedRoom, PendingMessage, RoomWrite};
 use crate::ns;
 use crate::room::record::OccupiedRecord;
 use crate::room::{HistoryMessage, Room};

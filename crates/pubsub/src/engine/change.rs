@@ -7,7 +7,7 @@ use rookery_storage::DataWrite;
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
 
-use super::editing::{ItemEditor, EditOutcome};
+use super::editing::{EditOutcome, ItemEditor};
 use crate::configuration::Configuration;
 use crate::event::{self, Audience, Notice};
 use crate::item::Item;

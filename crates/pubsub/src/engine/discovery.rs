@@ -56,8 +56,10 @@ impl Service<'_> {
         let feature = Element::new("feature", ns::DISCO_INFO).with_attribute("var", PUBSUB);
         let kind = "http://jabber.org/protocol/pubsub#meta-data";
         let mut form = Form::of_kind(FormType::Result, kind);
-        form.fields
-            .extend(node.configuration.fields(|it| PUBLIC_SETTINGS.contains(&it)));
+        form.fields.extend(
+            node.configuration
+                .fields(|it| PUBLIC_SETTINGS.contains(&it)),
+        );
         let created = i64::try_from(node.created).unwrap_or(i64::MAX);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending).count();
         let publishers = node.affiliations.iter();

@@ -10,7 +10,7 @@ use crate::error::{not_found, specific};
 use crate::event;
 use crate::item::Item;
 use crate::node::Node;
-use crate::store::{self, IndexEntry, Index};
+use crate::store::{self, Index, IndexEntry};
 
 /// A larger last item is cached without its payload: subscribers that come online get its id and fetch it.
 const MAX_CACHED_PAYLOAD_BYTES: usize = 4096;
@@ -145,7 +145,8 @@ impl Node {
     pub(super) fn remember(&mut self, item: &Item) {
         self.last = (self.configuration.send_last() != SendLast::Never).then(|| {
             let payload = item.payload.as_ref();
-            let is_small = payload.is_some_and(|it| it.to_bytes("").len() <= MAX_CACHED_PAYLOAD_BYTES);
+            let is_small =
+                payload.is_some_and(|it| it.to_bytes("").len() <= MAX_CACHED_PAYLOAD_BYTES);
             Item {
                 payload: payload.filter(|_| is_small).cloned(),
                 ..item.clone()

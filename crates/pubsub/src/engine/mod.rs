@@ -16,7 +16,7 @@ use std::sync::Arc;
 use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_xml::Element;
 
-use crate::access::{Requester, Contacts};
+use crate::access::{Contacts, Requester};
 use crate::config::NodeLimits;
 use crate::configuration::{Profile, SendLast};
 use crate::error::not_found;

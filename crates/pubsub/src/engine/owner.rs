@@ -90,7 +90,12 @@ impl Service<'_> {
     }
 
     /// Applies a submitted configuration form (§8.2.4).
-    fn configure(&self, name: &str, form: &Form, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+    fn configure(
+        &self,
+        name: &str,
+        form: &Form,
+        requester: &Requester<'_>,
+    ) -> Result<Work, StanzaError> {
         let node = self.owned(name, requester)?;
         if form.form_type == FormType::Cancel {
             return Ok(Work::Answer(None));

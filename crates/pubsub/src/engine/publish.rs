@@ -61,7 +61,11 @@ impl Service<'_> {
     }
 
     /// Auto-creates a node, configured by the publish options.
-    fn auto_create(&self, options: Option<&Form>, requester: &Requester<'_>) -> Result<Node, StanzaError> {
+    fn auto_create(
+        &self,
+        options: Option<&Form>,
+        requester: &Requester<'_>,
+    ) -> Result<Node, StanzaError> {
         if !requester.creates {
             return Err(crate::error::not_found());
         }
@@ -190,7 +194,8 @@ impl Service<'_> {
         } else {
             let mut node = self.new_node(&requester)?;
             for (setting, value) in settings {
-                node.configuration.set_stored(setting, vec![(*value).into()]);
+                node.configuration
+                    .set_stored(setting, vec![(*value).into()]);
             }
             (node, true)
         };

@@ -53,7 +53,11 @@ impl Service<'_> {
     ///
     /// # Errors
     /// The node does not exist, or the requester may not see it.
-    pub fn describe(&self, node: Option<&str>, requester: &Requester<'_>) -> Result<Work, StanzaError> {
+    pub fn describe(
+        &self,
+        node: Option<&str>,
+        requester: &Requester<'_>,
+    ) -> Result<Work, StanzaError> {
         if let Some(node) = node.filter(|node| !node.is_empty()) {
             return Ok(Work::Answer(Some(self.node_info(node, requester)?)));
         }

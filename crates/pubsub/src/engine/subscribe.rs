@@ -85,7 +85,8 @@ impl Service<'_> {
     /// The last published item for a new subscriber who may see it (§6.1.7).
     pub(super) fn last_for(&self, name: &str, node: &Node, to: &Jid) -> Option<Notice> {
         let configuration = &node.configuration;
-        let sends = configuration.send_last() != SendLast::Never && node.may_notify(to, self.contacts);
+        let sends =
+            configuration.send_last() != SendLast::Never && node.may_notify(to, self.contacts);
         let item = node.current_last(self.now).filter(|_| sends)?;
         let id = format!("{}-last", self.fresh);
         Some(Notice {
@@ -185,7 +186,10 @@ impl Service<'_> {
     }
 
     /// The named node, or all nodes.
-    fn selected_nodes<'a>(&'a self, only: Option<&'a str>) -> Result<Vec<(&'a str, &'a Node)>, StanzaError> {
+    fn selected_nodes<'a>(
+        &'a self,
+        only: Option<&'a str>,
+    ) -> Result<Vec<(&'a str, &'a Node)>, StanzaError> {
         match only {
             Some(name) => Ok(vec![(name, self.node(name)?)]),
             None => Ok(self

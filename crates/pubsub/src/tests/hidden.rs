@@ -13,8 +13,8 @@ use rookery_storage::{AccountStore as _, Credentials, Fence};
 use rookery_xml::Element;
 
 use crate::{
-    Requester, Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request, Service,
-    Work,
+    Contacts, NodeLimits, Nodes, Notice, OWNER, OwnerRequest, PUBSUB, Profile, Request, Requester,
+    Service, Work,
 };
 
 const PEOPLE: [&str; 3] = [

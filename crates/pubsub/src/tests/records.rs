@@ -6,7 +6,7 @@ use rookery_xml::Element;
 
 use crate::affiliation::Affiliation;
 use crate::node::Node;
-use crate::store::{IndexEntry, Index};
+use crate::store::{Index, IndexEntry};
 use crate::subscription::Subscription;
 use crate::{Item, Profile};
 

@@ -5,7 +5,7 @@ use rookery_delivery::SessionId;
 
 use super::{SnapshotError, VERSION};
 use crate::claims::{Components, Room};
-use crate::members::{Member, MemberId, Members, Run, RunId, MemberState, VersionRange};
+use crate::members::{Member, MemberId, MemberState, Members, Run, RunId, VersionRange};
 use crate::sessions::{Route, SessionRef};
 
 /// The content of the first frame.
@@ -56,7 +56,7 @@ pub(super) struct MemberMessage {
     pub(super) min: u32,
     #[prost(uint32, tag = "5")]
     pub(super) max: u32,
-    #[prost(enumeration = "StandingMessage", tag = "6")]
+    #[prost(enumeration = "MemberStateMessage", tag = "6")]
     pub(super) standing: i32,
     /// 0 if the member has no live run.
     #[prost(uint32, tag = "7")]

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::{Cluster, VERSIONS, named, parts};
-use crate::command::{Answer, Change, Command, OnConflict, Outcome, CommandRefusal};
+use crate::command::{Answer, Change, Command, CommandRefusal, OnConflict, Outcome};
 use crate::entry::EntryError;
 use crate::members::{MemberId, RunId};
 use crate::sessions::SessionRef;
@@ -193,7 +193,10 @@ fn frames_without_a_first_one_or_of_a_newer_version_are_refused() {
         Err(missing)
     );
     let newer = [0x0a, 0x02, 0x08, 0x02];
-    assert_eq!(SnapshotDecoder::new().frame(&newer), Err(SnapshotError::Newer(2)));
+    assert_eq!(
+        SnapshotDecoder::new().frame(&newer),
+        Err(SnapshotError::Newer(2))
+    );
 }
 
 fn bytes(hex: &str) -> Vec<u8> {

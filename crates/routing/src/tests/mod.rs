@@ -10,7 +10,7 @@ use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
 use crate::{
-    Answer, Change, Command, Event, MemberId, SessionName, OnConflict, Outcome, RunId, Table,
+    Answer, Change, Command, Event, MemberId, OnConflict, Outcome, RunId, SessionName, Table,
     VersionRange,
 };
 

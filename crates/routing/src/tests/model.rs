@@ -5,10 +5,10 @@ use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
 use super::Cluster;
-use crate::snapshot::{SnapshotDecoder, Snapshot};
+use crate::snapshot::{Snapshot, SnapshotDecoder};
 use crate::{
-    Answer, Change, Command, MemberId, SessionName, OnConflict, Outcome, CommandRefusal, Route, RunId,
-    SessionRef, Table,
+    Answer, Change, Command, CommandRefusal, MemberId, OnConflict, Outcome, Route, RunId,
+    SessionName, SessionRef, Table,
 };
 
 const ACCOUNTS: [&str; 4] = [

@@ -7,8 +7,8 @@ use rookery_stanza::BareJid;
 
 use super::{Cluster, VERSIONS, bind, named, parts};
 use crate::{
-    Answer, Change, Command, Event, MemberId, OnConflict, Outcome, CommandRefusal, Room, RunId,
-    SessionRef, MemberState, VersionRange,
+    Answer, Change, Command, CommandRefusal, Event, MemberId, MemberState, OnConflict, Outcome,
+    Room, RunId, SessionRef, VersionRange,
 };
 
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -382,7 +382,10 @@ fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
         address,
         versions: VERSIONS,
     };
-    assert_eq!(cluster.apply(register), Answer::Refused(CommandRefusal::NoMember));
+    assert_eq!(
+        cluster.apply(register),
+        Answer::Refused(CommandRefusal::NoMember)
+    );
 }
 
 #[test]
@@ -399,7 +402,10 @@ fn a_cluster_is_founded_once() {
         Answer::Admitted(MemberId(1)),
         "asked again"
     );
-    assert_eq!(cluster.apply(found(6)), Answer::Refused(CommandRefusal::Founded));
+    assert_eq!(
+        cluster.apply(found(6)),
+        Answer::Refused(CommandRefusal::Founded)
+    );
 }
 
 #[test]

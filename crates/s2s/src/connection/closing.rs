@@ -7,8 +7,8 @@ use tokio::time::Instant;
 
 use super::Connection;
 use crate::metrics::Attempt;
+use crate::outbound::{End, OutboundHalf, RESPONSE_TIMEOUT};
 use crate::received::SETTLE_POLL_INTERVAL;
-use crate::outbound::{End, RESPONSE_TIMEOUT, OutboundHalf};
 use crate::stream::Effect;
 
 /// When closing: how long the peer has to acknowledge our stanzas, and then to close its side.

@@ -14,16 +14,16 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until};
 
 use crate::admission::ConnectionSlot;
+use crate::bidi::BidiStream;
 use crate::connect;
+use crate::context::S2sContext;
 use crate::dialback::Verdict;
 use crate::failure_log;
-use crate::socket::{BufferedSocket, SocketEvent};
-use crate::metrics::Attempt;
-use crate::outbound::{SendOrder, OutboundHalf};
-use crate::stream::{Claim, Effect, StreamManagement, Stream};
 use crate::inbound::InboundHalf;
-use crate::bidi::BidiStream;
-use crate::context::S2sContext;
+use crate::metrics::Attempt;
+use crate::outbound::{OutboundHalf, SendOrder};
+use crate::socket::{BufferedSocket, SocketEvent};
+use crate::stream::{Claim, Effect, Stream, StreamManagement};
 
 /// A channel to the connection, created on demand because it is large and most connections need none.
 type Channel<T> = Option<(mpsc::Sender<T>, mpsc::Receiver<T>)>;
@@ -81,9 +81,15 @@ impl Connection {
     }
 
     /// Creates an outbound connection that carries the route of `order`.
-    pub(crate) fn opened(context: &Arc<S2sContext>, socket: BufferedSocket, stream: Stream, order: SendOrder) -> Self {
+    pub(crate) fn opened(
+        context: &Arc<S2sContext>,
+        socket: BufferedSocket,
+        stream: Stream,
+        order: SendOrder,
+    ) -> Self {
         let mut connection = Self::new(context, socket, stream);
-        let mut outbound = OutboundHalf::new(context, order, &connection.socket, &connection.stream);
+        let mut outbound =
+            OutboundHalf::new(context, order, &connection.socket, &connection.stream);
         let Self {
             inbound,
             socket,
@@ -123,7 +129,11 @@ impl Connection {
     /// Runs the connection until it ends, and returns the outcome for the metrics.
     pub(crate) async fn run(mut self) -> Attempt {
         let mut drain = self.context.drain.clone();
-        let leave = self.place.as_ref().map(ConnectionSlot::leave).unwrap_or_default();
+        let leave = self
+            .place
+            .as_ref()
+            .map(ConnectionSlot::leave)
+            .unwrap_or_default();
         let mut effects = Vec::new();
         // Process bytes that arrived together with the end of the negotiation.
         self.stream.receive(&[], &mut effects);
@@ -229,7 +239,10 @@ impl Connection {
     }
 
     fn peer_address(&self) -> Option<SocketAddr> {
-        self.place.as_ref().map(ConnectionSlot::peer).or(self.socket.peer)
+        self.place
+            .as_ref()
+            .map(ConnectionSlot::peer)
+            .or(self.socket.peer)
     }
 
     /// Logs a failure, with what is wrong with the certificate of a peer that has not authenticated.

@@ -215,7 +215,8 @@ impl Link {
     pub(crate) fn local_domains(&self) -> impl Iterator<Item = (&str, usize)> {
         let waiting = |local_domain: &str| {
             let all = self.sent.iter().chain(&self.waiting);
-            all.filter(|outward| sender(outward) == local_domain).count()
+            all.filter(|outward| sender(outward) == local_domain)
+                .count()
         };
         let local_domains = self.local_domains.iter();
         local_domains.map(move |local_domain| (&**local_domain, waiting(local_domain)))
@@ -332,7 +333,10 @@ impl Link {
     /// The peer has closed the stream because a stanza was too large. `None` if it is not certain which.
     ///
     /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
-    pub(crate) fn take_too_large(&mut self, now: Moment) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
+    pub(crate) fn take_too_large(
+        &mut self,
+        now: Moment,
+    ) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
         // With stream management, the peer has acknowledged everything before it.

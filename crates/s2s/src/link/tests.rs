@@ -165,7 +165,10 @@ fn only_a_link_that_has_written_nothing_gives_its_stanzas_to_the_next_owner() {
         let (mut link, load) = (link(&[]), rookery_delivery::Load::default());
         let permit = rookery_delivery::Credit::new(load).take(load, Moment::now().into_std());
         let stanza = Stanza::message(MessageType::Chat).with_id("1");
-        link.push(ServiceStanza::new(stanza, None, Some(permit)), Moment::now());
+        link.push(
+            ServiceStanza::new(stanza, None, Some(permit)),
+            Moment::now(),
+        );
         link
     };
     let mut connecting = with_permit();

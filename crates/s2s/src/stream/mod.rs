@@ -3,8 +3,8 @@
 //! Stanzas are accepted from the domains that the peer has authenticated, by certificate (XEP-0178) or by dialback
 //! (XEP-0220). On a bidirectional stream, stanzas also flow in the reverse direction (XEP-0288).
 
-mod management;
 mod authentication;
+mod management;
 mod piggybacking;
 mod stanzas;
 
@@ -15,14 +15,14 @@ use std::sync::Arc;
 use rookery_stanza::{Stanza, StanzaFault, StreamCondition, StreamError, ns};
 use rookery_stream::{Config, Frame, Framing, Scanned, limits, stream_error};
 
+use crate::bidi;
 use crate::dialback::{self, Verdict};
 use crate::header::{self, PeerHeader};
 use crate::pair::{Pair, Pairs};
 use crate::policy::Policy;
-use crate::bidi;
 
-pub(crate) use management::StreamManagement;
 pub(crate) use authentication::{Claim, addresses};
+pub(crate) use management::StreamManagement;
 pub(crate) use piggybacking::verdict;
 
 const END: &[u8] = b"</stream:stream>";
@@ -362,7 +362,10 @@ impl Stream {
             // §4.7.5: a peer without stream features cannot start TLS.
             return Err(StreamCondition::UnsupportedVersion.into());
         }
-        if let Some(from) = from.as_ref().filter(|from| !self.policy.federates_with(from)) {
+        if let Some(from) = from
+            .as_ref()
+            .filter(|from| !self.policy.federates_with(from))
+        {
             let error = StreamError::new(StreamCondition::PolicyViolation);
             return Err(error.with_text(not_allowed(from)));
         }
@@ -386,7 +389,8 @@ impl Stream {
         );
         let limits = limits(&self.config, self.proof.is_some()).to_bytes(ns::SERVER);
         let limits = String::from_utf8_lossy(&limits);
-        let is_proven = |proof: &CertificateCheck| !self.has_authenticated && from.is_some_and(proof);
+        let is_proven =
+            |proof: &CertificateCheck| !self.has_authenticated && from.is_some_and(proof);
         let offered = [
             (self.proof.is_none(), tls),
             (self.proof.as_ref().is_some_and(is_proven), external),

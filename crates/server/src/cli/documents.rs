@@ -177,12 +177,15 @@ pub(super) fn rows() -> Result<Vec<MetricInfo>, Failure> {
         labels,
         help,
     };
-    let of_process = process::METRICS.iter().chain([&SERIES]).map(|metric| MetricInfo {
-        name: metric.name.to_owned(),
-        kind: metric.kind,
-        labels: Vec::new(),
-        help: metric.help,
-    });
+    let of_process = process::METRICS
+        .iter()
+        .chain([&SERIES])
+        .map(|metric| MetricInfo {
+            name: metric.name.to_owned(),
+            kind: metric.kind,
+            labels: Vec::new(),
+            help: metric.help,
+        });
     let mut rows: Vec<MetricInfo> = run::metrics()?.into_iter().map(described).collect();
     rows.extend(of_process);
     rows.sort_by(|a, b| a.name.cmp(&b.name));

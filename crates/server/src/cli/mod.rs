@@ -7,7 +7,6 @@ mod check;
 mod cluster;
 mod differences;
 mod documents;
-mod target;
 mod exit;
 mod import;
 mod log;
@@ -19,6 +18,7 @@ mod rebalance;
 mod reform;
 mod room;
 mod s2s;
+mod target;
 mod user;
 
 use std::path::PathBuf;

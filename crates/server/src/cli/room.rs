@@ -4,9 +4,9 @@ use clap::{Subcommand, ValueEnum};
 use rookery_admin::rooms::{MAX_ROOMS_PER_PAGE, Room};
 use rookery_admin::{Request, Response};
 
-use super::target::AdminTarget;
 use super::exit::Failure;
 use super::output;
+use super::target::AdminTarget;
 use super::user::{ask, unexpected};
 use crate::config::Config;
 
@@ -162,7 +162,10 @@ fn list(config: &Config) -> Result<(), Failure> {
             other => return Err(unexpected(other)),
         };
         rooms.iter().try_for_each(|room| output::print(room))?;
-        after = rooms.last().filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE).cloned();
+        after = rooms
+            .last()
+            .filter(|_| rooms.len() == MAX_ROOMS_PER_PAGE)
+            .cloned();
         if after.is_none() {
             return Ok(());
         }

@@ -60,7 +60,9 @@ pub(super) fn execute(
             let request = Request::CloseStreams { domain };
             match RunningNode::connect(&load()?)?.ask(&request)? {
                 Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
-                Response::Closed { streams } => output::print(&format!("closing {streams} streams\n")),
+                Response::Closed { streams } => {
+                    output::print(&format!("closing {streams} streams\n"))
+                }
                 other => Err(unexpected(other)),
             }
         }

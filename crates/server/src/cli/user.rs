@@ -3,9 +3,9 @@
 use clap::{Args, Subcommand};
 use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
 
-use super::target::AdminTarget;
 use super::exit::Failure;
 use super::password::password;
+use super::target::AdminTarget;
 use super::{import, output};
 use crate::config::Config;
 

@@ -236,7 +236,8 @@ impl Findings {
         if let Some(url) = &http.url
             && !is_web(url)
         {
-            let text = format!("\"{url}\" is not a valid URL; write it like https://chat.example.org");
+            let text =
+                format!("\"{url}\" is not a valid URL; write it like https://chat.example.org");
             self.add("listener.http.url", text);
         }
         let mut taken = BTreeMap::new();

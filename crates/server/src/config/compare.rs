@@ -106,7 +106,13 @@ impl Differ {
     }
 
     /// Compares the tables of a repeated section, matched by name.
-    fn tables(&mut self, section: &Section, at: &KeyPath, running: &mut Vec<Value>, file: &[Value]) {
+    fn tables(
+        &mut self,
+        section: &Section,
+        at: &KeyPath,
+        running: &mut Vec<Value>,
+        file: &[Value],
+    ) {
         let (before, after) = (names(running), names(file));
         if before != after {
             let values = [&before, &after].map(|names| Some(written(names)));

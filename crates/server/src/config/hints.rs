@@ -107,9 +107,7 @@ pub(super) fn look_alike(line: &str) -> Option<&'static str> {
     } else if line.contains(quotes) {
         Some("; the line has typographic quotes: write \" in their place")
     } else if line.contains(blanks) {
-        Some(
-            "; the line has a non-ASCII space, as copied from a web page: retype its spaces",
-        )
+        Some("; the line has a non-ASCII space, as copied from a web page: retype its spaces")
     } else {
         None
     }
@@ -127,10 +125,7 @@ fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
     };
     // The same name in another section: the nearest one below this one, else the one with the shortest path.
     let same = || {
-        let same = elsewhere
-            .iter()
-            .copied()
-            .filter(|path| last(path) == name);
+        let same = elsewhere.iter().copied().filter(|path| last(path) == name);
         same.min_by_key(|path| (!path.starts_with(&join(section, "")), path.len()))
     };
     let foreign = || paths(keys).find(|path| Some(*path) == foreign(&name));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_admin::{Operations, Sessions};
-use rookery_auth::{Authenticator, AccountLists, Services};
+use rookery_auth::{AccountLists, Authenticator, Services};
 use rookery_extension::{ContactKind, Contacts, Host, Hosts};
 use rookery_files::Files;
 use rookery_lifecycle::{Clock, TaskScope};
@@ -13,7 +13,7 @@ use rookery_telemetry::Registry;
 use tokio::runtime::Handle;
 
 use super::stores::Stores;
-use super::{service_names, files};
+use super::{files, service_names};
 use crate::config::{self, Config};
 
 /// The dependencies of authentication and account administration.

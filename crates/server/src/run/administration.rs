@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use rookery_admin::Nodes;
 use rookery_admin::cluster::{Cluster, Node, State};
-use rookery_cluster::{Node as ClusterNode, PeerSessions, NodeProgress, ProposeError};
+use rookery_cluster::{Node as ClusterNode, NodeProgress, PeerSessions, ProposeError};
 use rookery_routing::{Answer, Command, Member, MemberId, MemberState};
 use rookery_web::Health;
 use tokio::time::timeout;
@@ -85,7 +85,9 @@ impl Nodes for ClusterAdmin {
 
     async fn remove(&self, node: u64) -> Result<(), String> {
         let removed = timeout(REMOVAL_TIMEOUT, self.node.remove(MemberId(node))).await;
-        let removed = removed.map_err(|_| format!("timed out removing node {node} from the voters: see `rookery raft status`"))?;
+        let removed = removed.map_err(|_| {
+            format!("timed out removing node {node} from the voters: see `rookery raft status`")
+        })?;
         removed.map_err(|error| error.to_string())
     }
 
@@ -102,7 +104,9 @@ fn state(member: &Member, progress: Option<&NodeProgress>) -> State {
         (MemberState::Joining, _) => State::Joining,
         (MemberState::Draining, _) => State::Draining,
         (MemberState::Serving, Some(progress)) if progress.stopping => State::Draining,
-        (MemberState::Serving, Some(progress)) if progress.closed_gates.is_empty() => State::Serving,
+        (MemberState::Serving, Some(progress)) if progress.closed_gates.is_empty() => {
+            State::Serving
+        }
         (MemberState::Serving, Some(_)) => State::NotReady,
     }
 }

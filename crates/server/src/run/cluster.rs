@@ -8,7 +8,8 @@ use std::time::Duration;
 use rookery_accounts::Conflict;
 use rookery_c2s::Listening;
 use rookery_cluster::{
-    AppliedEntry, ClusterError, ClusterHomes, ClusterView, ConflictPolicy, Node, PeerSessions, Secret, Settings,
+    AppliedEntry, ClusterError, ClusterHomes, ClusterView, ConflictPolicy, Node, PeerSessions,
+    Secret, Settings,
 };
 use rookery_delivery::{Homes, Nodes, ServiceDirectory};
 use rookery_lifecycle::{Lease, TaskScope};

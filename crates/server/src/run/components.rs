@@ -76,7 +76,9 @@ pub(super) fn change_secrets(components: &Components, config: &Config) {
                 tracing::info!(changed, "component secrets updated");
             }
         }
-        Err(error) => tracing::error!(%error, "cannot reload the component secrets; keeping the current ones"),
+        Err(error) => {
+            tracing::error!(%error, "cannot reload the component secrets; keeping the current ones")
+        }
     }
 }
 

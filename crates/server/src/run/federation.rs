@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_admin::Streams;
 use rookery_admin::streams::{Direction, Stream};
 use rookery_lifecycle::Clock;
-use rookery_s2s::{Identity, FederationDependencies, Servers};
+use rookery_s2s::{FederationDependencies, Identity, Servers};
 use rookery_shards::Router;
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
@@ -15,7 +15,7 @@ use super::cluster::Cluster;
 use super::context::NodeContext;
 use super::directory::DataDirectory;
 use super::error::StartError;
-use super::{accounts, service_names, certificates as own};
+use super::{accounts, certificates as own, service_names};
 use crate::config::Config;
 
 /// Starts outbound federation, if `[federation]` enables it.

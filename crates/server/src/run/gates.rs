@@ -70,8 +70,8 @@ pub(super) fn watch(
                 .filter(|_| health.state() == State::Serving)
             {
                 let follows = node.is_led() && !node.has_stopped();
-                let open =
-                    leaderless.is_within_grace(follows, clock.now(), LEADERLESS_GRACE) && node.lease().holds();
+                let open = leaderless.is_within_grace(follows, clock.now(), LEADERLESS_GRACE)
+                    && node.lease().holds();
                 update_cluster_gates(node, open, &health);
             }
             let over = check_certificate_expiry(&certificates, &health, &clock);

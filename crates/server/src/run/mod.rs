@@ -14,7 +14,6 @@
 mod accounts;
 mod acme;
 mod administration;
-mod service_names;
 mod certificates;
 mod clients;
 mod cluster;
@@ -38,6 +37,7 @@ mod relay;
 mod rooms;
 mod saved_sessions;
 mod scopes;
+mod service_names;
 mod settings;
 mod signals;
 mod slow_waits;

@@ -6,10 +6,7 @@ use rookery_telemetry::{Counter, Registry};
 
 /// Registers the metric.
 pub(super) fn describe(registry: &Registry) -> Counter {
-    registry.counter(
-        "panics_total",
-        "Panics in the process. Each one is a bug.",
-    )
+    registry.counter("panics_total", "Panics in the process. Each one is a bug.")
 }
 
 /// Installs a panic hook that logs each panic with its location, and counts it.

@@ -1,7 +1,7 @@
 //! Sets up the pubsub service (XEP-0060) and its domains.
 
 use rookery_lifecycle::Clock;
-use rookery_pubsub_service::{PubsubDependencies, Pubsub};
+use rookery_pubsub_service::{Pubsub, PubsubDependencies};
 use rookery_telemetry::Registry;
 
 use super::{accounts, service_names};

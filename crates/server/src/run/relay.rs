@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use super::context::NodeContext;
 use super::error::StartError;
-use super::{accounts, service_names, files};
+use super::{accounts, files, service_names};
 use crate::config::Config;
 
 /// Creates the service, not yet open, with a domain for each host whose clients can reach it.

@@ -1,10 +1,10 @@
 //! Sets up the room service and its administration.
 
 use async_trait::async_trait;
-use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, RoomError, Room};
+use rookery_admin::rooms::{Affiliation, MAX_ROOMS_PER_PAGE, Occupant, Room, RoomError};
 use rookery_lifecycle::Clock;
 use rookery_muc::room::Overview;
-use rookery_muc::{RoomAdminError, RoomsDependencies, Rooms};
+use rookery_muc::{RoomAdminError, Rooms, RoomsDependencies};
 use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 
@@ -35,8 +35,12 @@ fn address(text: &str) -> Result<BareJid, RoomError> {
 fn refused(error: RoomAdminError) -> RoomError {
     let text = error.to_string();
     match error {
-        RoomAdminError::NoRoom(_) | RoomAdminError::Exists(_) | RoomAdminError::NoDomain(_) => RoomError::Permanent(text),
-        RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TooLate => RoomError::Temporary(text),
+        RoomAdminError::NoRoom(_) | RoomAdminError::Exists(_) | RoomAdminError::NoDomain(_) => {
+            RoomError::Permanent(text)
+        }
+        RoomAdminError::Closed | RoomAdminError::Store(_) | RoomAdminError::TooLate => {
+            RoomError::Temporary(text)
+        }
     }
 }
 

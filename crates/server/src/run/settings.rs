@@ -198,13 +198,13 @@ impl Inner {
         let (changed, pending) = (keys(true), keys(false));
         self.pending
             .set(i64::try_from(pending.len()).unwrap_or(i64::MAX));
-        tracing::info!(
-            changed = changed.join(", "),
-            "configuration reloaded"
-        );
+        tracing::info!(changed = changed.join(", "), "configuration reloaded");
         if !pending.is_empty() {
             let keys = pending.join(", ");
-            tracing::warn!(keys, "these changed settings take effect only after a restart");
+            tracing::warn!(
+                keys,
+                "these changed settings take effect only after a restart"
+            );
         }
     }
 }
@@ -258,7 +258,8 @@ impl fmt::Debug for RunningSettings {
 impl ReloadError {
     /// Logs the rejection, one line per key.
     fn report(&self) {
-        const REJECTED: &str = "the changed configuration is rejected; keeping the current settings";
+        const REJECTED: &str =
+            "the changed configuration is rejected; keeping the current settings";
         match self {
             Self::Settings(problems) => {
                 for problem in &problems.0 {

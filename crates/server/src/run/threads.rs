@@ -160,7 +160,12 @@ impl Arbiters {
     clippy::infinite_loop,
     reason = "it ends with its thread, or with the scope that owns it"
 )]
-async fn beat(thread: usize, heartbeats: Heartbeats, clock: Clock, mut pulse: Option<ArbiterMetrics>) {
+async fn beat(
+    thread: usize,
+    heartbeats: Heartbeats,
+    clock: Clock,
+    mut pulse: Option<ArbiterMetrics>,
+) {
     loop {
         let (due, since) = (clock.now() + HEARTBEAT_INTERVAL, boot_time());
         tokio::time::sleep_until(due).await;

@@ -82,10 +82,8 @@ pub(super) fn start(
     control: &Handle,
     scope: &TaskScope,
 ) -> Result<(), StartError> {
-    let results: CounterFamily<SpanResult> = registry.counters(
-        "trace_spans_total",
-        "Trace spans, by export result.",
-    );
+    let results: CounterFamily<SpanResult> =
+        registry.counters("trace_spans_total", "Trace spans, by export result.");
     if !config.tracing.enabled {
         return Ok(());
     }

@@ -13,8 +13,8 @@ use rookery_files::Files;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Binding, Challenges, HttpListener, NotAdmitted, BoshForwarder, StreamPermit, Streams, Upgraded, WebLimits,
-    WebListener, WebMetrics, WebSources,
+    Binding,  Challenges, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded,
+    WebLimits, WebListener, WebMetrics, WebSources,
 };
 use tokio::io::DuplexStream;
 
@@ -73,10 +73,10 @@ impl StreamPermit for HttpSlot {
 }
 
 /// Forwards BOSH requests to the node that has the session.
-struct BoshForwarder(PeerSessions);
+struct PeerBoshForwarder(PeerSessions);
 
 #[async_trait]
-impl BoshForwarder for BoshForwarder {
+impl BoshForwarder for PeerBoshForwarder {
     fn own(&self) -> u64 {
         self.0.own().0
     }
@@ -132,7 +132,7 @@ pub(super) fn listen(
             .unwrap_or_default(),
         others: others
             .clone()
-            .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(BoshForwarder(others)) }),
+            .map(|others| -> Arc<dyn BoshForwarder> { Arc::new(PeerBoshForwarder(others)) }),
         challenges: challenges.clone(),
         connections: edge::http_connections(&context.config),
     };

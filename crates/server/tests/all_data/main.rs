@@ -40,7 +40,9 @@ async fn contents(file: &Path) -> Vec<AccountCopy> {
         files: None,
     };
     let backup = Backup::open(File::open(file).unwrap()).unwrap();
-    restore(backup, target, &RestoreScope::All, |_| ()).await.unwrap();
+    restore(backup, target, &RestoreScope::All, |_| ())
+        .await
+        .unwrap();
     let mut copies = Vec::new();
     for host in store.hosts().await.unwrap() {
         for account in store.accounts(&host, None, 100).await.unwrap() {

@@ -43,6 +43,8 @@ impl Metrics {
             StanzaOutcome::Sent
         };
         self.stanzas.of(sent).add(passed.send.len() as u64);
-        self.stanzas.of(StanzaOutcome::Replaced).add(passed.replaced as u64);
+        self.stanzas
+            .of(StanzaOutcome::Replaced)
+            .add(passed.replaced as u64);
     }
 }

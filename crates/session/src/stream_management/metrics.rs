@@ -1,11 +1,11 @@
 //! Stream management metrics.
 
 use rookery_telemetry::{
-    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, MaxGauge, Histogram,
-    HistogramFamily, Registry, label,
+    Counter, CounterFamily, CounterFamily2, Gauge, GaugeFamily, Histogram, HistogramFamily,
+    MaxGauge, Registry, label,
 };
 
-use super::resumption::{Requester, PreviousStream};
+use super::resumption::{PreviousStream, Requester};
 
 label! {
     /// What stream management is used for.

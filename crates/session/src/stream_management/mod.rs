@@ -24,10 +24,10 @@ use tokio::time::Instant;
 
 pub use element::{Command, ElementError, Enable, Failed, Reply, Resumable, Resume};
 pub use inbound::Inbound;
-pub use metrics::{ResumeResult, DetachedEnd, Metrics, Mode, Origin};
-pub use outbound::{TimerAction, Limits, Outbound, TooHigh, Unacknowledged};
+pub use metrics::{DetachedEnd, Metrics, Mode, Origin, ResumeResult};
+pub use outbound::{Limits, Outbound, TimerAction, TooHigh, Unacknowledged};
 pub(crate) use record::UnacknowledgedMessage;
-pub use resumption::{Requester, PreviousStream, SmId, may_resume};
+pub use resumption::{PreviousStream, Requester, SmId, may_resume};
 
 /// The stream management of one session.
 #[derive(Clone, Debug, Default)]
@@ -257,9 +257,11 @@ impl StreamManagement {
 
     /// The action that is due at `now`.
     pub fn due(&mut self, now: Instant) -> TimerAction {
-        self.managed.as_mut().map_or(TimerAction::Nothing, |managed| {
-            managed.outbound.due(now, &self.limits)
-        })
+        self.managed
+            .as_mut()
+            .map_or(TimerAction::Nothing, |managed| {
+                managed.outbound.due(now, &self.limits)
+            })
     }
 
     /// The connection is gone without `</stream:stream>`, at `now` in unix milliseconds. True if the stream

@@ -79,7 +79,9 @@ pub fn may_resume(asker: Requester<'_>, former: PreviousStream<'_>) -> Result<()
             handled: Some(handled),
             ..not_found
         }),
-        PreviousStream::Resumable { .. } | PreviousStream::Expired { .. } | PreviousStream::Unknown => Err(not_found),
+        PreviousStream::Resumable { .. }
+        | PreviousStream::Expired { .. }
+        | PreviousStream::Unknown => Err(not_found),
     }
 }
 

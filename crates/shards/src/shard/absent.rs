@@ -56,7 +56,12 @@ impl ExistingAccounts {
 
 impl StoreJobs {
     /// Queues an existence check for a probed account that is not in memory.
-    pub(super) fn queue_existence_check(&mut self, account: &BareJid, from: Jid, rules: &AccountEnv) {
+    pub(super) fn queue_existence_check(
+        &mut self,
+        account: &BareJid,
+        from: Jid,
+        rules: &AccountEnv,
+    ) {
         let is_here = rules.hosts.get(account.domain()).is_some();
         if is_here && account.local().is_some() && !self.absent.known.has(account) {
             self.absent.asked.push((account.clone(), from));
@@ -80,7 +85,9 @@ impl StoreJobs {
                     Ok(true) => known.add(&account),
                     Ok(false) => {
                         let home = shards.index_of(&from);
-                        shards.tell(home, unsubscribe_stanzas(&account, &from)).await;
+                        shards
+                            .tell(home, unsubscribe_stanzas(&account, &from))
+                            .await;
                     }
                     // The next probe retries.
                     Err(_) => return,

@@ -85,7 +85,10 @@ impl StoreJobs {
         };
         if !self.tasks.spawn_here("log-confirm", task) {
             for (account, pending) in std::mem::take(&mut *self.gathered.accounts.lock()) {
-                todo.push_back(FollowUp::Noted(Box::new(ConfirmationResult::not(account, pending.rows))));
+                todo.push_back(FollowUp::Noted(Box::new(ConfirmationResult::not(
+                    account,
+                    pending.rows,
+                ))));
             }
         }
     }

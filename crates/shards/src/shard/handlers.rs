@@ -13,9 +13,9 @@ use tokio::task::yield_now;
 use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinished};
 use super::sessions::{BindReply, BindingSession};
 use super::{
-    SessionArrived, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, SessionLost, Detached,
-    FromNode, HomeMoved, HomeShard, Hop, SessionLeft, NodeDown, NodesChanged, SessionAt, Submit,
-    Suspend, TICK_INTERVAL, Unbind, WaitsForNodes, RestoreSession,
+    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, FromNode,
+    HomeMoved, HomeShard, Hop, NodeDown, NodesChanged, RestoreSession, SessionArrived, SessionAt,
+    SessionLeft, SessionLost, Submit, Suspend, TICK_INTERVAL, Unbind, WaitsForNodes,
 };
 use crate::metrics::Mailbox;
 
@@ -29,7 +29,9 @@ const MIN_MESSAGES_PER_TURN: usize = 64;
 /// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
 /// the mailbox fills.
 fn turn(waiting: i64) -> usize {
-    usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| part.max(MIN_MESSAGES_PER_TURN))
+    usize::try_from(waiting / 4).map_or(MIN_MESSAGES_PER_TURN, |part| {
+        part.max(MIN_MESSAGES_PER_TURN)
+    })
 }
 
 impl Actor for HomeShard {

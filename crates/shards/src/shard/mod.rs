@@ -52,9 +52,9 @@ use crate::metrics::{Actor, Mailbox, Metrics};
 
 use local_homes::LocalHomes;
 pub(crate) use message::{
-    SessionArrived, Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, SessionLost, Detached,
-    FromNode, HomeMoved, Hop, SessionLeft, NodeDown, NodesChanged, SessionAt, Submit, Suspend, Unbind,
-    WaitsForNodes, RestoreSession,
+    Bind, CloseAccount, CloseAll, Confirmed, Connected, CountSessions, Detached, FromNode,
+    HomeMoved, Hop, NodeDown, NodesChanged, RestoreSession, SessionArrived, SessionAt, SessionLeft,
+    SessionLost, Submit, Suspend, Unbind, WaitsForNodes,
 };
 use remote::NodeProtocol;
 use todo::FollowUp;

@@ -79,7 +79,8 @@ impl LocalHomes {
         permit: Option<&Permit>,
     ) {
         let answer = self.sessions.binding.get(&session).map(|it| &it.answer);
-        if let (Some(BindReply::There(remote_port)), Some(account), true) = (answer, account, bound.is_ok())
+        if let (Some(BindReply::There(remote_port)), Some(account), true) =
+            (answer, account, bound.is_ok())
             && let Some(slot) = self.slots.of(account)
             && let Some((state, _)) = slot.home.account.state(session)
         {
@@ -129,16 +130,21 @@ impl LocalHomes {
     /// Hands a session its batch, if there is one.
     pub(super) fn hand_over_to(&mut self, session: SessionId) {
         if let Some((account, batch)) = self.try_hand_over(session) {
-            self.dispatcher.todo.push_back(FollowUp::Resend(account, batch));
+            self.dispatcher
+                .todo
+                .push_back(FollowUp::Resend(account, batch));
         }
     }
 
     /// Sends a session its batch. Returns the batch if the session has moved to another node.
     pub(super) fn try_hand_over(&mut self, session: SessionId) -> Option<(BareJid, Vec<Delivery>)> {
-        let (account, RejectedBatch { why, batch }, permit) = match self.sessions.hand_over(session) {
+        let (account, RejectedBatch { why, batch }, permit) = match self.sessions.hand_over(session)
+        {
             FlushResult::Nothing => return None,
             FlushResult::Taken => {
-                self.remote.as_mut()?.watch_backpressure(session, &self.sessions);
+                self.remote
+                    .as_mut()?
+                    .watch_backpressure(session, &self.sessions);
                 return None;
             }
             FlushResult::Refused(account, refused, permit) => (account, refused, permit),

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::message::FeatureReply;
-use super::{LocalHomes, FollowUp};
+use super::{FollowUp, LocalHomes};
 
 /// Maximum bytes that results may queue for a client: a page of chat messages, and far below the limit that closes
 /// its session.
@@ -120,7 +120,11 @@ impl ResultSender {
         loop {
             let port = self.port.upgrade().ok_or_else(gone)?;
             let (queued, is_away) = (port.queued(), port.is_away());
-            let mark = if is_away { DETACHED_HIGH_WATER_BYTES } else { HIGH_WATER_BYTES };
+            let mark = if is_away {
+                DETACHED_HIGH_WATER_BYTES
+            } else {
+                HIGH_WATER_BYTES
+            };
             if queued < LOW_WATER_BYTES || queued.saturating_add(bytes) <= mark {
                 match port.deliver(batch) {
                     Ok(()) => return Ok(()),

@@ -27,7 +27,9 @@ impl RevokedLogins {
     /// Whether the login of a client that connected at this time is revoked.
     pub(super) fn includes(&self, account: &BareJid, connected: Option<u64>) -> bool {
         let since = self.0.get(account);
-        since.is_some_and(|since| connected.is_some_and(|at| at.saturating_add(MAX_CLOCK_SKEW_MILLIS) < *since))
+        since.is_some_and(|since| {
+            connected.is_some_and(|at| at.saturating_add(MAX_CLOCK_SKEW_MILLIS) < *since)
+        })
     }
 
     /// Drops expired revocations.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_accounts::{JobResults, Job, PendingSteps, open_account};
+use rookery_accounts::{Job, JobResults, PendingSteps, open_account};
 use rookery_extension::Features;
 use rookery_storage::{Entities, Fence, StoreError};
 use rookery_telemetry::Span;

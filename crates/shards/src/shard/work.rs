@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use rookery_accounts::{
-    AccountPanic, Cause, Context, FinishedJob, Effect, Input, Continuation, PendingSteps, Step, NextAction, QueuedInput,
+    AccountPanic, Cause, Context, Continuation, Effect, FinishedJob, Input, NextAction,
+    PendingSteps, QueuedInput, Step,
 };
 use rookery_delivery::{Limit, Permit, Source};
 use rookery_stanza::{BareJid, Condition, Kind};
@@ -270,14 +271,16 @@ impl LocalHomes {
     /// Refuses the stanzas that have waited too long.
     pub(super) fn refuse_overdue(&mut self) {
         let now = self.clock.now().into_std();
-        let (Some(before), Some(long_before)) =
-            (now.checked_sub(QUEUE_TIMEOUT), now.checked_sub(FAILOVER_TIMEOUT))
-        else {
+        let (Some(before), Some(long_before)) = (
+            now.checked_sub(QUEUE_TIMEOUT),
+            now.checked_sub(FAILOVER_TIMEOUT),
+        ) else {
             return;
         };
         // Stanzas read before a node was declared dead may have waited for that node.
         let failover = self.remote.as_ref().and_then(|it| it.last_failover);
-        let has_failed_over = failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
+        let has_failed_over =
+            failover.is_some_and(|at| at + FAILOVER_TIMEOUT > now + QUEUE_TIMEOUT);
         let before = if has_failed_over { long_before } else { before };
         self.dispatcher.take_back(before);
         let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));

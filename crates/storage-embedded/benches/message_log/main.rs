@@ -27,7 +27,7 @@ use rookery_telemetry::Registry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use measured::{Throttle, Measured, closed, disk, millis, steady};
+use measured::{Measured, Throttle, closed, disk, millis, steady};
 use traffic::{ACCOUNTS, Traffic, account};
 
 fn main() {

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
-    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, PageResult, Purpose, RowId,
+    Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, PageResult, Purpose,
+    RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::EmbeddedLog;

@@ -6,13 +6,13 @@ use rookery_storage::StoreError;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
 
-use super::write_queue::WriteQueue;
 use super::entry::{Entry, Erased, Event, MessageEntry, RowEntry};
 use super::failure;
 use super::frame::RecordPosition;
 use super::group::Job;
 use super::index::{FoundRow, IndexedAccount};
 use super::journal::{JournalError, Position, Record, Segments};
+use super::write_queue::WriteQueue;
 
 /// Messages copied per step. Limited because the writer looks each one up while appends wait.
 const MESSAGES_PER_STEP: usize = 256;
@@ -72,7 +72,8 @@ pub(crate) fn referring(
     place: RecordPosition,
 ) -> Result<Option<FoundRow>, StoreError> {
     let indexed_account = IndexedAccount::read(connection, &row.account);
-    let found = indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));
+    let found =
+        indexed_account.and_then(|indexed_account| indexed_account.by_id(connection, row.id()));
     let found = found.map_err(failure::of_sqlite)?;
     Ok(found.filter(|found| found.place == place))
 }

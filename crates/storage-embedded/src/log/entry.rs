@@ -128,9 +128,7 @@ impl Entry {
     pub(crate) fn read(body: Bytes) -> Result<Event, StoreError> {
         let corrupt = |what: &str| StoreError::Corrupt(format!("invalid log record: {what}"));
         let entry = Self::decode(body).map_err(|error| corrupt(&error.to_string()))?;
-        entry
-            .event
-            .ok_or_else(|| corrupt("unknown record type"))
+        entry.event.ok_or_else(|| corrupt("unknown record type"))
     }
 }
 

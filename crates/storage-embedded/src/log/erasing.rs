@@ -8,12 +8,12 @@ use bytes::Bytes;
 use rookery_storage::StoreError;
 use rusqlite::Connection;
 
+use super::compaction::referring;
 use super::entry::{Entry, Event};
 use super::failure;
 use super::frame::RecordPosition;
 use super::index::{self, ErasedRows};
 use super::journal::{JournalError, Segments};
-use super::compaction::referring;
 
 /// Maximum rows removed per step.
 const ROWS_PER_STEP: usize = 2000;
@@ -26,7 +26,8 @@ pub(crate) fn step(
     segments: &Segments,
     durable: &mut Option<RecordPosition>,
 ) -> Result<(), StoreError> {
-    let some = index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
+    let some =
+        index::erased(connection, ROWS_PER_STEP, SEGMENTS_PER_STEP).map_err(failure::of_sqlite)?;
     let Some(some) = some else { return Ok(()) };
     // Checkpoint the index first, so that recovery never replays a record that is half overwritten.
     if some.places.iter().max() >= durable.as_ref() {

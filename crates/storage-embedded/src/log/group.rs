@@ -6,9 +6,9 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::sync::oneshot;
 
-use super::write_queue::QueuePermit;
 use super::entry::{Event, MessageEntry, RowEntry};
 use super::index::Change;
+use super::write_queue::QueuePermit;
 
 /// Reply channel of a job.
 pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
@@ -42,7 +42,10 @@ pub(crate) enum Job {
     /// Copies a record to the end of the log, for compaction.
     Move(MessageEntry),
     /// Appends an event as it is: one carried forward by compaction, or a row from a backup.
-    Keep { event: Event, caller: ReplySender<()> },
+    Keep {
+        event: Event,
+        caller: ReplySender<()>,
+    },
 }
 
 /// A reply that is sent once its group is durable.

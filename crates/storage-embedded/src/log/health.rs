@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::failure;
 use super::journal::JournalError;
-use super::metrics::{Metrics, LogComponent, Reason};
+use super::metrics::{LogComponent, Metrics, Reason};
 
 /// A write that takes longer than this fails the health check.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -103,7 +103,10 @@ impl Health {
             }
         }
         if was_well != result.is_ok() {
-            self.metrics.up.of(LogComponent::Log).set(i64::from(result.is_ok()));
+            self.metrics
+                .up
+                .of(LogComponent::Log)
+                .set(i64::from(result.is_ok()));
         }
     }
 

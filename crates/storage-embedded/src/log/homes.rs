@@ -55,7 +55,9 @@ impl HomeCache {
             self.load(account, now)?;
         }
         let kept = self.kept.get_mut(account);
-        let kept = kept.ok_or_else(|| StoreError::Unavailable("account missing from the log writer's cache".to_owned()))?;
+        let kept = kept.ok_or_else(|| {
+            StoreError::Unavailable("account missing from the log writer's cache".to_owned())
+        })?;
         kept.used = true;
         if kept.home.arrivals.len() == kept.sessions {
             self.stale.push(account.clone());

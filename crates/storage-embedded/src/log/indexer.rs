@@ -9,16 +9,16 @@ use rusqlite::Connection;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
-use super::write_queue::WriteQueue;
+use super::compaction::{self, PendingWrite};
 use super::erasing;
 use super::failure;
 use super::frame::RecordPosition;
-use super::index::{self, IndexUpdater, Throttle, IndexFileState};
-use super::journal::{Position, Segments, PendingSync};
-use super::metrics::{Metrics, LogComponent};
-use super::compaction::{self, PendingWrite};
+use super::index::{self, IndexFileState, IndexUpdater, Throttle};
+use super::journal::{PendingSync, Position, Segments};
+use super::metrics::{LogComponent, Metrics};
 use super::pace::Pacer;
 use super::tail::{IndexBatch, Tail};
+use super::write_queue::WriteQueue;
 use crate::lock::StoreLock;
 
 /// State of the indexer thread, which exits last. Fields drop in declaration order, so the lock is released last.
@@ -58,7 +58,10 @@ impl Indexer {
     pub(crate) fn run(mut self) {
         let ending = IndexerExitGuard(Arc::clone(&self.tail));
         let mut applier = IndexUpdater::default();
-        applier.throttle = Some(Throttle::new(Pacer::new(Arc::clone(&self.tail)), self.pages));
+        applier.throttle = Some(Throttle::new(
+            Pacer::new(Arc::clone(&self.tail)),
+            self.pages,
+        ));
         let mut cleared = Instant::now();
         loop {
             let mut load = self.tail.take();
@@ -165,7 +168,9 @@ impl Indexer {
     fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
         let keeping = &mut self.clearance.keeping;
         let Some(answers) = keeping.get_mut(&number) else {
-            let Some(answers) = compaction::keep(&self.segments, &self.write_queue, number, oldest)? else {
+            let Some(answers) =
+                compaction::keep(&self.segments, &self.write_queue, number, oldest)?
+            else {
                 return Ok(false);
             };
             let none = answers.is_empty();

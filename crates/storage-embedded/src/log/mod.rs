@@ -12,15 +12,14 @@
 //! * `backup.rs` exports and imports rows.
 
 mod backup;
+mod compaction;
 mod config;
 mod disk;
-mod write_queue;
 mod entry;
 mod erasing;
 mod failure;
 mod filler;
 mod frame;
-mod overlay;
 mod group;
 mod health;
 mod homes;
@@ -28,7 +27,7 @@ mod index;
 mod indexer;
 mod journal;
 mod metrics;
-mod compaction;
+mod overlay;
 mod pace;
 mod port;
 mod preallocator;
@@ -37,6 +36,7 @@ mod recover;
 mod repair;
 mod tail;
 mod view;
+mod write_queue;
 mod writer;
 
 use std::fmt;
@@ -60,8 +60,7 @@ use crate::queue::{Queue, SubmitError};
 use crate::readers::{self, Read, Reader};
 use crate::store::Thread;
 use disk::Folder;
-use write_queue::WriteQueue;
-use group::{ReplySender, Job};
+use group::{Job, ReplySender};
 use health::Health;
 use homes::HomeCache;
 use indexer::{CleanupState, Indexer};
@@ -69,6 +68,7 @@ use journal::Segments;
 use metrics::Metrics;
 use preallocator::Preallocator;
 use tail::Tail;
+use write_queue::WriteQueue;
 use writer::Writer;
 
 /// File name of the index, in the same directory as the segments.
@@ -111,7 +111,8 @@ impl EmbeddedLog {
         let (reads, readers) = start_readers(&file, config, &metrics)?;
         let tail = Tail::new(config.index_delay());
         let (waiting, indexing) = (metrics.writes.clone(), metrics.clone());
-        let (write_queue, jobs) = WriteQueue::new(config.queue.get(), config.queue_bytes.get(), waiting);
+        let (write_queue, jobs) =
+            WriteQueue::new(config.queue.get(), config.queue_bytes.get(), waiting);
         let health = Arc::new(Health::new(metrics.clone()));
         let (preallocator, preparing) = Preallocator::start(Arc::clone(&segments), segment_bytes)?;
         let writer = Writer {
@@ -181,7 +182,9 @@ impl EmbeddedLog {
     ) -> Result<T, StoreError> {
         let (caller, answer) = oneshot::channel();
         self.write_queue.enter(job(caller), bytes).await?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
     /// Runs `work` on a reader thread.
@@ -192,7 +195,9 @@ impl EmbeddedLog {
         let segments = Arc::clone(&self.segments);
         let (read, answer) = readers::read(move |connection| work(connection, &segments));
         self.reads.submit(read)?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
     /// Runs `work` on the indexer thread once the account's changes are indexed, or all changes if `account` is
@@ -208,7 +213,9 @@ impl EmbeddedLog {
             drop(caller.send(work(connection).map_err(failure::of_sqlite)));
         });
         self.tail.ask(account, task)?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 }
 

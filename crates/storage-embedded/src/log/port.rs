@@ -13,7 +13,7 @@ use rookery_storage::message_log::{
 use tokio::sync::oneshot;
 
 use super::group::Job;
-use super::reading::{self, ReadError, AccountReader};
+use super::reading::{self, AccountReader, ReadError};
 use super::{EmbeddedLog, index};
 use crate::queue::SubmitError;
 
@@ -72,7 +72,9 @@ impl MessageLog for EmbeddedLog {
             caller,
         };
         self.write_queue.enter_confirmation(job, count).await?;
-        answer.await.unwrap_or_else(|_| Err(SubmitError::Closed.into()))
+        answer
+            .await
+            .unwrap_or_else(|_| Err(SubmitError::Closed.into()))
     }
 
     async fn scan(

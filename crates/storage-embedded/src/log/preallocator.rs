@@ -53,7 +53,11 @@ impl Preallocator {
     pub(crate) fn look(&mut self, end: RecordPosition, grows: bool) {
         let next = end.segment.saturating_add(1);
         let half = self.segment_bytes / 2;
-        let due = if grows { half.min(EARLY_PREALLOCATION_OFFSET) } else { half };
+        let due = if grows {
+            half.min(EARLY_PREALLOCATION_OFFSET)
+        } else {
+            half
+        };
         if self.asked < next && end.offset >= due && self.numbers.try_send(next).is_ok() {
             self.asked = next;
         }

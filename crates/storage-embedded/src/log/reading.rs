@@ -58,10 +58,7 @@ pub(crate) fn read<T>(
     let mut result = attempt();
     for _ in 1..MAX_ATTEMPTS {
         // Compaction moved the live rows, and the index has their new positions.
-        if !result
-            .as_ref()
-            .is_err_and(ReadError::is_segment_removed)
-        {
+        if !result.as_ref().is_err_and(ReadError::is_segment_removed) {
             break;
         }
         result = attempt();

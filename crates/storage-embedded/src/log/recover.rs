@@ -11,8 +11,8 @@ use super::disk;
 use super::entry::Entry;
 use super::failure;
 use super::frame::{self, RecordPosition};
-use super::index::{self, IndexUpdater, Change, IndexFileState};
-use super::journal::{PositionCheck, Journal, JournalError, Position, Segments};
+use super::index::{self, Change, IndexFileState, IndexUpdater};
+use super::journal::{Journal, JournalError, Position, PositionCheck, Segments};
 use crate::open::OpenError;
 
 /// Records applied to the index per batch.

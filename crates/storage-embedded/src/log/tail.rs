@@ -12,7 +12,7 @@ use rusqlite::Connection;
 use tokio::time::Instant;
 
 use super::index::Change;
-use super::journal::{Position, PendingSync};
+use super::journal::{PendingSync, Position};
 
 /// Maximum buffered changes. At the limit the writer waits for the indexer.
 const MAX_BUFFERED_CHANGES: usize = 1 << 17;
@@ -278,6 +278,9 @@ impl Tail {
     /// Whether the buffered changes are due for indexing.
     fn is_due(&self, state: &State) -> bool {
         let late = |since: Instant| since.elapsed() >= self.index_delay;
-        state.hurry || state.closed || state.changes.len() >= INDEXING_THRESHOLD || state.since.is_some_and(late)
+        state.hurry
+            || state.closed
+            || state.changes.len() >= INDEXING_THRESHOLD
+            || state.since.is_some_and(late)
     }
 }

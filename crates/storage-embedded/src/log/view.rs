@@ -4,12 +4,12 @@ use std::collections::HashMap;
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
-    End, Filter, IngressId, Origin, PageQuery, DEDUP_WINDOW_MS, RowId, Span, Tail as LogTail,
+    DEDUP_WINDOW_MS, End, Filter, IngressId, Origin, PageQuery, RowId, Span, Tail as LogTail,
 };
 use rusqlite::{Connection, Result};
 
-use super::overlay::{Overlay, UnindexedRow};
 use super::index::{self, FoundRow, IndexedAccount, RowQuery};
+use super::overlay::{Overlay, UnindexedRow};
 use super::tail::Tail;
 
 /// The state that the writer needs to append to an account's log.
@@ -95,7 +95,9 @@ impl View<'_> {
         let here = fresh.find(|row| row.ingress == ingress && row.found.id.order() >= since);
         match here {
             Some(row) => Ok(Some(row.found.id)),
-            None => self.indexed_account.arrived(self.connection, ingress, since),
+            None => self
+                .indexed_account
+                .arrived(self.connection, ingress, since),
         }
     }
 
@@ -125,9 +127,9 @@ impl View<'_> {
     /// The rows of a page, beginning at the end that is asked for.
     pub(crate) fn page(&self, query: &PageQuery) -> Result<Vec<FoundRow>> {
         let limit = query.limit;
-        let mut found = self
-            .indexed_account
-            .rows(self.connection, &RowQuery::page(query), limit)?;
+        let mut found =
+            self.indexed_account
+                .rows(self.connection, &RowQuery::page(query), limit)?;
         self.amend(&mut found);
         let between = |row: &&UnindexedRow| {
             query.after.is_none_or(|after| row.found.id > after)
@@ -146,7 +148,9 @@ impl View<'_> {
     /// How many rows match, counted up to `limit`.
     pub(crate) fn count(&self, filter: &Filter, limit: usize) -> Result<usize> {
         let wanted = RowQuery::matching(filter);
-        let indexed = self.indexed_account.count(self.connection, &wanted, limit)?;
+        let indexed = self
+            .indexed_account
+            .count(self.connection, &wanted, limit)?;
         let fresh = self.matching(filter).count();
         Ok(indexed.saturating_add(fresh).min(limit))
     }
@@ -195,7 +199,10 @@ impl View<'_> {
         RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))
     }
 
-    fn matching<'b>(&'b self, filter: &'b Filter) -> impl DoubleEndedIterator<Item = &'b UnindexedRow> {
+    fn matching<'b>(
+        &'b self,
+        filter: &'b Filter,
+    ) -> impl DoubleEndedIterator<Item = &'b UnindexedRow> {
         self.fresh.rows().filter(|row| row.matches(filter))
     }
 

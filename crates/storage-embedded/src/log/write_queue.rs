@@ -45,7 +45,11 @@ type Permits = (OwnedSemaphorePermit, OwnedSemaphorePermit);
 
 impl WriteQueue {
     /// Creates a queue with these limits, and its receiver.
-    pub(crate) fn new(jobs: usize, bytes: u32, waiting: Gauge) -> (Arc<Self>, JobReceiver<(Job, QueuePermit)>) {
+    pub(crate) fn new(
+        jobs: usize,
+        bytes: u32,
+        waiting: Gauge,
+    ) -> (Arc<Self>, JobReceiver<(Job, QueuePermit)>) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
         // Confirmations have separate capacity, so the queue must hold both kinds.
         let (queue, receiver) = Queue::new("message log", jobs.saturating_mul(2), waiting);
@@ -72,7 +76,11 @@ impl WriteQueue {
     /// Queues a job if there is room now. Returns whether there was.
     pub(crate) fn try_enter(&self, job: Job, bytes: usize) -> bool {
         let room = self.everybody.try_take(bytes);
-        room.is_some_and(|room| self.queue.submit((job, QueuePermit { _room: room })).is_ok())
+        room.is_some_and(|room| {
+            self.queue
+                .submit((job, QueuePermit { _room: room }))
+                .is_ok()
+        })
     }
 
     /// Rejects new jobs. Queued jobs still run.

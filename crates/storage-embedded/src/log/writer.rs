@@ -9,11 +9,10 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, IngressId, NewRow, Opened, RowId};
 use tokio::time::Instant;
 
-use super::write_queue::QueuePermit;
 use super::entry::{Confirmed, Entry, Erased, Event, MessageEntry, OpenedBy};
 use super::failure;
 use super::frame::RecordPosition;
-use super::group::{Reply, CommitGroup, Job};
+use super::group::{CommitGroup, Job, Reply};
 use super::health::{Health, WriteError};
 use super::homes::HomeCache;
 use super::index::Change;
@@ -21,6 +20,7 @@ use super::journal::{Journal, JournalError, Segments};
 use super::metrics::Metrics;
 use super::preallocator::Preallocator;
 use super::tail::{End, Tail};
+use super::write_queue::QueuePermit;
 use crate::config::Durability;
 use crate::queue::{JobReceiver, NextJob};
 
@@ -282,7 +282,11 @@ impl Writer {
     }
 
     /// Moves those rows of a message that are still where it was read.
-    fn relocate(&mut self, group: &mut CommitGroup, mut message: MessageEntry) -> Result<(), StoreError> {
+    fn relocate(
+        &mut self,
+        group: &mut CommitGroup,
+        mut message: MessageEntry,
+    ) -> Result<(), StoreError> {
         let from = message.instead.map(RecordPosition::from);
         let mut rows = Vec::new();
         for mut row in message.rows {

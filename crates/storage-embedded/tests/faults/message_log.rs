@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{
-    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult, Purpose,
-    Retention, Row, RowId,
+    Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
+    Purpose, Retention, Row, RowId,
 };
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError};

@@ -32,7 +32,11 @@ impl RedisStore {
             .open
             .call(&[keys.key("home"), keys.key("owed")]);
         command.arg(digits(epoch));
-        let answer = reply::one(self.wire.write(&keys, vec![command], WhenFull::Wait).await?)?;
+        let answer = reply::one(
+            self.wire
+                .write(&keys, vec![command], WhenFull::Wait)
+                .await?,
+        )?;
         let mut answer = reply::list(answer)?.into_iter();
         let mut next = || answer.next().unwrap_or_default();
         if reply::text(next())? == "f" {

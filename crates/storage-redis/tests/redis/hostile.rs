@@ -1,7 +1,9 @@
 //! Values that mean something to Redis, to its scripts, or to hash tags, are only values here.
 
 use rookery_stanza::Jid;
-use rookery_storage::message_log::{Filter, LogReads as _, MessageLog, PageQuery, PageResult, Purpose};
+use rookery_storage::message_log::{
+    Filter, LogReads as _, MessageLog, PageQuery, PageResult, Purpose,
+};
 use rookery_storage::{
     AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Datum, Fence, Term,
 };

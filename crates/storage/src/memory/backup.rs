@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
 
-use super::{Account, StoredRecord, Key, MemoryStore, datum};
+use super::{Account, Key, MemoryStore, StoredRecord, datum};
 use crate::account::{AccountStore, Created};
 use crate::backup::{AccountCopy, DatumCopy, ExportAccounts, ImportAccounts};
 use crate::data::Term;

@@ -393,7 +393,8 @@ impl Account {
 
 /// Total size of the records, including their names.
 fn size(data: &Records) -> u64 {
-    let bytes = |((_, name), record): (&(&str, String), &StoredRecord)| name.len() + record.value.len();
+    let bytes =
+        |((_, name), record): (&(&str, String), &StoredRecord)| name.len() + record.value.len();
     data.iter().map(bytes).map(|bytes| bytes as u64).sum()
 }
 

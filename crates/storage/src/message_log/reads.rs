@@ -5,8 +5,8 @@ use futures_util::future::try_join;
 use rookery_stanza::BareJid;
 
 use super::{
-    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, PageResult, Row, RowId, RowSet,
-    Scan,
+    Batch, End, Header, MessageLog, Origin, PAGE_BYTES, Page, PageQuery, PageResult, Row, RowId,
+    RowSet, Scan,
 };
 use crate::error::StoreError;
 

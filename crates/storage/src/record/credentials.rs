@@ -63,7 +63,9 @@ impl CredentialsMessage {
     fn into_credentials(self) -> Result<Credentials, RecordError> {
         // Missing keys are never written, so empty ones indicate corruption.
         let read = |keys: Option<KeysMessage>| match keys.map(ScramKeys::from) {
-            Some(keys) if keys.is_missing() => Err(RecordError::Field("the SCRAM keys are incomplete")),
+            Some(keys) if keys.is_missing() => {
+                Err(RecordError::Field("the SCRAM keys are incomplete"))
+            }
             keys => Ok(keys.unwrap_or_default()),
         };
         Ok(Credentials {

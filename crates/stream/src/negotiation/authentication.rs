@@ -7,9 +7,9 @@ use rookery_xml::Element;
 
 use super::{Negotiation, State};
 use crate::effect::{Effect, SaslRequest};
+use crate::failure::StreamFailure;
 use crate::input::SaslReply;
 use crate::limit::Limit;
-use crate::failure::StreamFailure;
 use crate::sasl::{self, InitialResponse, Request, SaslCondition};
 use crate::sasl2;
 

@@ -9,7 +9,7 @@ use rookery_xml::Element;
 
 use super::binding::is_for_host;
 use super::{Negotiation, State};
-use crate::effect::{PreAuthRequest, Effect};
+use crate::effect::{Effect, PreAuthRequest};
 
 /// Extra time for a user to fill in a form (§3.1) before the next request or the login.
 const FORM_TIME: Duration = Duration::from_secs(180);

@@ -10,8 +10,8 @@ use rookery_xml::Element;
 
 use super::{Negotiation, State};
 use crate::effect::{BindOptions, Effect};
-use crate::limit::Limit;
 use crate::failure::StreamFailure;
+use crate::limit::Limit;
 
 impl Negotiation {
     /// Handles a stanza from an unbound client: a bind request, a pre-authentication request, or a violation of

@@ -23,11 +23,11 @@ use rookery_xml::{Element, StreamNamespaces};
 use self::sasl2::Sasl2State;
 use crate::config::{Config, StartTls};
 use crate::effect::Effect;
+use crate::failure::StreamFailure;
 use crate::framing::{Frame, Framing};
 use crate::input::Input;
 use crate::limit::Limit;
 use crate::offer::Offer;
-use crate::failure::StreamFailure;
 use crate::service::{Service, TlsFacts};
 
 /// Approximate maximum number of effects from one call of [`Negotiation::receive`].

@@ -9,7 +9,7 @@ use super::{Negotiation, OpenStream, Security, State};
 use crate::config::StartTls;
 use crate::effect::Effect;
 use crate::features;
-use crate::header::{self, HeaderTo, ClientHeader, Version};
+use crate::header::{self, ClientHeader, HeaderTo, Version};
 use crate::service::Stage;
 
 impl Negotiation {

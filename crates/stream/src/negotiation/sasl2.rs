@@ -7,9 +7,9 @@ use rookery_xml::Element;
 
 use super::{Negotiation, State};
 use crate::effect::{BindOptions, Effect, SaslRequest};
+use crate::failure::StreamFailure;
 use crate::input::LoginGrants;
 use crate::limit::Limit;
-use crate::failure::StreamFailure;
 use crate::sasl::SaslCondition;
 use crate::sasl2::{self, Authenticate, BindRequest, Request};
 

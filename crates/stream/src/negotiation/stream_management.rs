@@ -9,8 +9,8 @@ use rookery_xml::Element;
 
 use super::{Negotiation, State};
 use crate::effect::Effect;
-use crate::limit::Limit;
 use crate::failure::StreamFailure;
+use crate::limit::Limit;
 
 impl Negotiation {
     /// Handles a stream management element. Before binding, only `<resume/>` is allowed (§3, §5).

@@ -7,7 +7,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use super::{Authority, Directory, Issued};
 use crate::certificate::CertifiedChain;
 use crate::files::FileContents;
-use crate::{CertificateError, ActualContent};
+use crate::{ActualContent, CertificateError};
 
 /// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
 struct Fullchain {
@@ -39,7 +39,10 @@ impl Fullchain {
     }
 }
 
-fn make(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<CertifiedChain, CertificateError> {
+fn make(
+    certificate: impl AsRef<[u8]>,
+    key: impl AsRef<[u8]>,
+) -> Result<CertifiedChain, CertificateError> {
     let directory = Directory::new();
     let paths: [PathBuf; 2] = ["chain.pem", "key.pem"].map(|name| directory.path(name));
     std::fs::write(&paths[0], certificate).unwrap();
@@ -131,7 +134,11 @@ fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
         (Vec::new(), ActualContent::Nothing, "it is empty"),
         (der, ActualContent::Binary, "openssl x509 -inform der -in "),
         (pkcs_12, ActualContent::Pkcs12, "openssl pkcs12 -nodes -in "),
-        (pkcs_7, ActualContent::Pkcs7 { is_text: false }, "openssl pkcs7 "),
+        (
+            pkcs_7,
+            ActualContent::Pkcs7 { is_text: false },
+            "openssl pkcs7 ",
+        ),
         (request.into(), ActualContent::Request, "signing request"),
         (key.clone().into(), ActualContent::Key, "mixed up"),
         (torn.into(), ActualContent::Truncated, "has no end"),
@@ -152,7 +159,11 @@ fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
     let line = format!("{line}-----END RSA PRIVATE KEY-----\n");
     for (file, expected, words) in [
         (der, ActualContent::Binary, "openssl pkey -inform der -in "),
-        (label.into(), ActualContent::EncryptedKey, "openssl pkey -in "),
+        (
+            label.into(),
+            ActualContent::EncryptedKey,
+            "openssl pkey -in ",
+        ),
         (line.into(), ActualContent::EncryptedKey, "has a passphrase"),
         (chain.clone().into(), ActualContent::Certificate, "mixed up"),
     ] {

@@ -14,7 +14,7 @@ use futures_util::SinkExt;
 
 use super::connection::{Connection, Https};
 use super::websocket::WebSocket;
-use super::{Binding, HttpContext, StreamPermit, HttpError, Upgraded, WEBSOCKET};
+use super::{Binding, HttpContext, HttpError, StreamPermit, Upgraded, WEBSOCKET};
 
 /// The name of the subprotocol (§5.1).
 const PROTOCOL: &str = "xmpp";
@@ -51,7 +51,10 @@ async fn agree(
     let head = request.head();
     let path = head.uri.path();
     if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET || !clients.offers(Binding::Websocket) {
-        return Err(HttpError(StatusCode::NOT_FOUND, "there is no WebSocket here"));
+        return Err(HttpError(
+            StatusCode::NOT_FOUND,
+            "there is no WebSocket here",
+        ));
     }
     let Ok(mut response) = ws::handshake(head) else {
         let text = "invalid WebSocket handshake (RFC 6455)";
@@ -64,7 +67,10 @@ async fn agree(
     if named.peek().is_some() {
         let mut names = named.filter_map(|names| names.to_str().ok());
         if !names.any(|names| names.split(',').any(|name| name.trim() == PROTOCOL)) {
-            return Err(HttpError(StatusCode::BAD_REQUEST, "the subprotocol must be xmpp"));
+            return Err(HttpError(
+                StatusCode::BAD_REQUEST,
+                "the subprotocol must be xmpp",
+            ));
         }
         response.insert_header((header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL));
     }

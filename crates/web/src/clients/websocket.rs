@@ -8,7 +8,7 @@ use rookery_stream::Subprotocol;
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::translation::{
-    END, FRAMING, ServerOutput, Message, OutputFrame, root_element, write_attributes,
+    END, FRAMING, Message, OutputFrame, ServerOutput, root_element, write_attributes,
 };
 
 /// Maximum size of a frame header, in bytes (RFC 6455 §5.2).
@@ -131,7 +131,9 @@ impl WebSocket {
                 Ok(Some(OutputFrame::Element(element))) => text(element),
                 // §3.8: white space is not allowed here.
                 Ok(Some(OutputFrame::Space)) => Out::Ping(Bytes::new()),
-                Ok(Some(OutputFrame::End)) => Out::Text(format!("<close xmlns='{FRAMING}'/>").into()),
+                Ok(Some(OutputFrame::End)) => {
+                    Out::Text(format!("<close xmlns='{FRAMING}'/>").into())
+                }
                 Err(error) => {
                     tracing::debug!(%error, "closing the WebSocket: the client restarted the stream too early");
                     Out::Close(Some(CloseCode::Protocol.into()))
@@ -149,7 +151,10 @@ impl Subprotocol for WebSocket {
             let taken = match self.codec.decode(&mut self.received) {
                 Ok(Some(frame)) => self.take(frame, stream, answer),
                 // The codec checks a frame's size only once the frame is complete.
-                Ok(None) if self.received.len() > self.longest_message.saturating_add(MAX_HEADER_BYTES) => {
+                Ok(None)
+                    if self.received.len()
+                        > self.longest_message.saturating_add(MAX_HEADER_BYTES) =>
+                {
                     Err(CloseCode::Size)
                 }
                 Ok(None) => {

@@ -94,7 +94,10 @@ fn header_is_exactly_one_start_tag() {
         );
     }
     assert_eq!(read("<stream:stream>"), Err(XmlError::UnboundPrefix));
-    assert_eq!(read("\u{FEFF}<a>"), Err(XmlError::NotWellFormed("expected a tag")));
+    assert_eq!(
+        read("\u{FEFF}<a>"),
+        Err(XmlError::NotWellFormed("expected a tag"))
+    );
 }
 
 #[test]

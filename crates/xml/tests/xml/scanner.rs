@@ -262,8 +262,8 @@ fn the_end_tag_of_the_stream_must_match_and_ends_it() {
     assert_eq!(refusal("</stream:stream>\n"), None);
     for text in ["</stream>", "</a>", "</>", "</stream:stream x>"] {
         let refused = refusal(text);
-        let expected = (text != "</stream:stream x>")
-            .then_some(XmlError::NotWellFormed("mismatched end tag"));
+        let expected =
+            (text != "</stream:stream x>").then_some(XmlError::NotWellFormed("mismatched end tag"));
         assert_eq!(refused, expected, "{text}");
     }
     for text in ["x", "<a/>", "</stream:stream>"] {

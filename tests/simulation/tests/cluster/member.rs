@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use rookery_cluster::{ReplicatedLog, AppliedEntry, ProposeError, TableView};
+use rookery_cluster::{AppliedEntry, ProposeError, ReplicatedLog, TableView};
 use rookery_delivery::NodeId;
 use rookery_lifecycle::TaskScope;
 use rookery_routing::{Answer, Command, MemberId, RunId, Table};

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rookery_cluster::{
-    AppliedEntry, ClusterView, ConflictPolicy, Forwarder, PeerSessions, Proposals, QueueLimits, ViewParts,
-    SessionsService,
+    AppliedEntry, ClusterView, ConflictPolicy, Forwarder, PeerSessions, Proposals, QueueLimits,
+    SessionsService, ViewParts,
 };
 use rookery_delivery::{ClusterHandler, Services, SessionId};
 use rookery_lifecycle::TaskScope;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
-use rookery_cluster::{ProgressStream, Forwarder, PeerApi, SessionsService};
+use rookery_cluster::{Forwarder, PeerApi, ProgressStream, SessionsService};
 use rookery_routing::{MemberId, RunId};
 use rookery_wire::Caller;
 use rookery_wire::forwarding::{Batch, Progress};

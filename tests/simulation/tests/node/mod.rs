@@ -29,7 +29,7 @@ use rookery_delivery::{
 use rookery_extension::{Host, Hosts, Registry};
 use rookery_lifecycle::{Clock, TaskScope};
 use rookery_session::{NodeSessions, SessionContext};
-use rookery_shards::{RouterDeps, Router, SavedSessions};
+use rookery_shards::{Router, RouterDeps, SavedSessions};
 use rookery_stanza::{BareJid, Stanza};
 use rookery_storage::memory::MemoryStore;
 use rookery_telemetry::Registry as Metrics;

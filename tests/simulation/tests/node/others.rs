@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use rookery_delivery::{
-    ClusterHandler, Envelope, LocalSessions, MoveReason, NodeId, Nodes, MoveError, PeerMessage,
+    ClusterHandler, Envelope, LocalSessions, MoveError, MoveReason, NodeId, Nodes, PeerMessage,
     ReceivedSession, Registration, SessionId, SessionKey, SessionTransfer, Stanzas, ToSession,
     UnprocessedItems,
 };

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use rookery_delivery::{
-    ServiceStanza, Nodes, RejectedStanza, Placement, RemoteOccupants, Service, ServiceInlet, Unreachable,
+    Nodes, Placement, RejectedStanza, RemoteOccupants, Service, ServiceInlet, ServiceStanza,
+    Unreachable,
 };
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use rookery_delivery::{BindParams, Budget, SessionId};
 use rookery_session::stream_management::{Resume, SmId};
-use rookery_session::{ConnectionId as SessionLink, SessionActor, BindParameters};
+use rookery_session::{BindParameters, ConnectionId as SessionLink, SessionActor};
 use tokio::time::Instant;
 
 use super::{Link, World};

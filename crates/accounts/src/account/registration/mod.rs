@@ -101,8 +101,7 @@ impl Account {
         if !was_online && !self.sessions.is_empty() {
             step.now().push(Effect::Online(true));
         }
-        self.owed
-            .rescan(!was_online, &self.sessions, &confirmed);
+        self.owed.rescan(!was_online, &self.sessions, &confirmed);
         for id in registered {
             if let Some(session) = self.sessions.get_mut(id).filter(|_| self.owed.left) {
                 session.restart_scan();

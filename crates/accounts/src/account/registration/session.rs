@@ -9,8 +9,8 @@ use rookery_stanza::{ClientId, Jid, RowId, Stanza};
 use rookery_storage::record::RecordError;
 
 use super::record::{
-    BacklogMessage, FeatureStateMessage, PresenceMessage, QuestionMessage, RowMessage, SessionMessage,
-    UnloggedMessage,
+    BacklogMessage, FeatureStateMessage, PresenceMessage, QuestionMessage, RowMessage,
+    SessionMessage, UnloggedMessage,
 };
 use crate::account::backlog::Backlog;
 use crate::account::durable;

@@ -4,7 +4,9 @@ use futures_util::FutureExt;
 use rookery_delivery::Delivery;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{IngressId, ns};
-use rookery_storage::message_log::{LogReads as _, MessageLog, PageQuery, PageResult, Purpose, Row};
+use rookery_storage::message_log::{
+    LogReads as _, MessageLog, PageQuery, PageResult, Purpose, Row,
+};
 
 use super::super::Input;
 use super::world::{TestServer, bare, jid, parse, write};

@@ -286,7 +286,8 @@ fn a_full_queue_is_told_to_the_sender_by_step_3() {
     send(&mut world, 2);
     let received = world.received(ROMEO);
     assert!(
-        received[0].contains("<service-unavailable ") && received[0].contains("offline storage is full"),
+        received[0].contains("<service-unavailable ")
+            && received[0].contains("offline storage is full"),
         "{received:?}"
     );
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_extension::{
-    AccountData, AccountView, Answer, Feature, Host, HostHandler, IqContext, IqHandler, IqMethod,
-    IqRequest, StateUpdate, Order, Outcome, PresenceEvent, ClientQuery, Registry, Relation, Scope,
-    SessionData, SessionEvents, Spec, StanzaFilter, Verdict,
+    AccountData, AccountView, Answer, ClientQuery, Feature, Host, HostHandler, IqContext,
+    IqHandler, IqMethod, IqRequest, Order, Outcome, PresenceEvent, Registry, Relation, Scope,
+    SessionData, SessionEvents, Spec, StanzaFilter, StateUpdate, Verdict,
 };
 use rookery_stanza::{Condition, Jid, PresenceType, Stanza, StanzaError};
 use rookery_storage::record::{Record, RecordError};

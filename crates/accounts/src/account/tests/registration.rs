@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
-use rookery_extension::{Feature, Features, StateUpdate, Registry, SessionData, Spec};
+use rookery_extension::{Feature, Features, Registry, SessionData, Spec, StateUpdate};
 use rookery_stanza::{PresenceType, Stanza};
 use rookery_storage::record::{Record, RecordError};
 
@@ -65,7 +65,9 @@ fn keep_secret(world: &mut TestServer, session: &str) {
         .unwrap()
         .account;
     let session = account.sessions.at_mut(&jid(session)).unwrap();
-    session.dialogue().keep(StateUpdate::about_sessions(Some(Secret)));
+    session
+        .dialogue()
+        .keep(StateUpdate::about_sessions(Some(Secret)));
 }
 
 fn knows_secret(world: &TestServer, session: &str) -> bool {

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_delivery::Delivery;
-use rookery_extension::{AccountView, Feature, Order, Registry, Spec, WaitingMessageHandler, WaitingMessage};
+use rookery_extension::{
+    AccountView, Feature, Order, Registry, Spec, WaitingMessage, WaitingMessageHandler,
+};
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaError};
 

@@ -152,7 +152,9 @@ impl Cluster {
         let serving = serving.filter(|node| node.serves());
         let serving: Vec<u64> = serving.map(|node| node.id).collect();
         match serving.as_slice() {
-            [] | [_] => Err("no other node serves: there is nowhere to move sessions to".to_owned()),
+            [] | [_] => {
+                Err("no other node serves: there is nowhere to move sessions to".to_owned())
+            }
             _ => Ok(serving),
         }
     }

@@ -118,7 +118,9 @@ impl Archive {
     async fn answer(&self, question: LogRead) -> LogReadResult {
         match question {
             LogRead::Rows(ids) => LogReadResult::Rows(self.log.rows(&juliet(), ids).await.unwrap()),
-            LogRead::Page(page) => LogReadResult::Page(self.log.page(&juliet(), page).await.unwrap()),
+            LogRead::Page(page) => {
+                LogReadResult::Page(self.log.page(&juliet(), page).await.unwrap())
+            }
             LogRead::Count(filter, limit) => {
                 LogReadResult::Count(self.log.count(&juliet(), filter, limit).await.unwrap())
             }

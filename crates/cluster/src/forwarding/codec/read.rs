@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rookery_delivery::{
-    BindParams, BoundResource, Close, Custody, Delivery, FromSession, Notice, PeerMessage, RejectReason,
-    Registration, ReturnedMessages, ClientStanza, SessionId, SessionKey, Stanzas, ToSession, UnprocessedItems,
+    BindParams, BoundResource, ClientStanza, Close, Custody, Delivery, FromSession, Notice,
+    PeerMessage, Registration, RejectReason, ReturnedMessages, SessionId, SessionKey, Stanzas,
+    ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -145,12 +146,20 @@ fn decode_from_session(said: FromSessionEvent, now: Instant) -> Result<FromSessi
             FromSession::Submit(sent.collect::<Result<_, _>>()?)
         }
         FromSessionEvent::Unbind(batch) => FromSession::Unbind(deliveries(batch, now)?),
-        FromSessionEvent::Confirmed(rows) => FromSession::Confirmed(rows.rows.into_iter().map(row).collect()),
+        FromSessionEvent::Confirmed(rows) => {
+            FromSession::Confirmed(rows.rows.into_iter().map(row).collect())
+        }
         FromSessionEvent::Detached(batch) => FromSession::Detached(deliveries(batch, now)?),
         FromSessionEvent::Active(active) => FromSession::Connected(state(active)),
-        FromSessionEvent::RefusedBusy(batch) => FromSession::Refused(RejectReason::Busy, deliveries(batch, now)?),
-        FromSessionEvent::RefusedGone(batch) => FromSession::Refused(RejectReason::Gone, deliveries(batch, now)?),
-        FromSessionEvent::Queued(bytes) => FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX)),
+        FromSessionEvent::RefusedBusy(batch) => {
+            FromSession::Refused(RejectReason::Busy, deliveries(batch, now)?)
+        }
+        FromSessionEvent::RefusedGone(batch) => {
+            FromSession::Refused(RejectReason::Gone, deliveries(batch, now)?)
+        }
+        FromSessionEvent::Queued(bytes) => {
+            FromSession::Queued(usize::try_from(bytes).unwrap_or(usize::MAX))
+        }
         FromSessionEvent::Suspend(_) => FromSession::Suspend,
     })
 }

@@ -9,9 +9,9 @@ use proptest::option;
 use proptest::prelude::*;
 use prost::Message;
 use rookery_delivery::{
-    BindParams, BoundResource, Close, Credit, Custody, Delivery, Envelope, FromSession, Load,
-    Notice, PeerMessage, Permit, RejectReason, Registration, ReturnedMessages, ClientStanza, SessionId, SessionKey,
-    Settlements, Stanzas, ToSession, UnprocessedItems,
+    BindParams, BoundResource, ClientStanza, Close, Credit, Custody, Delivery, Envelope,
+    FromSession, Load, Notice, PeerMessage, Permit, Registration, RejectReason, ReturnedMessages,
+    SessionId, SessionKey, Settlements, Stanzas, ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Extent, Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;

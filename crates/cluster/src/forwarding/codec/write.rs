@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use rookery_delivery::{
-    Close, Custody, Delivery, Envelope, FromSession, PeerMessage, Permit, RejectReason, Registration,
-    ClientStanza, SessionKey, Stanzas, ToSession, UnprocessedItems,
+    ClientStanza, Close, Custody, Delivery, Envelope, FromSession, PeerMessage, Permit,
+    Registration, RejectReason, SessionKey, Stanzas, ToSession, UnprocessedItems,
 };
 use rookery_stanza::payload::archive::{Mark, Metadata};
 use rookery_stanza::payload::client_state::ClientState;
@@ -101,10 +101,12 @@ impl Writer {
                 to: Vec::new(),
                 flush: true,
             }),
-            PeerMessage::FromSession(session, said) => WireContent::FromSession(wire::FromSession {
-                session: Some(self.session(session)),
-                said: Some(self.said(said)),
-            }),
+            PeerMessage::FromSession(session, said) => {
+                WireContent::FromSession(wire::FromSession {
+                    session: Some(self.session(session)),
+                    said: Some(self.said(said)),
+                })
+            }
             PeerMessage::ToSession(session, heard) => WireContent::ToSession(wire::ToSession {
                 session: Some(self.session(session)),
                 said: Some(self.heard(heard)),
@@ -113,17 +115,21 @@ impl Writer {
                 account: self.account(account),
                 sessions: sessions.iter().map(|it| self.registration(it)).collect(),
             }),
-            PeerMessage::AskToRegister(account) => WireContent::AskToRegister(self.account(account)),
+            PeerMessage::AskToRegister(account) => {
+                WireContent::AskToRegister(self.account(account))
+            }
             PeerMessage::Recall(account) => WireContent::Recall(self.account(account)),
             PeerMessage::Returned(back) => WireContent::Returned(wire::Returned {
                 account: self.account(&back.key),
                 unbegun: back.unbegun.iter().map(unbegun).collect(),
                 upto: back.upto,
             }),
-            PeerMessage::CloseAccount(account, why) => WireContent::CloseAccount(wire::CloseAccount {
-                account: self.account(account),
-                why: close(*why).into(),
-            }),
+            PeerMessage::CloseAccount(account, why) => {
+                WireContent::CloseAccount(wire::CloseAccount {
+                    account: self.account(account),
+                    why: close(*why).into(),
+                })
+            }
         }
     }
 
@@ -156,10 +162,18 @@ impl Writer {
                 rows: rows.iter().copied().map(row).collect(),
             }),
             FromSession::Detached(batch) => FromSessionEvent::Detached(self.deliveries(batch)),
-            FromSession::Connected(state) => FromSessionEvent::Active(*state == ClientState::Active),
-            FromSession::Refused(RejectReason::Busy, batch) => FromSessionEvent::RefusedBusy(self.deliveries(batch)),
-            FromSession::Refused(RejectReason::Gone, batch) => FromSessionEvent::RefusedGone(self.deliveries(batch)),
-            FromSession::Queued(bytes) => FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX)),
+            FromSession::Connected(state) => {
+                FromSessionEvent::Active(*state == ClientState::Active)
+            }
+            FromSession::Refused(RejectReason::Busy, batch) => {
+                FromSessionEvent::RefusedBusy(self.deliveries(batch))
+            }
+            FromSession::Refused(RejectReason::Gone, batch) => {
+                FromSessionEvent::RefusedGone(self.deliveries(batch))
+            }
+            FromSession::Queued(bytes) => {
+                FromSessionEvent::Queued(u64::try_from(*bytes).unwrap_or(u64::MAX))
+            }
             FromSession::Suspend => FromSessionEvent::Suspend(true),
         }
     }

@@ -185,7 +185,10 @@ impl WriterThread {
     fn write(&mut self, jobs: &[Job]) -> io::Result<()> {
         let bytes: Vec<u8> = jobs.iter().flat_map(|job| &job.bytes).copied().collect();
         self.file.write_all(&bytes)?;
-        if jobs.iter().any(|job| !matches!(job.done, Completion::Unsynced)) {
+        if jobs
+            .iter()
+            .any(|job| !matches!(job.done, Completion::Unsynced))
+        {
             self.file.sync_data()?;
         }
         if let Some(newest) = self.segments.last_mut() {

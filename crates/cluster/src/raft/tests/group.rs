@@ -28,14 +28,14 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::addresses::Resolver;
 use crate::config::Config;
 use crate::identity::{Identity, Secret};
-use crate::member::{Member, MAX_CONCURRENT_PROPOSALS};
+use crate::last_contact::LastContact;
+use crate::member::{MAX_CONCURRENT_PROPOSALS, Member};
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::raft::appends::AppendLimiter;
 use crate::raft::log::Log;
 use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::{self, Address, Entry, LogId, Raft, StorageError, Vote};
-use crate::last_contact::LastContact;
 
 /// Members 1, 2 and 3, of which the first leads.
 pub(super) struct Group {

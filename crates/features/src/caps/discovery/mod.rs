@@ -8,16 +8,18 @@ mod tests;
 
 use std::sync::Arc;
 
-use rookery_extension::{AccountView, StateUpdate, Order, PresenceEvent, ClientQuery, SessionEvents};
+use rookery_extension::{
+    AccountView, ClientQuery, Order, PresenceEvent, SessionEvents, StateUpdate,
+};
 use rookery_stanza::{IqType, Jid, Kind, PresenceType, Stanza, StanzaError, ns};
 use rookery_telemetry::{CounterFamily, Registry, label};
 use rookery_xml::Element;
 
 use super::announcement::Announcement;
 use super::cache::Cache;
-use super::capabilities::{Capabilities, SessionCaps, CapsBySession};
+use super::capabilities::{Capabilities, CapsBySession, SessionCaps};
 use super::contacts::ContactClients;
-use super::verification::{VerificationError, Info};
+use super::verification::{Info, VerificationError};
 
 /// The id of requests to the clients of contacts on other servers.
 const CONTACT_REQUEST: &str = "caps";

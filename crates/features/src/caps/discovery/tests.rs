@@ -83,7 +83,11 @@ impl<'a> Home<'a> {
         self.answer_with(question, &Ok(Some(info.clone())));
     }
 
-    fn answer_with(&mut self, question: &ClientQuery, answer: &Result<Option<Element>, StanzaError>) {
+    fn answer_with(
+        &mut self,
+        question: &ClientQuery,
+        answer: &Result<Option<Element>, StanzaError>,
+    ) {
         let ClientQuery { session, tag, .. } = question;
         let orders = self
             .scene

@@ -14,7 +14,7 @@ use crate::ns;
 pub(crate) use about::Description;
 pub(crate) use access::Access;
 pub(crate) use record::RoomRecord;
-pub(crate) use talk::{PrivateMessages, Messaging};
+pub(crate) use talk::{Messaging, PrivateMessages};
 pub(crate) use visibility::Visibility;
 
 /// How a room is configured.
@@ -59,7 +59,8 @@ impl Settings {
     pub(crate) fn form(&self, room: &BareJid, people: &AdminLists) -> Form {
         let title = format!("Configuration of {room}");
         let form = Form::of_kind(FormType::Form, ns::ROOM_CONFIG).with_title(title);
-        let groups: [&dyn FieldGroup; 4] = [&self.about, &self.access, &self.talk, &self.visibility];
+        let groups: [&dyn FieldGroup; 4] =
+            [&self.about, &self.access, &self.talk, &self.visibility];
         let fields = groups.into_iter().flat_map(FieldGroup::fields);
         let list = |name, label, people: &Option<Vec<BareJid>>| {
             let people = people.iter().flatten().map(BareJid::to_string);

@@ -3,7 +3,7 @@
 use prost::Message;
 
 use super::super::record::record;
-use super::{Description, Access, PrivateMessages, Settings, Messaging, Visibility};
+use super::{Access, Description, Messaging, PrivateMessages, Settings, Visibility};
 use crate::affiliation::Role;
 
 /// The stored configuration of a room.

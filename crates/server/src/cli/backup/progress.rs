@@ -28,7 +28,9 @@ impl Progress {
 
     /// Shows the current counts, at most once per interval.
     pub(super) fn update(&mut self, summary: &Summary) {
-        let is_new = self.last_update.is_none_or(|last_update| last_update.elapsed() >= UPDATE_INTERVAL);
+        let is_new = self
+            .last_update
+            .is_none_or(|last_update| last_update.elapsed() >= UPDATE_INTERVAL);
         if self.is_terminal && is_new {
             let total = summary.total();
             let counts = super::counts(total.accounts, total.messages, total.files);

@@ -31,7 +31,8 @@ const STAGING_DIRECTORY: &str = "restoring";
 
 /// Why a full restore is refused, and the alternative that keeps the store.
 const STORE_NOT_EMPTY: &str = "the store has accounts, and a full restore needs an empty one";
-const PARTIAL_RESTORE_HINT: &str = "to restore missing accounts, name an account (--account) or a host (--host)";
+const PARTIAL_RESTORE_HINT: &str =
+    "to restore missing accounts, name an account (--account) or a host (--host)";
 
 /// A restore operation.
 #[derive(Debug)]
@@ -139,7 +140,11 @@ impl<'a> Restore<'a> {
         })
     }
 
-    async fn put(&self, stores: &Stores, directory: &DataDirectory) -> Result<RestoreSummary, Failure> {
+    async fn put(
+        &self,
+        stores: &Stores,
+        directory: &DataDirectory,
+    ) -> Result<RestoreSummary, Failure> {
         let target = match stores.adapter() {
             Adapter::Embedded(store, log) => Target {
                 accounts: &**store,
@@ -153,7 +158,9 @@ impl<'a> Restore<'a> {
                 let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
                 if self.only == RestoreScope::All && !hosts.is_empty() {
                     let anew = "to start afresh, set another store.redis.prefix";
-                    return Err(Failure::Refused(format!("{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}")));
+                    return Err(Failure::Refused(format!(
+                        "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
+                    )));
                 }
                 Target {
                     accounts: &**redis,
@@ -283,7 +290,9 @@ fn refuse_accounts(
     {
         return Ok(());
     }
-    Err(Failure::Refused(format!("{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}")))
+    Err(Failure::Refused(format!(
+        "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
+    )))
 }
 
 fn remove(path: &Path) -> Result<(), Failure> {

@@ -37,7 +37,9 @@ pub(super) async fn check(wanted: &[MetricInfo], nodes: &[SocketAddr]) -> Result
 
 /// An HTTP client that bypasses proxies.
 pub(super) fn client() -> reqwest::Result<reqwest::Client> {
-    let client = reqwest::Client::builder().no_proxy().timeout(REQUEST_TIMEOUT);
+    let client = reqwest::Client::builder()
+        .no_proxy()
+        .timeout(REQUEST_TIMEOUT);
     client.build()
 }
 
@@ -106,7 +108,10 @@ impl MetricsPage {
             .filter(|row| self.should_have(row) && !names.contains(&*row.name));
         let missing: Vec<&str> = missing.map(|row| &*row.name).collect();
         let (node, count) = (self.node, missing.len());
-        let some = missing.into_iter().take(MAX_LISTED_METRICS).collect::<Vec<_>>();
+        let some = missing
+            .into_iter()
+            .take(MAX_LISTED_METRICS)
+            .collect::<Vec<_>>();
         (count > 0).then(|| format!("{node} lacks {count} metrics, such as {}", some.join(", ")))
     }
 

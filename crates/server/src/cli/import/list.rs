@@ -95,7 +95,8 @@ pub(super) fn is_empty(line: &str) -> bool {
 
 fn read_line(line: &str, options: &ParseOptions) -> Result<Account, LineError> {
     let separator = separator(line).ok_or(LineError::NoPassword)?;
-    if options.format == Some(Format::Lines) || options.format.is_none() && separator.is_whitespace()
+    if options.format == Some(Format::Lines)
+        || options.format.is_none() && separator.is_whitespace()
     {
         return parse_plain_line(line, options.format.is_some());
     }
@@ -188,7 +189,10 @@ pub(super) mod tests {
     #[test]
     fn comments_and_empty_lines_say_nothing_and_half_lines_are_faults() {
         assert_eq!(
-            said("# who\n\n  \n  # a@example.org x\n", &ParseOptions::default()),
+            said(
+                "# who\n\n  \n  # a@example.org x\n",
+                &ParseOptions::default()
+            ),
             []
         );
         for line in ["a@example.org", "a", "secret a@example.org"] {

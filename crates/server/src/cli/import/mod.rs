@@ -21,9 +21,9 @@ use rookery_auth::{AccountError, HashingError};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 
-use super::target::AdminTarget;
 use super::exit::Failure;
 use super::output;
+use super::target::AdminTarget;
 use super::user::unexpected;
 use crate::config::Config;
 use crate::run;
@@ -277,9 +277,7 @@ impl Import {
                 output::complain("the list names no account");
                 Ok(())
             }
-            (0, 0) => Err(Failure::Refused(
-                "all accounts already exist".to_owned(),
-            )),
+            (0, 0) => Err(Failure::Refused("all accounts already exist".to_owned())),
             (0, _) => Err(Failure::Refused("no account was made".to_owned())),
             (_, 0) => Ok(()),
             _ => Err(Failure::Partly(

@@ -4,7 +4,7 @@ use csv::{ReaderBuilder, StringRecord};
 
 use super::Blanks;
 use super::columns::{Column, Columns};
-use super::list::{self, Account, LineError, Line, ParseOptions, SEPARATORS};
+use super::list::{self, Account, Line, LineError, ParseOptions, SEPARATORS};
 
 /// How many lines are searched for the header. Titles and export metadata may precede it.
 const HEADER_SEARCH_LINES: usize = 20;
@@ -242,7 +242,11 @@ mod tests {
     fn what_may_be_meant_in_two_ways_is_a_fault() {
         for (text, line, fault) in [
             ("x@example.org,1\njid,password\n", 1, LineError::AboveHeader),
-            ("password,jid\n#1,a@example.org\n", 2, LineError::CommentOrRow),
+            (
+                "password,jid\n#1,a@example.org\n",
+                2,
+                LineError::CommentOrRow,
+            ),
             (
                 "jid,password\na@example.org,one,two\n",
                 2,
@@ -261,7 +265,11 @@ mod tests {
             ),
             ("jid,password\na@example.org\n", 2, LineError::NoPassword),
             ("jid,password\na@example.org,NULL\n", 2, LineError::NotTyped),
-            ("jid,password\na@example.org,########\n", 2, LineError::NotTyped),
+            (
+                "jid,password\na@example.org,########\n",
+                2,
+                LineError::NotTyped,
+            ),
         ] {
             assert_eq!(said(text), [(line, Err(fault))], "{text}");
         }

@@ -10,7 +10,9 @@ use std::time::Duration;
 use rookery_lifecycle::{Clock, ScopeClosed};
 use rookery_telemetry::{CounterFamily, Registry, label};
 use rookery_tls::{CertificateError, CertificateStore, DevelopmentFiles, ascii};
-use rookery_web::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
+use rookery_web::{
+    AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private,
+};
 use tokio::time::sleep;
 
 use self::schedule::{Schedule, Step};
@@ -54,7 +56,10 @@ pub(super) fn path(directory: &Path) -> PathBuf {
 }
 
 /// Installs the development certificate as a placeholder until one is issued.
-pub(super) fn install_placeholder(directory: &Path, made: &DevelopmentFiles) -> Result<(), CertificateError> {
+pub(super) fn install_placeholder(
+    directory: &Path,
+    made: &DevelopmentFiles,
+) -> Result<(), CertificateError> {
     let path = path(directory);
     if path.exists() {
         return Ok(());
@@ -181,7 +186,8 @@ impl Renewal {
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
         let pem = pem.await?;
-        let issued = IssuedCertificate::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
+        let issued =
+            IssuedCertificate::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
         let path = path(&self.directory);
         write_private(&path, pem.as_bytes()).map_err(|error| AcmeError::File(path, error))?;
         Ok(issued)

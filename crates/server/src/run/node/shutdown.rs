@@ -182,7 +182,9 @@ impl Node {
             Ok(Err(error)) => {
                 tracing::error!(%error, "cannot save the sessions; their clients must log in again");
             }
-            Err(error) => tracing::error!(%error, "cannot save the sessions; their clients must log in again"),
+            Err(error) => {
+                tracing::error!(%error, "cannot save the sessions; their clients must log in again")
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::super::inbound::wire;
 use super::super::{
-    TimerAction, Effect, Inbound, Managed, Outbound, Reply, StreamManagement, Unacknowledged,
+    Effect, Inbound, Managed, Outbound, Reply, StreamManagement, TimerAction, Unacknowledged,
 };
 use super::{delivery, enabled};
 

@@ -5,7 +5,7 @@ mod services;
 
 use std::sync::Arc;
 
-use rookery_accounts::{Effect, AccountEnv};
+use rookery_accounts::{AccountEnv, Effect};
 use rookery_delivery::{Permit, Routed, Stanzas};
 use rookery_lifecycle::Clock;
 use rookery_stanza::{Condition, IngressId, Jid, Kind, PresenceType, Stanza, StanzaError};
@@ -196,11 +196,12 @@ impl Dispatcher {
         };
         if !self.tasks.spawn("iq-answer", task) {
             let answer = Err(Condition::ResourceConstraint.into());
-            self.todo.push_back(FollowUp::Replied(Box::new(FeatureReply {
-                request,
-                answer,
-                permit: permit.cloned(),
-            })));
+            self.todo
+                .push_back(FollowUp::Replied(Box::new(FeatureReply {
+                    request,
+                    answer,
+                    permit: permit.cloned(),
+                })));
         }
     }
 

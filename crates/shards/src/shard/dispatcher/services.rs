@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use rookery_accounts::messages;
-use rookery_delivery::{ServiceStanza, Permit, Stanzas, Unreachable};
+use rookery_delivery::{Permit, ServiceStanza, Stanzas, Unreachable};
 use rookery_stanza::{IngressId, PresenceType, Stanza};
 
 use super::Dispatcher;
@@ -29,7 +29,8 @@ impl Dispatcher {
         if self.tasks.index > 0 {
             return;
         }
-        for ServiceStanza { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before) {
+        for ServiceStanza { stanza, permit, .. } in self.tasks.shards.services.take_overdue(before)
+        {
             self.metrics.in_flight.add(-messages(stanza.kind));
             self.bounce(&stanza, &Unreachable::Unread.error(), permit.as_ref());
         }

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rookery_accounts::{Cause, Input, QueuedInput};
 use rookery_delivery::{
-    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, ReturnedMessages, SessionId,
+    Envelope, InFlight, NodeId, Nodes, PeerMessage, Permit, Registration, ReturnedMessages,
+    SessionId,
 };
 use rookery_homes::Outbox;
 use rookery_stanza::{BareJid, Condition};
 
 use super::NodeProtocol;
-use super::{HeldInputs, Location, ClusterState};
+use super::{ClusterState, HeldInputs, Location};
 use crate::metrics::{Queue, StaleAction};
 
 /// The home of an account on another node.
@@ -86,8 +87,12 @@ impl ClusterState {
     }
 
     /// Removes the inputs that have waited too long for other nodes.
-    pub(in crate::shard) fn take_overdue(&mut self, before: std::time::Instant) -> Vec<QueuedInput> {
-        let is_overdue = |(input, cause): &QueuedInput| input.is_overdue(cause.permit.as_ref(), before);
+    pub(in crate::shard) fn take_overdue(
+        &mut self,
+        before: std::time::Instant,
+    ) -> Vec<QueuedInput> {
+        let is_overdue =
+            |(input, cause): &QueuedInput| input.is_overdue(cause.permit.as_ref(), before);
         let moving = self.homes.iter_mut();
         let moving: BTreeMap<_, _> = moving.filter(|(_, it)| it.outbox.is_moving()).collect();
         let held = moving.into_values();
@@ -126,7 +131,11 @@ impl NodeProtocol<'_> {
         };
         let envelopes = remote.nodes.take_back(from, &back.unbegun);
         for envelope in envelopes {
-            self.local.metrics.stale.of(StaleAction::PassedOn).increment();
+            self.local
+                .metrics
+                .stale
+                .of(StaleAction::PassedOn)
+                .increment();
             self.came_back(from, envelope, Outbox::returned);
         }
         let Some(remote) = &mut self.local.remote else {
@@ -200,7 +209,8 @@ impl NodeProtocol<'_> {
             behind.former.push(sent);
         }
         for id in &sessions {
-            let is_its = |(input, _): &&QueuedInput| matches!(input, Input::Suspend(it) if it == id);
+            let is_its =
+                |(input, _): &&QueuedInput| matches!(input, Input::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
                 // The former home answers nothing more.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();

@@ -10,8 +10,8 @@ use rookery_stanza::{BareJid, Kind};
 use super::super::sessions::Sessions;
 use super::super::slot::Slot;
 use super::super::slots::Slots;
-use super::NodeProtocol;
 use super::ClusterState;
+use super::NodeProtocol;
 use crate::metrics::{HomeMove, Outcome};
 
 /// A session's unsent deliveries with their permits, which stay unsettled until the next home has them.
@@ -255,7 +255,12 @@ impl NodeProtocol<'_> {
     }
 
     /// Removes the port of a session that is on another node, and returns its unsent deliveries.
-    fn remove_remote_session(&mut self, account: &BareJid, id: SessionId, state: &Bytes) -> UnsentDeliveries {
+    fn remove_remote_session(
+        &mut self,
+        account: &BareJid,
+        id: SessionId,
+        state: &Bytes,
+    ) -> UnsentDeliveries {
         let Some(port) = self.local.sessions.ports.get_mut(&id) else {
             return UnsentDeliveries::default();
         };

@@ -10,7 +10,7 @@ use rookery_stanza::{BareJid, Kind};
 use super::super::sessions::{Port, Sessions};
 use super::NodeProtocol;
 use super::homes::RemoteHome;
-use super::{Location, ClusterState};
+use super::{ClusterState, Location};
 use crate::metrics::StaleAction;
 
 /// Bytes queued for a client at which its remote home is informed, for backpressure.
@@ -58,7 +58,12 @@ impl ClusterState {
 
 impl NodeProtocol<'_> {
     /// Handles a message from a remote home to a local session.
-    pub(super) fn handle_to_session(&mut self, home: NodeId, key: &SessionKey, to_session: ToSession) {
+    pub(super) fn handle_to_session(
+        &mut self,
+        home: NodeId,
+        key: &SessionKey,
+        to_session: ToSession,
+    ) {
         let account = key.jid.bare();
         match to_session {
             ToSession::Bound(bound) => {
@@ -152,11 +157,19 @@ impl NodeProtocol<'_> {
 
     /// Turns unsent deliveries into inputs. Skips logged rows, which the next home finds, and carbons, which stay in
     /// the archive.
-    pub(super) fn sent_again(&self, batch: Vec<Delivery>, permit: Option<Permit>) -> Vec<QueuedInput> {
+    pub(super) fn sent_again(
+        &self,
+        batch: Vec<Delivery>,
+        permit: Option<Permit>,
+    ) -> Vec<QueuedInput> {
         let is_sent = |delivery: &Delivery| match delivery.custody {
             Custody::Session => true,
             Custody::Copy(_) | Custody::RepeatedCopy(_) => {
-                self.local.metrics.stale.of(StaleAction::Archived).increment();
+                self.local
+                    .metrics
+                    .stale
+                    .of(StaleAction::Archived)
+                    .increment();
                 false
             }
             Custody::Log(_) => false,

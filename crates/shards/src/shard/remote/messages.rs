@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use rookery_accounts::{Cause, Input, messages};
 use rookery_delivery::{
-    Envelope, FromSession, NodeId, PeerMessage, Permit, ClientStanza, SessionId, SessionKey, Source,
-    Stanzas,
+    ClientStanza, Envelope, FromSession, NodeId, PeerMessage, Permit, SessionId, SessionKey,
+    Source, Stanzas,
 };
 use rookery_stanza::{BareJid, Condition, Jid, Kind};
 
@@ -197,8 +197,12 @@ impl NodeProtocol<'_> {
         };
         match message {
             PeerMessage::Stanzas(content) => self.receive_some(content, cause, items.as_deref()),
-            PeerMessage::FromSession(key, from_session) => self.handle_from_session(key, from_session, cause),
-            PeerMessage::ToSession(key, to_session) => self.handle_to_session(from, &key, to_session),
+            PeerMessage::FromSession(key, from_session) => {
+                self.handle_from_session(key, from_session, cause)
+            }
+            PeerMessage::ToSession(key, to_session) => {
+                self.handle_to_session(from, &key, to_session)
+            }
             PeerMessage::Register(account, sessions) => self.register(from, &account, sessions),
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
@@ -328,7 +332,9 @@ impl NodeProtocol<'_> {
                     .ports
                     .get(&key.id)
                     .and_then(|port| port.remote_port.as_ref());
-                return remote_port.into_iter().for_each(|remote_port| remote_port.reports(*bytes));
+                return remote_port
+                    .into_iter()
+                    .for_each(|remote_port| remote_port.reports(*bytes));
             }
             FromSession::Bind(_) if self.location(&account, cause.source) == Location::Here => {
                 self.expect_binding(&key, cause.source);

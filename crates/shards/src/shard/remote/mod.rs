@@ -13,13 +13,13 @@
 //! `messages` converts inputs to peer messages and back, and `returned` handles returned ones. `sessions` and
 //! `remote_session` cover remote sessions of local homes; `local_sessions` covers local sessions of remote homes.
 
-mod remote_session;
 mod homes;
 mod leaving;
 mod local_sessions;
 mod messages;
 mod registering;
 mod releasing;
+mod remote_session;
 mod returned;
 mod sessions;
 
@@ -40,9 +40,9 @@ use super::LocalHomes;
 use super::slots::Slots;
 use crate::metrics::Metrics;
 
-pub(super) use remote_session::RemoteSession;
 use homes::RemoteHome;
 use releasing::ReleasedSession;
+pub(super) use remote_session::RemoteSession;
 
 /// Takes the inputs of accounts to their homes, here or on other nodes, and moves homes.
 ///

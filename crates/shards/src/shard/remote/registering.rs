@@ -9,7 +9,7 @@ use rookery_stanza::BareJid;
 use super::super::slot::{PendingRegistrations, Slot};
 use super::super::slots::Slots;
 use super::NodeProtocol;
-use super::{Location, ClusterState};
+use super::{ClusterState, Location};
 use crate::metrics::HomeMove;
 
 /// How long a home waits for a session that has moved to register, in milliseconds.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_delivery::{Credit, InFlight, Load, Permit, SessionId, SessionKey, ToSession};
 use rookery_stanza::{BareJid, Jid, Stanza};
 
-use super::{RemoteSession, ClusterState};
+use super::{ClusterState, RemoteSession};
 use crate::shard::slots::Slots;
 
 /// How long the resource of an ended session stays taken while its rooms have not confirmed its departure, in

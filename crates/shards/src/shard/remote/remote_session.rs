@@ -7,8 +7,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_delivery::{
-    Close, Credit, Delivery, Envelope, Load, NodeId, Nodes, PeerMessage, Permit, RejectReason, RejectedBatch,
-    SessionKey, SessionPort, ToSession,
+    Close, Credit, Delivery, Envelope, Load, NodeId, Nodes, PeerMessage, Permit, RejectReason,
+    RejectedBatch, SessionKey, SessionPort, ToSession,
 };
 use rookery_lifecycle::Clock;
 

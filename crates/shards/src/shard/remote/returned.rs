@@ -2,7 +2,7 @@
 
 use rookery_accounts::{self as account, Cause, Input};
 use rookery_delivery::{
-    Envelope, FromSession, PeerMessage, RejectReason, ClientStanza, SessionKey, Stanzas, ToSession,
+    ClientStanza, Envelope, FromSession, PeerMessage, RejectReason, SessionKey, Stanzas, ToSession,
 };
 use rookery_stanza::{BareJid, Condition, IqType, Jid, Kind, Stanza};
 
@@ -82,7 +82,11 @@ impl NodeProtocol<'_> {
         let error = Condition::RemoteServerTimeout;
         match &mut envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) if is_request(stanza) => {
-                self.local.metrics.stale.of(StaleAction::Bounced).increment();
+                self.local
+                    .metrics
+                    .stale
+                    .of(StaleAction::Bounced)
+                    .increment();
                 self.local
                     .dispatcher
                     .bounce(stanza, &error.into(), permit.as_ref());
@@ -93,7 +97,11 @@ impl NodeProtocol<'_> {
                 let requests: Vec<ClientStanza> = batch.extract_if(.., is_request).collect();
                 let session = session.clone();
                 for ClientStanza { stanza, ingress } in requests {
-                    self.local.metrics.stale.of(StaleAction::Bounced).increment();
+                    self.local
+                        .metrics
+                        .stale
+                        .of(StaleAction::Bounced)
+                        .increment();
                     let session = session.clone();
                     let input = Input::Sent {
                         session,

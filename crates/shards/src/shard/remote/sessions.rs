@@ -76,7 +76,10 @@ impl ClusterState {
 
     /// The sessions of homes here that have ended with this node.
     pub(super) fn sessions_lost_with(&self, node: NodeId, sessions: &Sessions) -> Vec<SessionKey> {
-        let bound = sessions.ports.values().filter_map(|port| port.remote_port.as_ref());
+        let bound = sessions
+            .ports
+            .values()
+            .filter_map(|port| port.remote_port.as_ref());
         let binding = sessions
             .binding
             .values()
@@ -84,7 +87,9 @@ impl ClusterState {
                 BindReply::There(remote_port) => Some(remote_port),
                 BindReply::Here(_) => None,
             });
-        let there = bound.chain(binding).filter(|remote_port| remote_port.node == node);
+        let there = bound
+            .chain(binding)
+            .filter(|remote_port| remote_port.node == node);
         // A session that was moving to or from that node may not have registered yet.
         let moving = sessions.ports.iter().filter(|(_, port)| port.is_suspended);
         let moving = moving.map(|(id, port)| SessionKey {

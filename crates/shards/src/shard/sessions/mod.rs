@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rookery_accounts::Input;
 use rookery_delivery::{
-    BindRefused, BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId, SessionKey,
-    ToSession,
+    BindRefused, BoundResource, Close, Delivery, Permit, RejectReason, RejectedBatch, SessionId,
+    SessionKey, ToSession,
 };
 use rookery_stanza::{BareJid, StanzaError};
 use tokio::time::Instant;
@@ -148,7 +148,9 @@ impl Sessions {
             }
             (Err(error), _) => match answer {
                 BindReply::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
-                BindReply::There(remote_port) => remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned()),
+                BindReply::There(remote_port) => {
+                    remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned())
+                }
             },
             (Ok(_), None) => {}
         }

@@ -86,7 +86,10 @@ impl Sessions {
         shared.is_changed = false;
         let permit = Permit::of_all(std::mem::take(&mut shared.changed));
         for id in slot.home.account.session_ids().0 {
-            if let Some(remote_port) = self.ports.get(&id).and_then(|port| port.remote_port.as_ref())
+            if let Some(remote_port) = self
+                .ports
+                .get(&id)
+                .and_then(|port| port.remote_port.as_ref())
                 && let Some((state, _)) = slot.home.account.state(id)
             {
                 remote_port.tell_state(state, permit.clone());
@@ -176,7 +179,11 @@ impl Sessions {
 
     /// A session registers with its home on this node. `remote_port` is set if it is on another node. Its pending
     /// batch follows it.
-    pub(in crate::shard) fn connect(&mut self, key: &SessionKey, remote_port: Option<Arc<RemoteSession>>) {
+    pub(in crate::shard) fn connect(
+        &mut self,
+        key: &SessionKey,
+        remote_port: Option<Arc<RemoteSession>>,
+    ) {
         let Some(remote_port) = remote_port else {
             if let Some(port) = self.ports.get_mut(&key.id) {
                 port.known = None;

@@ -13,7 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rookery_accounts::Config;
 use rookery_delivery::{
-    BindRefused, BindRequest, BindParams, BoundResource, Close, Credit, Delivery, Homes, Load,
+    BindParams, BindRefused, BindRequest, BoundResource, Close, Credit, Delivery, Homes, Load,
     Permit, RejectReason, RejectedBatch, Service, Services, SessionId, SessionKey, SessionPort,
 };
 use rookery_extension::{
@@ -31,7 +31,7 @@ use tokio::time::timeout;
 
 use super::outside::Component;
 use super::store::SlowStore;
-use crate::homes::{RouterDeps, Router};
+use crate::homes::{Router, RouterDeps};
 
 /// How long anything may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_accounts::Config;
-use rookery_delivery::{Credit, ServiceStanza, RejectedStanza, Service, ServiceInlet, Unreachable};
+use rookery_delivery::{Credit, RejectedStanza, Service, ServiceInlet, ServiceStanza, Unreachable};
 use tokio::sync::Notify;
 
 use super::net::{Net, ONE, parse, run, taken};

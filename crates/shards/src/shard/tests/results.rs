@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use rookery_accounts::Config;
 use rookery_delivery::{Close, Delivery, RejectedBatch, SessionPort};
 use rookery_extension::{
-    Answer, ResultSink, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, ResultStream,
-    Scope, Spec,
+    Answer, Feature, IqContext, IqHandler, IqMethod, IqRequest, Registry, Relation, ResultSink,
+    ResultStream, Scope, Spec,
 };
 use rookery_stanza::{Condition, MessageType, Stanza, StanzaError};
 use rookery_xml::Element;

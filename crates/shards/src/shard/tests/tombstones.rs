@@ -37,7 +37,8 @@ fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
         };
         for account in [&here, &there] {
             let read = async || {
-                let PageResult::Page(page) = net.log.page(account, everything()).await.unwrap() else {
+                let PageResult::Page(page) = net.log.page(account, everything()).await.unwrap()
+                else {
                     panic!("no page");
                 };
                 let texts = page.rows.into_iter();

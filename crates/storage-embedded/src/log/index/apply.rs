@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rookery_storage::message_log::RowId;
 use rusqlite::{Connection, OptionalExtension, Transaction, TransactionBehavior, params};
 
-use super::rows::{NewRow, RowWriter, RowChange};
+use super::rows::{NewRow, RowChange, RowWriter};
 use super::{checkpoint, parts, signed};
 use crate::log::entry::{Confirmed, Event, MessageEntry};
 use crate::log::frame::RecordPosition;
@@ -116,7 +116,8 @@ impl IndexUpdater {
                 }
                 Event::Lost(_) => {}
                 Event::Erased(erased) => {
-                    let Some(CachedAccount { number, .. }) = self.known(&transaction, &erased.account)?
+                    let Some(CachedAccount { number, .. }) =
+                        self.known(&transaction, &erased.account)?
                     else {
                         continue;
                     };
@@ -228,7 +229,11 @@ impl IndexUpdater {
     }
 
     /// Looks up an account; `None` if it has no log.
-    fn known(&mut self, connection: &Connection, name: &str) -> rusqlite::Result<Option<CachedAccount>> {
+    fn known(
+        &mut self,
+        connection: &Connection,
+        name: &str,
+    ) -> rusqlite::Result<Option<CachedAccount>> {
         if let Some(account) = self.accounts.get(name) {
             return Ok(Some(*account));
         }
@@ -312,7 +317,10 @@ impl Throttle {
         let new = usize::try_from(new).unwrap_or_default().max(1);
         // Keep a minimum size even if each change touches many pages: every sync has a fixed cost.
         let least = (self.pages / 2).max(1);
-        self.changes = (changes.saturating_mul(self.pages) / new).clamp(least.min(MAX_CHANGES_PER_TRANSACTION), MAX_CHANGES_PER_TRANSACTION);
+        self.changes = (changes.saturating_mul(self.pages) / new).clamp(
+            least.min(MAX_CHANGES_PER_TRANSACTION),
+            MAX_CHANGES_PER_TRANSACTION,
+        );
         self.pace.pause();
         Ok(())
     }

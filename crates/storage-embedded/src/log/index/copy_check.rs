@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use rusqlite::{Connection, OptionalExtension};
 
 use super::checkpoint;
-use crate::open::{self, OpenError, CheckDepth};
+use crate::open::{self, CheckDepth, OpenError};
 
 /// Whether the index file is the original or a copy taken while it was in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

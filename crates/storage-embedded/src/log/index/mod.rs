@@ -4,8 +4,8 @@
 //! log from there. An unusable index (`copy_check.rs`) is rebuilt.
 
 mod apply;
-mod export;
 mod copy_check;
+mod export;
 mod lost;
 mod query;
 mod rows;
@@ -23,9 +23,9 @@ use super::frame::RecordPosition;
 use super::journal::Position;
 use crate::open::OpenError;
 
-pub(crate) use apply::{IndexUpdater, Throttle, Change};
-pub(crate) use export::open_to_read;
+pub(crate) use apply::{Change, IndexUpdater, Throttle};
 pub(crate) use copy_check::{IndexFileState, check};
+pub(crate) use export::open_to_read;
 pub(crate) use lost::{give_up, give_up_segment, go_back, last_places, lost, missing};
 pub(crate) use query::{FoundRow, IndexedAccount, RowQuery, accounts};
 pub(crate) use trim::{ErasedRows, erased, forget_erased, forget_segment, spare, trim};

@@ -5,7 +5,9 @@
 use std::collections::HashMap;
 
 use rookery_stanza::{BareJid, Jid};
-use rookery_storage::message_log::{End, Filter, IngressId, MAX_ORIGIN_SCAN, Origin, PageQuery, RowId};
+use rookery_storage::message_log::{
+    End, Filter, IngressId, MAX_ORIGIN_SCAN, Origin, PageQuery, RowId,
+};
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 
@@ -300,8 +302,12 @@ impl RowQuery {
     fn conditions(&self, of: &IndexedAccount) -> (String, Vec<Value>) {
         let (index, with, hash) = match self.with {
             None => ("", "", None),
-            Some(CorrespondentHash::Bare(hash)) => ("INDEXED BY rows_by_bare", "AND bare = ?", Some(hash)),
-            Some(CorrespondentHash::Full(hash)) => ("INDEXED BY rows_by_full", "AND \"full\" = ?", Some(hash)),
+            Some(CorrespondentHash::Bare(hash)) => {
+                ("INDEXED BY rows_by_bare", "AND bare = ?", Some(hash))
+            }
+            Some(CorrespondentHash::Full(hash)) => {
+                ("INDEXED BY rows_by_full", "AND \"full\" = ?", Some(hash))
+            }
         };
         let (mut after, mut before) = (self.after, self.before);
         let mut received = "";

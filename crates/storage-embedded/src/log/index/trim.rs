@@ -53,12 +53,20 @@ pub(crate) fn trim(
     };
     let limit = i64::try_from(limit).unwrap_or(i64::MAX);
     let oldest = archive_end(&transaction, number, retention)?;
-    let removed = leave(&transaction, RowSelection::Archived, (number, oldest, limit))?;
+    let removed = leave(
+        &transaction,
+        RowSelection::Archived,
+        (number, oldest, limit),
+    )?;
     let left = limit.saturating_sub(i64::try_from(removed).unwrap_or(i64::MAX));
     let owed = signed(retention.oldest_owed());
     let lost = lose(&transaction, (number, owed, left))?;
     let remembered = signed(retention.oldest_remembered());
-    forget(&transaction, RowSelection::KeptNoMore, (number, remembered, limit))?;
+    forget(
+        &transaction,
+        RowSelection::KeptNoMore,
+        (number, remembered, limit),
+    )?;
     let more = [
         (RowSelection::Archived, oldest),
         (RowSelection::Owed, owed),
@@ -217,7 +225,10 @@ pub(crate) fn erased(
 }
 
 /// Removes these rows, and the logs that have no others.
-pub(crate) fn forget_erased(connection: &mut Connection, erased: &ErasedRows) -> rusqlite::Result<()> {
+pub(crate) fn forget_erased(
+    connection: &mut Connection,
+    erased: &ErasedRows,
+) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let sql = "DELETE FROM accounts
         WHERE number = ?1 AND NOT EXISTS (SELECT 1 FROM rows WHERE account = ?1)";

@@ -18,7 +18,7 @@ pub(crate) use damage::{PositionCheck, first_byte};
 pub(crate) use records::Record;
 pub(crate) use segments::Segments;
 use unsynced::UnsyncedBytes;
-pub(crate) use unsynced::{SharedSegment, PendingSync};
+pub(crate) use unsynced::{PendingSync, SharedSegment};
 
 /// Size of a probe write.
 const PROBE_BYTES: usize = 16 << 10;

@@ -105,7 +105,10 @@ impl PendingSync {
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
         let is_open = |syncs: &mut SyncState| syncs.count <= self.count && !syncs.failed;
-        let waited = self.file.done.wait_while_for(&mut syncs, is_open, SYNC_GRACE_PERIOD);
+        let waited = self
+            .file
+            .done
+            .wait_while_for(&mut syncs, is_open, SYNC_GRACE_PERIOD);
         if !waited.timed_out() && !syncs.failed {
             return Ok(());
         }

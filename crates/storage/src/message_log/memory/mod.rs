@@ -10,8 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 
 use super::{
-    Appended, Batch, End, Filter, IngressId, MessageLog, NewRow, MAX_ORIGIN_SCAN, Opened, Origin, Purpose,
-    DEDUP_WINDOW_MS, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
+    Appended, Batch, DEDUP_WINDOW_MS, End, Filter, IngressId, MAX_ORIGIN_SCAN, MessageLog, NewRow,
+    Opened, Origin, Purpose, Retention, Row, RowId, RowSet, Scan, Span, Tail, Trimmed,
 };
 use crate::error::StoreError;
 

@@ -15,8 +15,8 @@ use rookery_stanza::{BareJid, Jid};
 
 use crate::error::StoreError;
 use crate::message_log::{
-    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery, PageResult,
-    Purpose, Row, RowId,
+    Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery,
+    PageResult, Purpose, Row, RowId,
 };
 use crate::suite::{AppendDrafts as _, Draft};
 

@@ -8,8 +8,8 @@ use super::{
 };
 use crate::error::StoreError;
 use crate::message_log::{
-    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, PageResult, Purpose, RowId,
-    Span,
+    End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, PageResult, Purpose,
+    RowId, Span,
 };
 use crate::suite::{AppendDrafts as _, Draft};
 
@@ -156,7 +156,10 @@ pub async fn an_id_is_known_only_whole(log: &impl MessageLog) -> Result<(), Stor
         after: Some(guessed),
         ..PageQuery::default()
     };
-    assert_eq!(log.page(&romeo(), after).await?, PageResult::NoSuchRow(guessed));
+    assert_eq!(
+        log.page(&romeo(), after).await?,
+        PageResult::NoSuchRow(guessed)
+    );
     assert!(!log.replace(&romeo(), guessed, "gone".into()).await?);
     Ok(())
 }

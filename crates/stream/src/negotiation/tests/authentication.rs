@@ -22,7 +22,7 @@ fn challenge(data: &str) -> Input {
     Input::Sasl(SaslReply::Challenge(data.into()))
 }
 
-fn failure(condition: SaslCondition, fatal: bool) -> Input {
+fn refusal(condition: SaslCondition, fatal: bool) -> Input {
     Input::Sasl(SaslReply::Failure {
         condition,
         text: None,
@@ -171,7 +171,7 @@ fn a_client_may_try_again_until_the_retries_are_used_up_s6_4_5() {
     let mut play = Play::greeted();
     for _ in 0..4 {
         assert_eq!(play.hears(AUTH), "[start SCRAM-SHA-1 Some(\"n,,\")]");
-        let said = play.told(failure(SaslCondition::NotAuthorized, false));
+        let said = play.told(refusal(SaslCondition::NotAuthorized, false));
         assert_eq!(said, failure("not-authorized"));
     }
     assert_error(&play.hears(AUTH), "policy-violation");
@@ -193,7 +193,7 @@ fn every_auth_is_an_attempt_whatever_becomes_of_it_s6_4_5() {
 fn a_fatal_failure_ends_the_stream_at_once() {
     let mut play = Play::greeted();
     play.hears(AUTH);
-    let said = play.told(failure(SaslCondition::TemporaryAuthFailure, true));
+    let said = play.told(refusal(SaslCondition::TemporaryAuthFailure, true));
     assert_eq!(
         said,
         failure("temporary-auth-failure") + &error("policy-violation")
@@ -233,7 +233,7 @@ fn nothing_is_read_while_the_authenticator_works() {
         "[start SCRAM-SHA-1 Some(\"n,,\")]"
     );
     assert!(!play.stream.wants_input());
-    let said = play.told(failure(SaslCondition::NotAuthorized, false));
+    let said = play.told(refusal(SaslCondition::NotAuthorized, false));
     assert_eq!(
         said,
         failure("not-authorized") + "[start SCRAM-SHA-1 Some(\"n,,\")]"

@@ -23,8 +23,8 @@ use rookery_xml::Element;
 
 use super::{Negotiation, Security};
 use crate::{
-    Bind2, BindOptions, Config, Effect, Ending, LoginGrants, Inline, Input, Mechanisms, Offer, SaslReply,
-    SaslRequest, Service, Stage, StartTls, TlsFacts, write_features,
+    Bind2, BindOptions, Config, Effect, Ending, Inline, Input, LoginGrants, Mechanisms, Offer,
+    SaslReply, SaslRequest, Service, Stage, StartTls, TlsFacts, write_features,
 };
 
 const HOST: &str = "im.example.com";

@@ -172,7 +172,10 @@ impl AcmeClient {
     ///
     /// # Errors
     /// When the authority does not answer, or the window is invalid.
-    pub async fn renewal_window(&self, issued: &IssuedCertificate) -> Result<Option<Range<u64>>, AcmeError> {
+    pub async fn renewal_window(
+        &self,
+        issued: &IssuedCertificate,
+    ) -> Result<Option<Range<u64>>, AcmeError> {
         let directory = self.get_json(&self.config.directory).await?;
         let url = directory.get("renewalInfo").and_then(Value::as_str);
         let (Some(url), Some(id)) = (url, &issued.id) else {

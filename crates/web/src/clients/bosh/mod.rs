@@ -28,8 +28,8 @@ use self::body::BodyError;
 use self::session::{BODY, Condition, Effect, Session};
 use super::activity::Activity;
 use super::connection::Https;
-use super::translation::{ServerOutput, OutputFrame};
-use super::{Binding, HttpContext, BoshForwarder, HttpError, WebLimits, plain};
+use super::translation::{OutputFrame, ServerOutput};
+use super::{Binding, BoshForwarder, HttpContext, HttpError, WebLimits, plain};
 
 /// Maximum number of queued requests per session.
 const MAX_QUEUED_REQUESTS: usize = 8;
@@ -224,7 +224,10 @@ impl Sessions {
     }
 
     fn max_request_bytes(&self) -> usize {
-        self.limits.get().max_stanza_bytes.saturating_mul(STANZAS_PER_REQUEST)
+        self.limits
+            .get()
+            .max_stanza_bytes
+            .saturating_mul(STANZAS_PER_REQUEST)
     }
 
     fn is_authenticated(&self, sid: &str) -> bool {
@@ -247,7 +250,10 @@ impl Sessions {
     async fn pass(&self, sid: &str, request: Bytes) -> Option<oneshot::Receiver<Vec<u8>>> {
         let requests = self.by_id.lock().get(sid)?.requests.clone();
         let (answer, answered) = oneshot::channel();
-        requests.send(QueuedRequest { request, answer }).await.ok()?;
+        requests
+            .send(QueuedRequest { request, answer })
+            .await
+            .ok()?;
         Some(answered)
     }
 }
@@ -299,7 +305,11 @@ impl SessionTask {
         }
     }
 
-    fn request(&mut self, QueuedRequest { request, answer }: QueuedRequest, effects: &mut Vec<Effect>) {
+    fn request(
+        &mut self,
+        QueuedRequest { request, answer }: QueuedRequest,
+        effects: &mut Vec<Effect>,
+    ) {
         let size = request.len();
         let is_authenticated = self.is_authenticated.load(Ordering::Relaxed);
         let is_allowed =

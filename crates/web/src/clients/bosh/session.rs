@@ -154,7 +154,8 @@ impl Session {
 
     /// Whether the session can accept more output from the server.
     pub(super) fn is_listening(&self) -> bool {
-        let has_place = !self.held.is_empty() || self.hold == 0 && self.waiting.len() < MAX_POLL_BUFFER_BYTES;
+        let has_place =
+            !self.held.is_empty() || self.hold == 0 && self.waiting.len() < MAX_POLL_BUFFER_BYTES;
         has_place && !self.has_ended
     }
 

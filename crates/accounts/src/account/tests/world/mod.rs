@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use rookery_delivery::{
-    BindParams, BoundResource, Delivery, RejectReason, Registration, SessionId, SessionKey,
+    BindParams, BoundResource, Delivery, Registration, RejectReason, SessionId, SessionKey,
 };
 use rookery_extension::{
     Addressee, Answer, Feature, Features, Host, Hosts, IqContext, IqHandler, IqMethod, IqRequest,
@@ -26,8 +26,8 @@ use rookery_storage::{
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
 use super::super::{
-    Account, Bind, Cause, Change, Context, OwedSummary, Effect, Home, Input, Continuation, PendingSteps, AccountEnv,
-    Step, NextAction, QueuedInput,
+    Account, AccountEnv, Bind, Cause, Change, Context, Continuation, Effect, Home, Input,
+    NextAction, OwedSummary, PendingSteps, QueuedInput, Step,
 };
 use crate::config::Config;
 use crate::job::{Job, open_account};

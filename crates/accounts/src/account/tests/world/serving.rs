@@ -46,11 +46,19 @@ impl TestServer {
             Ok(_) => (None, OwedSummary::default()),
             Err(_) => return false,
         };
-        self.accounts.get_mut(jid).unwrap().loaded(stored, owed_summary);
+        self.accounts
+            .get_mut(jid)
+            .unwrap()
+            .loaded(stored, owed_summary);
         true
     }
 
-    pub(super) fn work(&mut self, jid: &BareJid, mut first: Option<QueuedInput>, steps: PendingSteps) {
+    pub(super) fn work(
+        &mut self,
+        jid: &BareJid,
+        mut first: Option<QueuedInput>,
+        steps: PendingSteps,
+    ) {
         let home = self.accounts.get_mut(jid).unwrap();
         let mut turn = home
             .scheduler
