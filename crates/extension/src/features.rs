@@ -166,7 +166,7 @@ impl Features {
                 Ok(keep) => kept.apply(keep),
                 Err(error) if it.needed => return Err(error),
                 Err(error) => {
-                    tracing::debug!(%error, "unreadable session data of a feature dropped")
+                    tracing::debug!(%error, "unreadable session data of a feature dropped");
                 }
             }
         }

@@ -55,7 +55,7 @@ pub async fn check(
     let outbound = outbound(&connector, &pair, &tell).await;
     // A broken return path is the usual reason why dialback fails, so it is tested in any case.
     let return_path = return_path(&connector, &pair, &|step| {
-        tell(format!("return path: {step}"))
+        tell(format!("return path: {step}"));
     })
     .await;
     let return_path =

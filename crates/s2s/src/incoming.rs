@@ -34,7 +34,7 @@ pub(crate) async fn accept_loop(listener: TcpListener, is_direct: bool, context:
             .metrics
             .attempts
             .of(Direction::In, reason)
-            .increment()
+            .increment();
     };
     loop {
         let outcome = tokio::select! {

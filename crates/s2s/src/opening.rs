@@ -239,7 +239,7 @@ impl OutboundNegotiation {
                 self.fail(NegotiationError::Stream(error), effects);
             }
             (State::Features, "features", ns::STREAM) => {
-                self.continue_negotiation(Some(element), effects)
+                self.continue_negotiation(Some(element), effects);
             }
             (State::Tls, "proceed", ns::TLS) => effects.push(Effect::StartTls),
             (State::Tls, _, ns::TLS) => self.fail(NegotiationError::NoTls, effects),
@@ -349,7 +349,7 @@ impl OutboundNegotiation {
                 effects.push(Effect::Ready);
             }
             (Purpose::Stanzas { .. }, verdict) => {
-                self.fail(NegotiationError::AuthRefused(verdict), effects)
+                self.fail(NegotiationError::AuthRefused(verdict), effects);
             }
         }
         Ok(())

@@ -250,7 +250,7 @@ impl SessionActor {
         let (answers, refused): (Vec<_>, Vec<_>) = refused.0.into_iter().partition(is_answer);
         if let (Some(permit), false) = (spare, answers.is_empty()) {
             ctx.run_later(RETRY_INTERVAL, move |act, ctx| {
-                act.offer(answers, permit, ctx)
+                act.offer(answers, permit, ctx);
             });
         }
         let busy = StanzaError::new(Condition::ResourceConstraint);

@@ -346,7 +346,7 @@ impl CertificateFiles {
             let host = ascii(host);
             match pair_paths(&table, config.certificate.as_ref(), config.key.as_ref())? {
                 Some(paths) => {
-                    sources.push(CertificateSource::load(table, vec![host], paths, provider)?)
+                    sources.push(CertificateSource::load(table, vec![host], paths, provider)?);
                 }
                 None => others.push(host),
             }

@@ -124,7 +124,7 @@ impl Handler<ToConnection> for ConnectionActor {
             ToConnection::Resumed(answer) => connection.resumed(answer, ctx),
             ToConnection::Deliver(batch) => connection.deliver(batch, OutputItem::Delivery),
             ToConnection::Kept(batch) => {
-                connection.deliver(batch, |one| OutputItem::Kept(one.stanza))
+                connection.deliver(batch, |one| OutputItem::Kept(one.stanza));
             }
             ToConnection::Reply(bytes) => connection.reply(bytes),
             ToConnection::Close(close) => connection.shut_down(close, ctx),

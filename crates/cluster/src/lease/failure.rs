@@ -80,7 +80,7 @@ async fn end(member: &Member, run: RunId, is_odd: bool) {
             tracing::warn!(%id, address, %run, "node declared dead; the other nodes take over its work");
         }
         Err(error) => {
-            tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed")
+            tracing::warn!(%id, address, ?error, "node is unresponsive, but declaring it dead failed");
         }
     }
 }

@@ -389,7 +389,7 @@ impl RoomHome {
                 out.extend(earlier.map(|stanza| RoomOutput::One(stanza.with_to(to.clone()))));
             }
             Effect::Archive { request, sees_jids } => {
-                out.push(RoomOutput::Archive(request, sees_jids))
+                out.push(RoomOutput::Archive(request, sees_jids));
             }
             Effect::Retract(retraction) => out.push(RoomOutput::Retract(retraction)),
             Effect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),

@@ -198,10 +198,10 @@ impl NodeProtocol<'_> {
         match message {
             PeerMessage::Stanzas(content) => self.receive_some(content, cause, items.as_deref()),
             PeerMessage::FromSession(key, from_session) => {
-                self.handle_from_session(key, from_session, cause)
+                self.handle_from_session(key, from_session, cause);
             }
             PeerMessage::ToSession(key, to_session) => {
-                self.handle_to_session(from, &key, to_session)
+                self.handle_to_session(from, &key, to_session);
             }
             PeerMessage::Register(account, sessions) => self.register(from, &account, sessions),
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),

@@ -149,7 +149,7 @@ impl Sessions {
             (Err(error), _) => match answer {
                 BindReply::Here(answer) => drop(answer.send(Err(BindRefused(*error)))),
                 BindReply::There(remote_port) => {
-                    remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned())
+                    remote_port.tell(ToSession::Bound(Err(*error)), permit.cloned());
                 }
             },
             (Ok(_), None) => {}
