@@ -201,10 +201,7 @@ impl Metrics {
                 "raft_state",
                 "Raft state of this node: 1 for the current state, 0 for the others.",
             ),
-            term: gauge(
-                "raft_term",
-                "Current Raft term. It rises with each election.",
-            ),
+            term: gauge("raft_term", "Current Raft term; rises with each election."),
             leader: gauge(
                 "raft_leader_id",
                 "Member id of the leader as this node sees it; 0 if there is none.",
@@ -246,10 +243,7 @@ impl Metrics {
                 "raft_proposal_retries_total",
                 "Proposals retried because their commit was not confirmed.",
             ),
-            fatal: gauge(
-                "raft_fatal",
-                "1 if Raft has stopped permanently on this node.",
-            ),
+            fatal: gauge("raft_fatal", "1 if Raft has stopped for good on this node."),
             leases: LeaseMetrics::new(registry),
             durations: DurationMetrics::new(registry),
             sizes: SizeMetrics::new(registry),

@@ -12,9 +12,9 @@ use rookery_delivery::NodeId;
 use rookery_files::Files;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
-use rookery_web::{BoshForwarder, 
-    Binding, Challenges, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits,
-    WebListener, WebMetrics, WebSources,
+use rookery_web::{
+    Binding, BoshForwarder, Challenges, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded,
+    WebLimits, WebListener, WebMetrics, WebSources,
 };
 use tokio::io::DuplexStream;
 
