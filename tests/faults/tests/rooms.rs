@@ -190,3 +190,32 @@ fn in_order(heard: &[Said], archive: &[Said]) -> usize {
     assert!(places.is_sorted_by(|one, next| one < next), "{heard:?}");
     heard.len()
 }
+
+#[tokio::test]
+async fn a_reflected_retraction_survives_a_kill_xep0424_s5_1() {
+    let names: Vec<String> = (0..ROOMS).map(|person| format!("user{person}")).collect();
+    let mut server = Server::start(with_accounts(&names)).await.unwrap();
+    found(&server).await;
+    let to = room(0);
+    for round in 0..ROUNDS {
+        let mut client = enter(&server, 0).await.unwrap();
+        let message = format!("<message type='groupchat' to='{to}'><body>secret</body></message>");
+        client.send(message).await.unwrap();
+        let reflected = client.until(|it| said(it).is_some()).await.unwrap();
+        let (id, _) = said(&reflected).unwrap();
+        let retraction = format!(
+            "<message type='groupchat' id='retraction' to='{to}'>\
+             <retract xmlns='urn:xmpp:message-retract:1' id='{id}'/></message>"
+        );
+        client.ask("retraction", retraction).await.unwrap();
+        server.kill().unwrap();
+        server.restart().await.unwrap();
+
+        let mut client = enter(&server, 0).await.unwrap();
+        let archived = archive(&mut client, &to).await;
+        assert!(
+            archived.contains(&(id, String::new())),
+            "round {round}: {archived:?}"
+        );
+    }
+}

@@ -9,7 +9,7 @@ use rookery_storage::DataWrite;
 
 use crate::progress::FanOutProgress;
 use crate::room::record::OccupiedRecord;
-use crate::room::{Append, Effect, Erasure, HistoryMessage, Retraction, Room, Step};
+use crate::room::{Append, Effect, Erasure, HistoryMessage, Moderation, Retraction, Room, Step};
 
 /// How far a room's time may be ahead of the clock, in milliseconds.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
@@ -63,13 +63,14 @@ pub(crate) struct LoadedRoom {
     pub(crate) newest: Option<RowId>,
 }
 
-/// One write to the store: first the messages, then the records. If any part fails, the room is reloaded.
+/// One write to the store: first the retractions, then the messages, then the records. If any part fails, the room is reloaded.
 #[derive(Debug, Default)]
 pub(crate) struct RoomWrite {
     /// The room is new.
     pub(crate) creates: bool,
     pub(crate) records: Vec<DataWrite>,
     pub(crate) messages: Vec<PendingMessage>,
+    pub(crate) retractions: Vec<Retraction>,
     /// The room is to be deleted.
     pub(crate) destroys: bool,
 }
@@ -90,7 +91,7 @@ pub(crate) enum RoomOutput {
     Many(Stanza, Vec<Jid>),
     /// An archive request, and whether the requester may see real JIDs.
     Archive(Stanza, bool),
-    Retract(Retraction),
+    Moderate(Retraction, Box<Moderation>),
     Erase(Box<Erasure>),
 }
 
@@ -116,12 +117,11 @@ impl RoomStep {
 
 impl rookery_homes::Step for RoomStep {
     fn has_writes(&self) -> bool {
-        let write = &self.write;
-        !write.records.is_empty() || !write.messages.is_empty() || write.destroys
+        !self.write.messages.is_empty() || !self.only_appends()
     }
 
     fn only_appends(&self) -> bool {
-        self.write.records.is_empty() && !self.write.destroys
+        self.write.records.is_empty() && self.write.retractions.is_empty() && !self.write.destroys
     }
 
     fn ends_batch(&self) -> bool {
@@ -276,6 +276,7 @@ impl RoomHome {
                 creates: false,
                 records: decided.records,
                 messages: message.into_iter().collect(),
+                retractions: decided.retraction.into_iter().collect(),
                 destroys: decided.destroys,
             },
             ends_batch: decided.destroys,
@@ -306,6 +307,7 @@ impl RoomHome {
             step.awaits_row = !write.messages.is_empty();
             all.records.append(&mut write.records);
             all.messages.append(&mut write.messages);
+            all.retractions.append(&mut write.retractions);
             all.destroys |= write.destroys;
         }
         all
@@ -391,7 +393,9 @@ impl RoomHome {
             Effect::Archive { request, sees_jids } => {
                 out.push(RoomOutput::Archive(request, sees_jids));
             }
-            Effect::Retract(retraction) => out.push(RoomOutput::Retract(retraction)),
+            Effect::Moderate(retraction, moderation) => {
+                out.push(RoomOutput::Moderate(retraction, moderation));
+            }
             Effect::Erase(erasure) => out.push(RoomOutput::Erase(erasure)),
         }
     }

@@ -70,7 +70,7 @@ impl Room {
     /// Notifies the occupants and answers the request, after these messages were erased.
     pub(crate) fn erased(&mut self, rows: &[RowId], erasure: Erasure) -> Vec<Step> {
         for row in rows {
-            self.retracted(*row);
+            self.retracted(*row, None);
         }
         let told = rows
             .iter()

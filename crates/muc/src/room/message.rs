@@ -61,7 +61,10 @@ impl Room {
         }
         self.check_message_rate(&sender, now)?;
         let message = self.reflected(stanza, &sender);
-        retract_own_message(&message, &sender, now, step);
+        step.retraction = own_retraction(&message, &sender, now);
+        if let Some(retraction) = &step.retraction {
+            self.retracted(retraction.row, retraction.sender.as_deref());
+        }
         let is_archived = is_archived(stanza);
         if is_archived {
             self.notify_absent_members(&message, &sender, step);
@@ -142,21 +145,15 @@ impl Room {
     }
 }
 
-/// Removes a message from the archive when its author retracts it (XEP-0424 §5.1).
-fn retract_own_message(message: &Stanza, sender: &Occupant, now: u64, step: &mut Step) {
-    let Ok(Some(retract)) = message.child(Retract::NAME, names::RETRACTION) else {
-        return;
-    };
-    let Some(row) = retract.attribute("id").and_then(|id| id.parse().ok()) else {
-        return;
-    };
+/// The retraction that a message requests of one of its sender's own (XEP-0424 §5.1).
+fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<Retraction> {
+    let retract = message.child(Retract::NAME, names::RETRACTION).ok()??;
     let id = message.id.as_deref().unwrap_or_default();
-    step.then.push(Effect::Retract(Retraction {
-        row,
+    Some(Retraction {
+        row: retract.attribute("id")?.parse().ok()?,
         sender: Some(sender.id.to_string()),
         tombstone: super::moderation::tombstone(id, now, None),
-        moderation: None,
-    }));
+    })
 }
 
 /// Whether a message is archived: it has no hint against that, and more content than a chat state.

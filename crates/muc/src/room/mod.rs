@@ -62,6 +62,7 @@ use crate::ns;
 use affiliations::Affiliations;
 pub(crate) use history::HistoryMessage;
 use history::{History, HistoryLimits};
+pub(crate) use moderation::is_by;
 use occupants::{Occupant, Occupants};
 pub use settings::Settings;
 pub use step::{Append, Effect, Erasure, Moderation, Retraction, Step};

@@ -48,23 +48,24 @@ impl Room {
         if let Some(reason) = reason {
             tombstone.push(reason);
         }
-        step.then.push(Effect::Retract(Retraction {
+        let retraction = Retraction {
             row,
             sender: None,
             tombstone,
-            moderation: Some(Box::new(Moderation {
-                request: Some(request.clone()),
-                notice,
-                by: moderator.address.clone(),
-            })),
-        }));
+        };
+        let moderation = Box::new(Moderation {
+            request: Some(request.clone()),
+            notice,
+            by: moderator.address.clone(),
+        });
+        step.then.push(Effect::Moderate(retraction, moderation));
         Ok(())
     }
 
     /// Announces a completed moderation to the occupants, and answers the moderator.
     pub(crate) fn moderated(&mut self, row: RowId, moderation: Moderation) -> Step {
         let mut step = Step::default();
-        self.retracted(row);
+        self.retracted(row, None);
         step.append = Some(super::Append {
             stanza: moderation.notice.clone(),
             with: moderation.by,
@@ -79,14 +80,21 @@ impl Room {
         step
     }
 
-    /// Removes a retracted message from the discussion history.
-    pub(crate) fn retracted(&mut self, row: RowId) {
+    /// Removes a retracted message from the discussion history. With `sender`, only if it has that occupant id.
+    pub(super) fn retracted(&mut self, row: RowId, sender: Option<&str>) {
         let id = row.to_string();
         self.history.forget(|message| {
             let own = message.child("stanza-id", names::STANZA_ID).ok().flatten();
             own.is_some_and(|own| own.attribute("id") == Some(&id))
+                && sender.is_none_or(|sender| is_by(message, sender))
         });
     }
+}
+
+/// Whether a message was sent by the occupant with this id.
+pub(crate) fn is_by(message: &Stanza, sender: &str) -> bool {
+    let id = message.child("occupant-id", ns::OCCUPANT_ID).ok().flatten();
+    id.is_some_and(|id| id.attribute("id") == Some(sender))
 }
 
 /// Builds `<moderated/>`, which names the moderator.

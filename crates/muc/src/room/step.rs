@@ -6,13 +6,15 @@ use rookery_storage::{DataWrite, Term};
 
 use super::history::HistoryLimits;
 
-/// The result of one input. The effects in `then` run only after `records` and `append` are durable.
+/// The result of one input. The effects in `then` run only after its writes are durable.
 #[derive(Debug, Default)]
 pub struct Step {
     /// Changes to the room's records.
     pub records: Vec<DataWrite>,
     /// A message for the room's log.
     pub append: Option<Append>,
+    /// An author's retraction of an archived message.
+    pub retraction: Option<Retraction>,
     /// The effects, in order.
     pub then: Vec<Effect>,
     /// The room is destroyed, and all its data deleted.
@@ -55,8 +57,8 @@ pub enum Effect {
         /// Whether the requester may see real JIDs.
         sees_jids: bool,
     },
-    /// Removes a message from the archive.
-    Retract(Retraction),
+    /// Removes a message from the archive for a moderator, who is answered afterwards.
+    Moderate(Retraction, Box<Moderation>),
     /// Removes all messages of one user from the archive.
     Erase(Box<Erasure>),
 }
@@ -70,8 +72,6 @@ pub struct Retraction {
     pub sender: Option<String>,
     /// The tombstone that replaces the message.
     pub tombstone: rookery_xml::Element,
-    /// Set if a moderator requested the retraction.
-    pub moderation: Option<Box<Moderation>>,
 }
 
 /// The request and notice of a retraction by a moderator.

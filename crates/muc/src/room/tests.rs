@@ -99,7 +99,7 @@ impl Stage {
                 RoomOutput::Many(stanza, to) => {
                     sent.extend(to.into_iter().map(|to| stanza.clone().with_to(to)));
                 }
-                RoomOutput::Archive(..) | RoomOutput::Retract(_) | RoomOutput::Erase(_) => {}
+                RoomOutput::Archive(..) | RoomOutput::Moderate(..) | RoomOutput::Erase(_) => {}
             }
         }
         for stanza in &sent {

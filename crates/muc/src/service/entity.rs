@@ -14,12 +14,11 @@ use rookery_storage::{Handle, StoreError};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use super::erasure::Retracted;
-use super::{RoomContext, erasure, opening, store};
+use super::{RoomContext, erasure, opening};
 use crate::home::{RoomHome, RoomOutput, RoomStep};
 use crate::metrics::GaugeShare;
 use crate::ns;
-use crate::room::{Erasure, Room, record};
+use crate::room::{Erasure, Moderation, Room, record};
 
 /// How long after its fan-out a room stores a checkpoint. After a crash, the messages of about this time are resent.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +44,8 @@ pub(super) enum RoomEvent {
     CheckpointDue,
     /// The sessions that the occupants' addresses have now.
     Sessions(Vec<Jid>, Vec<BindStatus>),
-    Retracted(Box<Retracted>),
+    /// A moderator's retraction has finished; false if the message was not found.
+    Moderated(RowId, Result<bool, StoreError>, Box<Moderation>),
     Erased(Result<Vec<RowId>, StoreError>, Box<Erasure>),
 }
 
@@ -86,11 +86,12 @@ impl RoomEntity {
                     None
                 });
             }
-            RoomOutput::Retract(retraction) => {
+            RoomOutput::Moderate(retraction, moderation) => {
                 let (context, room) = task();
                 output.spawn(async move {
-                    let retracted = context.store.retract(&room, retraction).await;
-                    Some(RoomEvent::Retracted(Box::new(retracted)))
+                    let row = retraction.row;
+                    let found = context.store.retract(&room, retraction).await;
+                    Some(RoomEvent::Moderated(row, found, moderation))
                 });
             }
             RoomOutput::Erase(erasure) => {
@@ -165,7 +166,9 @@ impl Entity for RoomEntity {
                 let lost = opening::lost(&home.room, clients, bound);
                 home.lose(&lost)
             }
-            RoomEvent::Retracted(retracted) => erasure::retracted(home, *retracted),
+            RoomEvent::Moderated(row, found, moderation) => {
+                vec![erasure::moderated(home, row, &found, *moderation)]
+            }
             RoomEvent::Erased(rows, erasure) => erasure::erased(home, rows, *erasure),
         }
     }
@@ -186,7 +189,7 @@ impl Entity for RoomEntity {
         self.ingress.count += write.messages.len() as u64;
         let (context, handle) = (Arc::clone(&self.context), self.handle.clone());
         Box::pin(async move {
-            let written = store::write(&handle, write, ingress).await;
+            let written = context.store.write(&handle, write, ingress).await;
             written.inspect_err(|_| context.shared.metrics.failed.increment())
         })
     }

@@ -8,30 +8,28 @@ use rookery_xml::Element;
 use super::store::RoomStore;
 use crate::home::{RoomHome, RoomStep};
 use crate::ns;
-use crate::room::{Erasure, Moderation, Retraction};
+use crate::room::{Erasure, Moderation, Retraction, is_by};
 
 /// How many messages are read at once.
 const PAGE_SIZE: usize = 500;
 
-/// The result of a retraction. On failure: the request to answer, if any, and the error condition.
-pub(super) type Retracted = Result<(RowId, Option<Moderation>), Option<(Stanza, Condition)>>;
-
-/// Handles the result of a retraction. The occupants are notified if a moderator requested it.
-pub(super) fn retracted(home: &mut RoomHome, retracted: Retracted) -> Vec<RoomStep> {
-    match retracted {
-        Ok((row, Some(moderation))) => {
+/// Handles the result of a moderator's retraction: whether the message was found.
+pub(super) fn moderated(
+    home: &mut RoomHome,
+    row: RowId,
+    found: &Result<bool, StoreError>,
+    moderation: Moderation,
+) -> RoomStep {
+    let condition = match found {
+        Ok(true) => {
             let step = home.room.moderated(row, moderation);
-            vec![home.take(step)]
+            return home.take(step);
         }
-        Ok((row, None)) => {
-            home.room.retracted(row);
-            Vec::new()
-        }
-        Err(Some((request, condition))) => {
-            vec![RoomStep::reply(request.error_reply(&condition.into()))]
-        }
-        Err(None) => Vec::new(),
-    }
+        Ok(false) => Condition::ItemNotFound,
+        Err(_) => Condition::ResourceConstraint,
+    };
+    let request = moderation.request;
+    RoomStep::reply(request.and_then(|it| it.error_reply(&condition.into())))
 }
 
 /// Handles the result of erasing a user's messages.
@@ -56,37 +54,18 @@ pub(super) fn erased(
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// Carries out a retraction.
-    pub(super) async fn retract(&self, room: &BareJid, retraction: Retraction) -> Retracted {
+    /// Replaces a message with a tombstone. False if it does not exist, or is from another sender.
+    pub(super) async fn retract(
+        &self,
+        room: &BareJid,
+        retraction: Retraction,
+    ) -> Result<bool, StoreError> {
         let Retraction {
             row,
             sender,
             tombstone,
-            moderation,
         } = retraction;
-        let moderation = moderation.map(|it| *it);
-        let refused = |moderation: Option<Moderation>, condition| {
-            let request = moderation.and_then(|moderation| moderation.request);
-            Err(request.map(|request| (request, condition)))
-        };
-        match self
-            .replace_with_tombstone(room, row, sender.as_deref(), tombstone)
-            .await
-        {
-            Ok(true) => Ok((row, moderation)),
-            Ok(false) => refused(moderation, Condition::ItemNotFound),
-            Err(_) => refused(moderation, Condition::ResourceConstraint),
-        }
-    }
-
-    /// Replaces a message with a tombstone. False if it does not exist, or is not from `sender`.
-    pub(super) async fn replace_with_tombstone(
-        &self,
-        room: &BareJid,
-        row: RowId,
-        sender: Option<&str>,
-        tombstone: Element,
-    ) -> Result<bool, StoreError> {
+        let sender = sender.as_deref();
         let found = self
             .log
             .rows(room, vec![row])
@@ -150,15 +129,13 @@ impl RoomStore {
     ) -> Result<Vec<RowId>, StoreError> {
         let said = self.messages_by(room, id).await?;
         for row in &said {
-            self.replace_with_tombstone(room, *row, Some(id), tombstone.clone())
-                .await?;
+            let retraction = Retraction {
+                row: *row,
+                sender: Some(id.to_owned()),
+                tombstone: tombstone.clone(),
+            };
+            self.retract(room, retraction).await?;
         }
         Ok(said)
     }
-}
-
-/// Whether a message was sent by this occupant.
-fn is_by(message: &Stanza, sender: &str) -> bool {
-    let id = message.child("occupant-id", ns::OCCUPANT_ID).ok().flatten();
-    id.is_some_and(|id| id.attribute("id") == Some(sender))
 }

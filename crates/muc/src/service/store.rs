@@ -112,33 +112,37 @@ impl RoomStore {
             newest,
         })
     }
-}
 
-/// Performs a write, and returns the ids of its messages. Messages are written first: if that fails, nothing has
-/// changed.
-///
-/// The messages that have no ingress id get `ingress` and those after it.
-pub(super) async fn write(
-    handle: &Handle,
-    write: RoomWrite,
-    ingress: IngressId,
-) -> Result<Vec<RowId>, StoreError> {
-    if write.destroys {
-        return handle.destroy().await.map(|()| Vec::new());
-    }
-    if write.creates {
-        handle.create().await?;
-    }
-    let rows = append(handle, write.messages, ingress).await?;
-    if write.records.is_empty() {
-        return Ok(rows);
-    }
-    match handle.update(write.records, MAX_RECORD_BYTES).await? {
-        DataWritten::Done => Ok(rows),
-        DataWritten::NoSuchAccount => {
-            Err(StoreError::Unavailable("the room was removed".to_owned()))
+    /// Performs a write, and returns the ids of its messages. Records are written last, so they do not change if it fails.
+    ///
+    /// The messages that have no ingress id get `ingress` and those after it.
+    pub(super) async fn write(
+        &self,
+        handle: &Handle,
+        write: RoomWrite,
+        ingress: IngressId,
+    ) -> Result<Vec<RowId>, StoreError> {
+        if write.destroys {
+            return handle.destroy().await.map(|()| Vec::new());
         }
-        DataWritten::Full => Err(StoreError::Unavailable("the room is full".to_owned())),
+        if write.creates {
+            handle.create().await?;
+        }
+        // Repeating a retraction is harmless, so it goes before the message that requests it.
+        for retraction in write.retractions {
+            self.retract(handle.entity(), retraction).await?;
+        }
+        let rows = append(handle, write.messages, ingress).await?;
+        if write.records.is_empty() {
+            return Ok(rows);
+        }
+        match handle.update(write.records, MAX_RECORD_BYTES).await? {
+            DataWritten::Done => Ok(rows),
+            DataWritten::NoSuchAccount => {
+                Err(StoreError::Unavailable("the room was removed".to_owned()))
+            }
+            DataWritten::Full => Err(StoreError::Unavailable("the room is full".to_owned())),
+        }
     }
 }
 
