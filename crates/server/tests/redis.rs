@@ -43,3 +43,34 @@ async fn accounts_and_messages_are_in_redis_when_the_server_comes_back() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_account_gets_messages_although_a_burst_raced_its_deletion() {
+    let redis = Redis::start().unwrap();
+    let server = Server::start(options(&redis)).await.unwrap();
+    let mut alice = server.log_in("alice", "phone").await.unwrap();
+    let message = |id: &str| {
+        format!("<message id='{id}' to='bob@localhost' type='chat'><body>hello</body></message>")
+    };
+    let ping = "<iq type='get' id='p' to='bob@localhost'><ping xmlns='urn:xmpp:ping'/></iq>";
+    let user = |arguments: &[&str]| {
+        let output = server.command(&[&["user"], arguments].concat()).unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    for round in 0..10 {
+        let mut bob = server.log_in("bob", "phone").await.unwrap();
+        bob.send("<presence/>").await.unwrap();
+        bob.element().await.unwrap();
+        alice.send(message("burst").repeat(200)).await.unwrap();
+        user(&["delete", "bob@localhost"]);
+        alice.ask("p", ping).await.unwrap();
+        user(&["add", "bob@localhost", "--password", Server::PASSWORD]);
+
+        alice.send(message("new") + ping).await.unwrap();
+        let answer = alice
+            .until(|it| matches!(it.attribute("id"), Some("new" | "p")))
+            .await
+            .unwrap();
+        assert_eq!(answer.name(), "iq", "round {round}: {answer:?}");
+    }
+}

@@ -197,8 +197,13 @@ impl LocalHomes {
         let Some(slot) = self.slots.get_mut(place) else {
             return;
         };
-        if slot.is_idle() && !slot.home.account.is_stored() {
-            return self.slots.remove(place);
+        let account = &slot.home.account;
+        if account.is_idle() && !account.is_stored() {
+            if slot.is_idle() {
+                return self.slots.remove(place);
+            }
+            // The account may be created before its next input.
+            slot.home.scheduler.is_stale |= account.jid().local().is_some();
         }
         slot.rest(self.now);
         if slot.has_changed() {
