@@ -29,10 +29,14 @@ const ALL: Setup = Setup {
 };
 
 fn play(setup: Setup, script: impl AsyncFn(&mut World)) {
+    play_from(0, setup, script);
+}
+
+/// Plays the timings from `first` on, for a fault that few timings show.
+fn play_from(first: u64, setup: Setup, script: impl AsyncFn(&mut World)) {
     let one = setting("SIMULATION_SEED");
-    let seeds = one.map_or(0..setting("SIMULATION_SEEDS").unwrap_or(TIMINGS), |it| {
-        it..it + 1
-    });
+    let count = setting("SIMULATION_SEEDS").unwrap_or(TIMINGS);
+    let seeds = one.map_or(first..first + count, |it| it..it + 1);
     let broken = seeds.filter_map(|seed| run(seed, setup, None, one.is_some(), &script).broken);
     assert_eq!(broken.collect::<Vec<_>>(), [""; 0]);
 }
@@ -323,6 +327,24 @@ fn a_client_logs_in_again_elsewhere_while_a_room_is_down() {
         world.resume_on(juliet, 1 - node);
         for _ in 0..8 {
             world.work(2000).await;
+        }
+    });
+}
+
+/// Seed 34680621490951: a home came to a node and left again while that node waited for the answer to a recall.
+#[test]
+fn failed_logins_move_a_home_back_and_forth() {
+    play_from(700, CHAT, async |world| {
+        for _ in 0..4 {
+            world.set_store_failing(true);
+            for resource in ["one", "two", "three"] {
+                let node = 1 + world.any(2);
+                world.begin_login(&format!("juliet/{resource}"), node);
+                let millis = 1 + world.any(20);
+                world.work(millis).await;
+            }
+            world.set_store_failing(false);
+            world.work(60).await;
         }
     });
 }

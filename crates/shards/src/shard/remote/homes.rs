@@ -216,7 +216,14 @@ impl NodeProtocol<'_> {
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
-        self.register_own(account, sessions, ended, &waiting);
+        match remote.homes.get_mut(account) {
+            // A local home opened and closed during a recall. The sessions register when the recall is answered.
+            Some(home) if home.outbox.is_moving() => {
+                home.sessions.retain(|id| !sessions.contains(id));
+                home.sessions.extend(sessions);
+            }
+            _ => self.register_own(account, sessions, ended, &waiting),
+        }
         for (input, cause) in waiting {
             self.input_by(account, input, cause);
         }
