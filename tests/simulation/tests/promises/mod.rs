@@ -74,6 +74,10 @@ pub(crate) struct Sent {
     is_uncopied: bool,
     /// A client of the recipient has it.
     has_arrived: bool,
+    /// The sessions that it was handed to without a row.
+    handed_unstored: Vec<StreamId>,
+    /// Those that had it at the first crash after that.
+    handed_before_crash: Vec<StreamId>,
 }
 
 /// A request.
@@ -175,6 +179,8 @@ impl Sent {
             is_refused: false,
             is_uncopied: false,
             has_arrived: false,
+            handed_unstored: Vec::new(),
+            handed_before_crash: Vec::new(),
         }
     }
 
@@ -310,8 +316,7 @@ impl Promises {
             self.is_told_of(to, stanza);
         }
         let number = reading::number(stanza);
-        let is_copy = reading::carbon(stanza).is_some();
-        if is_copy && !reading::is_of_error(stanza) {
+        if reading::carbon(stanza).is_some() && !reading::is_of_error(stanza) {
             let number = reading::number_in(stanza.payload()).unwrap_or_default();
             self.copied(&account, number, to);
             hazards.push(Hazard::CarbonCopy);
@@ -342,6 +347,9 @@ impl Promises {
                     .get(&to)
                     .is_some_and(|it| number <= it.told_after);
             self.note_apart(to, row, (is_delayed, is_early));
+        } else if let Some(sent) = self.messages.get_mut(&number) {
+            sent.handed_unstored
+                .extend((!stanza.is_error()).then_some(to));
         }
         if is_delayed {
             hazards.push(Hazard::ReplayedWithDelay);
@@ -454,6 +462,11 @@ impl Promises {
         self.copied.clear();
         self.has_crashed = true;
         self.has_fallen |= !is_alone;
+        for sent in self.messages.values_mut() {
+            if sent.handed_before_crash.is_empty() {
+                sent.handed_before_crash.clone_from(&sent.handed_unstored);
+            }
+        }
         self.exited((node, is_alone), disk)
     }
 

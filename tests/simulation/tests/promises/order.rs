@@ -142,7 +142,10 @@ impl Promises {
         if self.has_fallen && self.messages[&number].is_refused {
             return;
         }
-        if !is_delayed {
+        // Exception: an unstored message that is resent after a crash is routed anew, so the repeat may reach another session.
+        let had_it = &self.messages[&number].handed_before_crash;
+        let is_repeat = row.is_none() && !had_it.is_empty() && !had_it.contains(&stream);
+        if !is_delayed && !is_repeat {
             self.message_in_order(stream, (from, number), is_owed);
         }
         let Some(row) = row else {
