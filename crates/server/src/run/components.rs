@@ -77,7 +77,7 @@ pub(super) fn change_secrets(components: &Components, config: &Config) {
             }
         }
         Err(error) => {
-            tracing::error!(%error, "cannot reload the component secrets; keeping the current ones")
+            tracing::error!(%error, "cannot reload the component secrets; keeping the current ones");
         }
     }
 }

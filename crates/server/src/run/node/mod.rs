@@ -145,15 +145,8 @@ impl Node {
         let operations = accounts.operations(&authenticator, Some(Arc::new(sessions)));
         let operations = administered(operations, cluster.as_ref(), context);
         let lease = Cluster::lease(cluster.as_ref());
-        let dependencies: SessionDependencies =
-            (homes, Some(Arc::new(saved_sessions.clone())), lease);
-        let clients = context.clients(
-            arbiters,
-            authenticator,
-            certificates,
-            features,
-            dependencies,
-        )?;
+        let shared: SessionDependencies = (homes, Some(Arc::new(saved_sessions.clone())), lease);
+        let clients = context.clients(arbiters, authenticator, certificates, features, shared)?;
         router.admit(clients.local_sessions());
         let expected = router.expect_saved_sessions().await;
         let parts = (&*stores, &*arbiters);

@@ -183,7 +183,7 @@ impl Node {
                 tracing::error!(%error, "cannot save the sessions; their clients must log in again");
             }
             Err(error) => {
-                tracing::error!(%error, "cannot save the sessions; their clients must log in again")
+                tracing::error!(%error, "cannot save the sessions; their clients must log in again");
             }
         }
     }
