@@ -1,5 +1,5 @@
-# The image of the server: `docker build --file deploy/Dockerfile --tag rookery .` in the root of the repository.
-# Where there is no Docker, `deploy/image/build` makes the same image.
+# Builds the server image. Run `docker build --file deploy/Dockerfile --tag rookery .` in the repository root.
+# Without Docker, `deploy/image/build` builds the same image.
 FROM rust:1.89-slim-bookworm AS build
 RUN apt-get update && apt-get install --yes --no-install-recommends build-essential
 WORKDIR /source
@@ -8,7 +8,7 @@ ARG SOURCE_REVISION=unknown
 RUN cargo build --release --locked --package rookery-server
 RUN deploy/image/root target/release/rookery /image
 
-# `deploy/image/build` reads what follows: one line for each instruction, lists as in JSON.
+# `deploy/image/build` parses the rest of this file: keep one instruction per line, and lists in JSON form.
 FROM scratch
 ARG SOURCE_REVISION=unknown
 COPY --from=build /image /

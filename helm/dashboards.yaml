@@ -1,28 +1,28 @@
-# What the dashboards show. `helm/dashboards.py` makes the files for Grafana from it.
+# Source of the Grafana dashboards. `helm/dashboards.py` generates the JSON files from it.
 #
 # dashboard:
 #   title: its name in Grafana
 #   folded: whether all rows but the first are folded
 #   rows:
 #     name of the row:
-#       - title: of the panel
-#         question: what the panel answers
-#         unit: a unit of Grafana
-#         kind: stat for a single number; a graph if it is left out
-#         whole_job: true to ignore the instances that are chosen in Grafana
+#       - title: the panel's title
+#         question: the panel's description
+#         unit: a Grafana unit
+#         kind: stat for a single number; omit for a graph
+#         whole_job: true to ignore the instances selected in Grafana
 #         thresholds: when the value is bad; omitted if it is neither good nor bad
 #           warning, critical: a comparison with <, <=, > or >=
 #           alert: the alert that has the same limits and severities; tests/monitoring compares them
 #         queries: {legend: expression}
 #
-# The job and the instances that are chosen in Grafana are added to each metric.
+# The job and instances selected in Grafana are added to each metric as label matchers.
 
 overview:
   title: 'Rookery: overview'
   rows:
     State:
       - title: Alerts
-        question: Which alerts fire?
+        question: Which alerts are firing?
         unit: short
         kind: stat
         thresholds: {warning: '> 0'}
@@ -42,39 +42,39 @@ overview:
         kind: stat
         queries:
           users: sum(rookery_users_online) or vector(0)
-      - title: Connections in use
-        question: What part of its connection limit does the fullest node use?
+      - title: Connection usage
+        question: What fraction of its connection limit does the busiest node use?
         unit: percentunit
         kind: stat
         thresholds: {warning: '> 0.85', alert: RookeryConnectionsHigh}
         queries:
           connections: max(sum by (instance) (rookery_connections) / on (instance) rookery_connection_capacity)
       - title: Messages lost
-        question: How many messages were lost in the time shown? It has to be 0.
+        question: How many messages were lost in the selected time range? Must be 0.
         unit: short
         kind: stat
         thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
           messages: sum(increase(rookery_messages_lost_total{reason!="expired"}[$__range]))
       - title: Messages unaccounted
-        question: How many accepted messages are neither settled, in flight nor counted as lost, on the worst node? It has to stay near 0.
+        question: How many accepted messages are not settled, in flight or counted as lost, on the worst node? Should stay near 0.
         unit: short
         kind: stat
         thresholds: {warning: '> 10', alert: RookeryMessagesUnaccounted}
         queries:
-          # As in the alert, the messages of 5 seconds may be missing.
+          # As in the alert, allow for 5 seconds of traffic.
           messages: clamp_min(max(abs(instance:rookery_messages_unaccounted:sum) - on (instance) 5 * sum by (instance) (rate(rookery_messages_accepted_total[$__rate_interval]))), 0)
       - title: Serving nodes
-        question: How many nodes run, how many of them serve, and how many are wanted?
+        question: How many nodes are running, serving and expected?
         unit: short
         whole_job: true
         thresholds: {critical: '<= 0', alert: RookeryNoNodeServing}
         queries:
           serving: *serving
           running: count(rookery_build_info) or vector(0)
-          wanted: job:rookery_nodes:desired
+          expected: job:rookery_nodes:desired
       - title: Missing nodes
-        question: How many of the wanted nodes do not serve? One is normal during a rolling restart.
+        question: How many of the expected nodes are not serving? One is normal during a rolling restart.
         unit: short
         thresholds: {warning: '> 0', alert: RookeryNodesMissing}
         queries:
@@ -87,14 +87,14 @@ overview:
           '{{instance}}': changes(process_start_time_seconds[30m])
     Logins:
       - title: Login success
-        question: What part of the logins does not fail by a fault of the server? The goal is 99.9 %.
+        question: What fraction of logins completes without a server error? The SLO is 99.9 %.
         unit: percentunit
         thresholds: {warning: '< 0.999', critical: '< 0.9856', alert: RookeryLoginsFailing}
         queries:
           5 minutes: 1 - job:rookery_logins_failed:ratio5m
           6 hours: 1 - job:rookery_logins_failed:ratio6h
       - title: Logins by result
-        question: How do logins end?
+        question: What is the login rate, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_logins_total[$__rate_interval]))
@@ -105,65 +105,65 @@ overview:
           '{{profile}}': histogram_quantile(0.99, sum by (profile, le) (rate(rookery_login_duration_seconds_bucket[$__rate_interval])))
     Messages:
       - title: Messages within 250 ms
-        question: What part of the messages is delivered within 250 ms? The goal is 99 %.
+        question: What fraction of messages is delivered within 250 ms? The SLO is 99 %.
         unit: percentunit
         thresholds: {warning: '< 0.99', critical: '< 0.856', alert: RookeryMessagesSlow}
         queries:
           5 minutes: 1 - job:rookery_messages_slow:ratio5m
           6 hours: 1 - job:rookery_messages_slow:ratio6h
       - title: Delivery time (p99)
-        question: How long do messages take, to a client or into the store?
+        question: How long does it take to deliver a message to a client or to the store?
         unit: s
         queries:
           '{{path}}': histogram_quantile(0.99, sum by (path, le) (rate(rookery_message_delivery_duration_seconds_bucket[$__rate_interval])))
       - title: Messages by outcome
-        question: Where do messages go?
+        question: How many messages are settled per second, by outcome?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_messages_settled_total[$__rate_interval]))
       - title: Stanzas by outcome
-        question: Where do stanzas go?
+        question: How many stanzas are routed per second, by kind and outcome?
         unit: ops
         queries:
           '{{kind}} {{outcome}}': sum by (kind, outcome) (rate(rookery_route_total[$__rate_interval]))
       - title: Stanzas
-        question: How many stanzas come in and go out?
+        question: How many stanzas are received and sent per second?
         unit: ops
         queries:
           '{{direction}} {{kind}}': sum by (direction, kind) (rate(rookery_stanzas_total[$__rate_interval]))
       - title: Stanza errors
-        question: Which errors does the server answer stanzas with?
+        question: Which stanza errors does the server return most often?
         unit: ops
         queries:
           '{{condition}}': topk(10, sum by (condition) (rate(rookery_stanza_errors_total[$__rate_interval])))
       - title: Stream errors
-        question: Which errors end streams?
+        question: Which stream errors occur most often?
         unit: ops
         queries:
           '{{direction}} {{condition}}': topk(10, sum by (direction, condition) (rate(rookery_stream_errors_total[$__rate_interval])))
     Clients:
       - title: Sessions
-        question: How many clients are active, inactive or away for a moment?
+        question: How many sessions are active, inactive or detached?
         unit: short
         queries:
           '{{state}}': sum by (state) (rookery_sessions)
       - title: TLS versions
-        question: Which versions of TLS do clients use?
+        question: Which TLS versions do sessions use?
         unit: short
         queries:
           '{{tls_version}}': sum by (tls_version) (rookery_sessions_by_security)
       - title: SASL mechanisms
-        question: By which mechanisms did clients log in?
+        question: Which SASL mechanisms did the sessions authenticate with?
         unit: short
         queries:
           '{{mechanism}}': sum by (mechanism) (rookery_sessions_by_security)
       - title: Resumed streams
-        question: Do clients get their sessions back after a lost connection?
+        question: How many stream resumptions are attempted per second, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_sm_resumptions_total[$__rate_interval]))
       - title: Push notifications
-        question: What becomes of notifications to push services?
+        question: How many push notifications are there per second, by outcome?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_push_notifications_total[$__rate_interval]))
@@ -173,17 +173,17 @@ overview:
         queries:
           '{{direction}}': sum by (direction) (rate(rookery_blocked_stanzas_total[$__rate_interval]))
       - title: Inactive clients
-        question: What becomes of stanzas for clients that are inactive?
+        question: How are stanzas for inactive clients (XEP-0352) handled?
         unit: ops
         queries:
           '{{fate}}': sum by (fate) (rate(rookery_inactive_stanzas_total[$__rate_interval]))
       - title: Registration
-        question: What do clients want to do to accounts, and does it work?
+        question: How many in-band registration requests arrive, by action and result?
         unit: ops
         queries:
           '{{action}} {{result}}': sum by (action, result) (rate(rookery_registration_requests_total[$__rate_interval]))
       - title: Searches
-        question: How often do users search for others?
+        question: How many user directory searches run per second?
         unit: ops
         queries:
           searches: sum(rate(rookery_user_searches_total[$__rate_interval]))
@@ -194,14 +194,14 @@ overview:
         queries:
           rooms: sum(rookery_muc_rooms)
           occupants: sum(rookery_muc_occupants)
-      - title: Recipients of messages to rooms
-        question: To how many clients do messages to rooms go?
+      - title: Room fan-out
+        question: How many recipients does a room message have?
         unit: short
         queries:
-          half of the messages: histogram_quantile(0.5, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
-          1 of 100 messages: histogram_quantile(0.99, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
-      - title: Time to read rooms (p99)
-        question: How long do rooms take to go on after a restart, or on another server?
+          p50: histogram_quantile(0.5, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
+          p99: histogram_quantile(0.99, sum by (le) (rate(rookery_muc_fanout_recipients_bucket[$__rate_interval])))
+      - title: Room load time (p99)
+        question: How long does it take to load a room from the store, after a restart or a move to another node?
         unit: s
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_muc_load_duration_seconds_bucket[$__rate_interval])))
@@ -211,47 +211,47 @@ overview:
         thresholds: {warning: '<= 0', alert: RookeryComponentAway}
         queries:
           '{{component}}': max by (component) (rookery_component_connected{component!="other"})
-      - title: Stanzas of components
-        question: How much do components send and get?
+      - title: Component stanzas
+        question: How many stanzas does each component send and receive?
         unit: ops
         queries:
           '{{component}} {{direction}}': sum by (component, direction) (rate(rookery_component_stanzas_total[$__rate_interval]))
-      - title: Files
-        question: What becomes of the files that users send?
+      - title: Uploads
+        question: How many file uploads are there per second, by outcome?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_uploads_total[$__rate_interval]))
-      - title: Bytes of files
-        question: How much do users send, by upload and by relay?
+      - title: File transfer throughput
+        question: How many bytes per second are uploaded or relayed?
         unit: Bps
         queries:
           upload: sum(rate(rookery_upload_bytes_total[$__rate_interval]))
           relay: sum(rate(rookery_relay_bytes_total[$__rate_interval]))
-      - title: Reports of abuse
-        question: What do users report when they block somebody?
+      - title: Abuse reports
+        question: How many abuse reports do users send when they block a JID, by reason?
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_abuse_reports_total[$__rate_interval]))
     Store:
       - title: Store up
-        question: Can each server use its store? 1 means yes.
+        question: Is the store available on each node? 1 means yes.
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryStoreDown}
         queries:
           '{{instance}} {{backend}}': min by (instance, backend) (rookery_store_up)
       - title: Failed store operations
-        question: How many operations of the store fail, and how?
+        question: How many store operations fail, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval]))
       - title: Store error ratio
-        question: What part of the store operations fails?
+        question: What fraction of store operations fails?
         unit: percentunit
         thresholds: {critical: '> 0.01', alert: RookeryStoreFailing}
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_store_operations_total{result!="ok"}[$__rate_interval])) / sum by (instance) (rate(rookery_store_operations_total[$__rate_interval]))
-      - title: Time of store operations (p99)
-        question: How long do operations of the store take?
+      - title: Store latency (p99)
+        question: How long do store operations take, by backend?
         unit: s
         queries:
           '{{backend}}': histogram_quantile(0.99, sum by (backend, le) (rate(rookery_store_operation_duration_seconds_bucket[$__rate_interval])))
@@ -262,7 +262,7 @@ node:
   rows:
     State:
       - title: Version
-        question: Which versions run?
+        question: Which versions are running?
         unit: short
         kind: stat
         queries:
@@ -273,29 +273,29 @@ node:
         kind: stat
         queries:
           '{{instance}}': time() - process_start_time_seconds
-      - title: Certificate valid for
-        question: How long is each certificate still good, by the table of the configuration that names it?
+      - title: Certificate expiry
+        question: How long until each certificate expires, by configuration table?
         unit: s
         kind: stat
         thresholds: {warning: '< 1209600', critical: '< 172800', alert: RookeryCertificateExpires}
         queries:
           '{{certificate}}': min by (certificate) (rookery_tls_certificate_not_after_timestamp_seconds) - time()
-      - title: Files in use
-        question: Are the newest configuration and certificates in use? 0 means that they cannot be used.
+      - title: Reload status
+        question: Did the last reload of the configuration and the certificates succeed? 0 means no.
         unit: short
         kind: stat
         thresholds: {warning: '<= 0', alert: RookeryConfigNotLoaded}
         queries:
           '{{files}}': min by (files) (rookery_config_last_reload_successful)
-      - title: Settings that wait for a restart
-        question: How many settings in the configuration file hold only after a restart of the server?
+      - title: Settings pending restart
+        question: How many changed settings take effect only after a restart?
         unit: short
         kind: stat
         thresholds: {warning: '> 0'}
         queries:
-          waiting: max(rookery_config_settings_pending_restart)
+          pending: max(rookery_config_settings_pending_restart)
       - title: Panics
-        question: How often did a part of the program fail by a bug in the time shown?
+        question: How many panics occurred in the selected time range?
         unit: short
         kind: stat
         thresholds: {warning: '> 0', alert: RookeryPanic}
@@ -308,49 +308,49 @@ node:
         queries:
           '{{instance}}': rookery_metrics_series
       - title: State
-        question: What does each server do?
+        question: Which lifecycle state is each node in?
         unit: short
         queries:
           '{{instance}} {{state}}': rookery_lifecycle_state == 1
-      - title: Shut readiness gates
+      - title: Failing readiness gates
         question: Why is a server not ready?
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryNotReady}
         queries:
           '{{instance}} {{gate}}': rookery_ready == 0
       - title: Start-up time
-        question: Which part of the start took how long?
+        question: How long did each start-up phase take?
         unit: s
         queries:
           '{{instance}} {{phase}}': rookery_startup_duration_seconds
-      - title: Open ports
-        question: Are the ports for XMPP over TCP open? 0 means no.
+      - title: Listeners
+        question: Are the c2s listeners up? 0 means no.
         unit: short
         queries:
           '{{instance}} {{listener}}': rookery_listener_up{listener=~"c2s|c2s_tls"}
-      - title: Loaded certificates
-        question: How often were changed files of certificates found, and were they good?
+      - title: Certificate reloads
+        question: How often are changed certificate files reloaded, by result?
         unit: ops
         queries:
           '{{instance}} {{result}}': sum by (instance, result) (rate(rookery_tls_certificate_reloads_total[$__rate_interval]))
-      - title: Age of files in use
-        question: How long ago were changed files last taken into use?
+      - title: Time since last reload
+        question: How long ago were the configuration and the certificates last reloaded successfully?
         unit: s
         queries:
           '{{instance}} {{files}}': time() - rookery_config_last_reload_success_timestamp_seconds
     Connections:
       - title: Connections
-        question: How many connections are there, and where?
+        question: How many connections are open, by node and listener?
         unit: short
         queries:
           '{{instance}} {{listener}}': sum by (instance, listener) (rookery_connections)
       - title: New connections
-        question: How many clients connect?
+        question: How many connections are accepted per second?
         unit: ops
         queries:
           '{{instance}} {{listener}}': sum by (instance, listener) (rate(rookery_connections_accepted_total[$__rate_interval]))
       - title: Closed connections
-        question: Why do connections end?
+        question: How many connections close per second, by reason?
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_connections_closed_total[$__rate_interval]))
@@ -360,7 +360,7 @@ node:
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_connections_rejected_total[$__rate_interval]))
       - title: TLS handshakes
-        question: How do TLS handshakes end?
+        question: How many TLS handshakes are there per second, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_tls_handshakes_total[$__rate_interval]))
@@ -370,79 +370,79 @@ node:
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_tls_handshake_duration_seconds_bucket[$__rate_interval])))
       - title: Logins in progress
-        question: Do logins wait for their turn, or for a password to be hashed?
+        question: How many logins are in progress, and how many are queued for password hashing?
         unit: short
         queries:
           '{{instance}} in progress': sum by (instance) (rookery_logins_in_progress)
           '{{instance}} hashing': sum by (instance) (rookery_login_queue)
       - title: Delayed logins
-        question: How often did logins wait because there are too many at one time?
+        question: How often are logins delayed by the concurrency limit, or to give priority to authenticated connections?
         unit: ops
         queries:
-          for other logins: sum(rate(rookery_login_waits_total[$__rate_interval]))
-          for users who are logged in: sum(rate(rookery_newcomer_waits_total[$__rate_interval]))
+          concurrency limit: sum(rate(rookery_login_waits_total[$__rate_interval]))
+          authenticated connections first: sum(rate(rookery_newcomer_waits_total[$__rate_interval]))
       - title: Addresses with failed logins
-        question: How many addresses are remembered for failed logins?
+        question: How many IP addresses are tracked for failed logins?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_login_failure_addresses)
-      - title: Tokens
-        question: What becomes of the tokens that clients log in with?
+      - title: Login tokens
+        question: How many login token events occur per second, by event?
         unit: ops
         queries:
           '{{event}}': sum by (event) (rate(rookery_login_tokens_total[$__rate_interval]))
       - title: Rate limits
-        question: Which limit slows clients down?
+        question: Which rate limiters are throttling clients?
         unit: ops
         queries:
           '{{limiter}}': sum by (limiter) (rate(rookery_rate_limited_total[$__rate_interval]))
       - title: Exceeded limits
-        question: Which limit was something refused for?
+        question: Which limits cause requests to be refused?
         unit: ops
         queries:
           '{{limit}}': sum by (limit) (rate(rookery_limits_exceeded_total[$__rate_interval]))
-    Processor and memory:
+    CPU and memory:
       - title: CPU
-        question: How many processors does each server use?
+        question: How many CPU cores does each node use?
         unit: short
         queries:
           '{{instance}}': rate(process_cpu_seconds_total[$__rate_interval])
       - title: Busiest thread
-        question: What part of the time does the busiest thread work?
+        question: What fraction of the time is the busiest worker thread busy?
         unit: percentunit
         thresholds: {warning: '> 0.9'}
         queries:
           '{{instance}}': max by (instance) (rookery_runtime_worker_busy_ratio)
       - title: Scheduling lag (p99)
-        question: How late does work begin that is due?
+        question: How long do runnable tasks wait for a thread?
         unit: s
         thresholds: {warning: '> 0.25', alert: RookeryOverloaded}
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_runtime_scheduling_lag_seconds_bucket[$__rate_interval])))
-      - title: Wait of blocking work (p99)
-        question: How long does work that blocks, such as on files, wait for a thread?
+      - title: Blocking pool lag (p99)
+        question: How long do blocking tasks, such as file I/O, wait for a thread?
         unit: s
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_runtime_blocking_lag_seconds_bucket[$__rate_interval])))
       - title: Memory
-        question: How much memory is used, and how much may be?
+        question: How does resident memory compare with the memory limit?
         unit: bytes
         queries:
           '{{instance}} used': process_resident_memory_bytes
           '{{instance}} limit': rookery_memory_limit_bytes
-      - title: Memory in use
-        question: What part of its memory limit does each server use?
+      - title: Memory usage
+        question: What fraction of its memory limit does each node use?
         unit: percentunit
         thresholds: {warning: '> 0.8', alert: RookeryMemoryHigh}
         queries:
           '{{instance}}': process_resident_memory_bytes / on (instance) (rookery_memory_limit_bytes > 0)
       - title: Allocator
-        question: What has the server asked for, and what does it take?
+        question: How much memory does the allocator hold, by kind?
         unit: bytes
         queries:
           '{{instance}} {{kind}}': sum by (instance, kind) (rookery_memory_allocated_bytes)
       - title: Open files
-        question: What part of the files that may be open is open?
+        question: What fraction of the file descriptor limit is in use?
         unit: percentunit
         thresholds: {warning: '> 0.8'}
         queries:
@@ -452,8 +452,8 @@ node:
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_actors)
-      - title: Restarted accounts
-        question: How often did the server start the handling of an account again after a bug?
+      - title: Account restarts
+        question: How often is an account's state machine restarted after a panic?
         unit: ops
         thresholds: {warning: '> 0'}
         queries:
@@ -465,27 +465,27 @@ node:
         queries:
           '{{instance}}': sum by (instance) (rookery_messages_in_flight)
       - title: Queued work
-        question: How much waits inside the server?
+        question: How many items are in the server's internal queues?
         unit: short
         queries:
           '{{instance}} {{actor}}': sum by (instance, actor) (rookery_mailbox_messages)
       - title: Longest queue
-        question: How much waits for the account that most waits for?
+        question: How long is the longest account queue, rounded up to a power of two?
         unit: short
         queries:
           '{{instance}}': max by (instance) (rookery_mailbox_messages_max)
-      - title: Refused by full queues
-        question: Whose queue was full?
+      - title: Queue rejections
+        question: How many items are rejected because an internal queue is full, by actor?
         unit: ops
         queries:
           '{{actor}}': sum by (actor) (rate(rookery_mailbox_rejected_total[$__rate_interval]))
-      - title: Unread by clients
-        question: How many bytes wait for clients that read slowly?
+      - title: Outgoing session queues
+        question: How many bytes are queued for slow clients?
         unit: bytes
         queries:
           '{{instance}}': sum by (instance) (rookery_session_queue_bytes)
       - title: Processing time (p99)
-        question: How long does the server work on what it reads, and on what it routes?
+        question: How long does the server spend processing input and routing it?
         unit: s
         queries:
           '{{instance}} reading': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_read_processing_duration_seconds_bucket[$__rate_interval])))
@@ -495,35 +495,35 @@ node:
         unit: bytes
         queries:
           '{{direction}}': histogram_quantile(0.99, sum by (direction, le) (rate(rookery_stanza_bytes_bucket[$__rate_interval])))
-      - title: Corrected senders
-        question: How many stanzas named a wrong sender?
+      - title: Spoofed senders
+        question: How many stanzas had a forged sender address that the server corrected?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_stanzas_spoofed_total[$__rate_interval]))
-      - title: Stanzas to many
-        question: How many copies are made of stanzas to many, and why are some refused?
+      - title: Multicast
+        question: How many multicast copies are sent, and why are multicast stanzas refused?
         unit: ops
         queries:
           copies: sum(rate(rookery_multicast_copies_total[$__rate_interval]))
           '{{reason}}': sum by (reason) (rate(rookery_multicast_refused_total[$__rate_interval]))
     Stream management (XEP-0198):
       - title: Streams
-        question: How many streams use it, and what for?
+        question: How many streams use stream management, by mode?
         unit: short
         queries:
           '{{mode}}': sum by (mode) (rookery_sm_streams)
-      - title: Waiting sessions
-        question: How many sessions wait for their client to come back?
+      - title: Detached sessions
+        question: How many sessions have lost their connection and can be resumed?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_sm_detached_sessions)
-      - title: Ended sessions
-        question: Why do sessions end that waited for their client?
+      - title: Ended detached sessions
+        question: How many detached sessions end per second, by reason?
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_sm_detached_ended_total[$__rate_interval]))
       - title: Unacknowledged stanzas
-        question: How many stanzas have clients not acknowledged, in all and one client at most?
+        question: How many stanzas are unacknowledged, in total and on the worst stream?
         unit: short
         queries:
           '{{instance}} all': sum by (instance) (rookery_sm_unacked_stanzas)
@@ -534,41 +534,41 @@ node:
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_sm_ack_duration_seconds_bucket[$__rate_interval])))
       - title: Resumption time (p99)
-        question: How long do resumptions take, by where the session was?
+        question: How long do resumptions take, by origin of the session?
         unit: s
         queries:
           '{{origin}}': histogram_quantile(0.99, sum by (origin, le) (rate(rookery_sm_resume_duration_seconds_bucket[$__rate_interval])))
       - title: Lost connections
-        question: How do sessions lose their connection?
+        question: How often do sessions lose their connection, and why?
         unit: ops
         queries:
-          session waits: sum(rate(rookery_sm_detached_total[$__rate_interval]))
-          too many wait already: sum(rate(rookery_sm_detached_refused_total[$__rate_interval]))
-          client is silent: sum(rate(rookery_sm_silent_clients_total[$__rate_interval]))
-          client does not acknowledge: sum(rate(rookery_sm_queue_limit_closed_total[$__rate_interval]))
-      - title: Stanzas sent again
-        question: How many stanzas are sent again on resumed streams?
+          detached: sum(rate(rookery_sm_detached_total[$__rate_interval]))
+          detached session limit reached: sum(rate(rookery_sm_detached_refused_total[$__rate_interval]))
+          client timed out: sum(rate(rookery_sm_silent_clients_total[$__rate_interval]))
+          unacknowledged stanza limit reached: sum(rate(rookery_sm_queue_limit_closed_total[$__rate_interval]))
+      - title: Replayed stanzas
+        question: How many stanzas are replayed on resumed streams?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_sm_replayed_stanzas_total[$__rate_interval]))
-      - title: Waiting resumptions
-        question: How many clients wait until their stream is resumed?
+      - title: Pending resumptions
+        question: How many clients are waiting for their stream to be resumed?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_sm_resumptions_waiting)
     Store:
       - title: Store operations
-        question: What is the store asked?
+        question: How many store operations run per second, by operation?
         unit: ops
         queries:
           '{{operation}}': sum by (operation) (rate(rookery_store_operations_total[$__rate_interval]))
-      - title: Time of store operations (p99)
-        question: Which operation of the store is slow?
+      - title: Store latency (p99)
+        question: How long do store operations take, by operation?
         unit: s
         queries:
           '{{operation}}': histogram_quantile(0.99, sum by (operation, le) (rate(rookery_store_operation_duration_seconds_bucket[$__rate_interval])))
       - title: Queued store operations
-        question: How many operations wait for the store?
+        question: How many store operations are queued?
         unit: short
         queries:
           '{{instance}} {{queue}}': sum by (instance, queue) (rookery_store_queue_operations)
@@ -577,8 +577,8 @@ node:
         unit: bytes
         queries:
           '{{instance}} {{backend}}': sum by (instance, backend) (rookery_store_bytes)
-      - title: Reconnections to Redis
-        question: How often is a connection to Redis made again?
+      - title: Redis reconnects
+        question: How often does a node reconnect to Redis?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_store_reconnects_total[$__rate_interval]))
@@ -588,7 +588,7 @@ node:
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_message_log_commit_duration_seconds_bucket[$__rate_interval])))
       - title: 'Message log: queue'
-        question: How many operations wait for the message log?
+        question: How many reads and writes are queued for the message log?
         unit: short
         queries:
           '{{instance}} writing': sum by (instance) (rookery_message_log_queue_writes)
@@ -600,7 +600,7 @@ node:
           '{{instance}} rows': sum by (instance) (rate(rookery_message_log_rows_total[$__rate_interval]))
           '{{instance}} syncs': sum by (instance) (rate(rookery_message_log_syncs_total[$__rate_interval]))
       - title: 'Message log: failures'
-        question: Why could the message log not be written?
+        question: How many writes to the message log fail, by reason?
         unit: ops
         thresholds: {critical: '> 0'}
         queries:
@@ -611,14 +611,14 @@ node:
         queries:
           '{{instance}}': sum by (instance) (rookery_message_log_unindexed)
       - title: 'Message log: index failures'
-        question: How often could the index of the message log not be written?
+        question: How many writes to the message log's index fail?
         unit: ops
         thresholds: {critical: '> 0'}
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_message_log_index_failures_total[$__rate_interval]))
     Archives:
       - title: Archive queries
-        question: How do queries of archives end?
+        question: How many archive queries run per second, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_archive_queries_total[$__rate_interval]))
@@ -627,13 +627,13 @@ node:
         unit: s
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_archive_query_duration_seconds_bucket[$__rate_interval])))
-      - title: Removed messages
-        question: How many messages are removed because of their age or number?
+      - title: Trimmed messages
+        question: How many archived messages are deleted by the age or count limit?
         unit: ops
         queries:
           '{{kept}}': sum by (kept) (rate(rookery_archive_trimmed_rows_total[$__rate_interval]))
       - title: Archive results
-        question: How many messages are sent as results of queries?
+        question: How many messages do archive queries return?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_archive_results_total[$__rate_interval]))
@@ -643,61 +643,61 @@ node:
         thresholds: {warning: '> 0'}
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_archive_copies_lost_total[$__rate_interval]))
-      - title: Clean-up rounds
-        question: How often are all archives searched for messages to remove?
+      - title: Trim rounds
+        question: How often are all archives scanned for messages to delete?
         unit: ops
         queries:
           '{{instance}} {{result}}': sum by (instance, result) (rate(rookery_archive_trim_rounds_total[$__rate_interval]))
-      - title: Last clean-up
-        question: How long did the last clean-up take, and how long ago did it end?
+      - title: Last trim round
+        question: How long did the last trim round take, and how long ago did it finish?
         unit: s
         queries:
           '{{instance}} took': rookery_archive_trim_duration_seconds
           '{{instance}} ended': time() - (rookery_archive_trim_finished_timestamp_seconds > 0)
     Administration and features:
       - title: Admin requests
-        question: What do operators ask for?
+        question: How many admin API requests arrive, by method and status code?
         unit: ops
         queries:
           '{{method}} {{code}}': sum by (method, code) (rate(rookery_admin_requests_total[$__rate_interval]))
       - title: Refused admin requests
-        question: Who is turned away from administration?
+        question: How many admin API requests are denied, by reason?
         unit: ops
         queries:
           '{{reason}}': sum by (reason) (rate(rookery_admin_denied_total[$__rate_interval]))
-      - title: Relayed files
-        question: How many files go through the relay at this moment?
+      - title: Relay streams
+        question: How many file transfers are being relayed?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_relay_streams)
-      - title: Expired files
-        question: How many files were removed because their time was over?
+      - title: Expired uploads
+        question: How many uploaded files are deleted on expiry?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_uploads_expired_total[$__rate_interval]))
-      - title: Connections of components
-        question: How many connections of components are open?
+      - title: Component connections
+        question: How many component connections are open?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_component_connections)
       - title: 'Entity capabilities: lookups'
-        question: How often does the server know what a client can do?
+        question: How many capability cache lookups are there, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_capabilities_lookups_total[$__rate_interval]))
       - title: 'Entity capabilities: answers'
-        question: What comes of asking clients what they can do?
+        question: What are the outcomes of capability queries to clients, and how many cache entries are evicted?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_capabilities_answers_total[$__rate_interval]))
-          forgotten: sum(rate(rookery_capabilities_evicted_total[$__rate_interval]))
+          evicted: sum(rate(rookery_capabilities_evicted_total[$__rate_interval]))
       - title: 'Entity capabilities: cache'
-        question: How many answers of clients are remembered?
+        question: How many capability sets are cached?
         unit: short
         queries:
           '{{instance}}': sum by (instance) (rookery_capabilities_cached)
       - title: 'Entity capabilities: memory'
-        question: How much memory do remembered capabilities take?
+        question: How much memory does the capability cache use?
         unit: bytes
         queries:
           '{{instance}}': sum by (instance) (rookery_capabilities_cached_bytes)
@@ -716,7 +716,7 @@ cluster:
         queries:
           servers: *serving
       - title: Failure tolerance
-        question: 'How many more serving voters may be lost? -1: there is no quorum or no leader.'
+        question: 'How many more serving voters can fail without losing the quorum? -1: there is no quorum or no leader.'
         unit: short
         kind: stat
         whole_job: true
@@ -737,15 +737,15 @@ cluster:
         thresholds: {critical: '<= 0'}
         queries:
           '{{instance}}': rookery_raft_leader_id
-      - title: Lost nodes
-        question: From how many nodes did others have to take over in the time shown?
+      - title: Nodes declared dead
+        question: How many nodes were declared dead in the selected time range?
         unit: short
         kind: stat
         thresholds: {warning: '> 0'}
         queries:
           nodes: sum(increase(rookery_cluster_nodes_given_up_total[$__range]))
       - title: Protocol
-        question: Which version of their protocol do the nodes speak?
+        question: Which version of the cluster protocol is in use?
         unit: none
         kind: stat
         queries:
@@ -758,111 +758,111 @@ cluster:
         queries:
           changes: max(increase(rookery_raft_leader_changes_total[1h]))
       - title: Raft state
-        question: What is each node?
+        question: Which Raft role does each node have?
         unit: short
         queries:
           '{{instance}} {{state}}': rookery_raft_state == 1
       - title: Lease
-        question: Does each node reach a majority? 0 means no, and the node serves nobody.
+        question: Does each node hold a lease from a quorum? 0 means no, and the node stops serving.
         unit: short
         thresholds: {critical: '<= 0', alert: RookeryNodeCutOff}
         queries:
           '{{instance}}': rookery_cluster_lease_held
       - title: Unreachable nodes
-        question: Which node does not reach which?
+        question: Which peers can each node not reach?
         unit: short
         thresholds: {warning: '>= 1', alert: RookeryPeerDown}
         queries:
           '{{instance}} to {{peer}}': rookery_cluster_peer_state{state="down"} == 1
     Between nodes:
       - title: Round-trip time
-        question: How long does another node take to answer?
+        question: What is the round-trip time to each peer?
         unit: s
         queries:
           '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_peer_rtt_seconds)
       - title: Probe time (p99)
-        question: How long do messages take to other nodes and back, by the way of all stanzas?
+        question: What is the round-trip time of probes over the stanza forwarding path?
         unit: s
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_cluster_probe_duration_seconds_bucket[$__rate_interval])))
       - title: Lost probes
-        question: What part of the probes between two nodes does not arrive in time?
+        question: What fraction of the probes between two nodes times out?
         unit: percentunit
         thresholds: {warning: '> 0.1', alert: RookeryProbesLost}
         queries:
           '{{instance}} to {{peer}}': sum by (instance, peer) (rate(rookery_cluster_probes_total{result="lost"}[$__rate_interval])) / sum by (instance, peer) (rate(rookery_cluster_probes_total[$__rate_interval]))
       - title: Clock offset
-        question: How far apart are the clocks?
+        question: What is the clock skew between nodes?
         unit: s
         thresholds: {warning: '> 0.5', alert: RookeryClocksDiffer}
         queries:
           '{{peer}}': max by (peer) (rookery_cluster_clock_offset_seconds)
       - title: Failed RPCs
-        question: Which node does not answer calls?
+        question: How many RPCs fail, by peer?
         unit: ops
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_rpc_peer_failures_total[$__rate_interval]))
       - title: RPC time (p99)
-        question: How long do calls take?
+        question: How long do RPCs to peers take, by method?
         unit: s
         queries:
           '{{method}}': histogram_quantile(0.99, sum by (method, le) (rate(rookery_cluster_rpc_client_duration_seconds_bucket[$__rate_interval])))
       - title: RPCs
-        question: What are other nodes asked, and do they answer?
+        question: How many RPCs are sent to peers, by method and status code?
         unit: ops
         queries:
           '{{method}} {{code}}': sum by (method, code) (rate(rookery_cluster_rpc_client_total[$__rate_interval]))
-      - title: Stanzas between nodes
-        question: How many stanzas go to other nodes?
+      - title: Forwarded stanzas
+        question: How many stanzas are forwarded between nodes?
         unit: ops
         queries:
           '{{instance}} {{direction}}': sum by (instance, direction) (rate(rookery_cluster_forwarded_stanzas_total[$__rate_interval]))
       - title: 'Forward queue: stanzas'
-        question: How many stanzas wait for another node?
+        question: How many stanzas are queued for each peer?
         unit: short
         queries:
           '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_stanzas)
       - title: 'Forward queue: oldest'
-        question: How long does the oldest stanza wait for another node?
+        question: How old is the oldest stanza queued for each peer?
         unit: s
         thresholds: {warning: '> 5', alert: RookeryPeerMessagesLate}
         queries:
           '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_oldest_seconds)
       - title: 'Forward queue: memory'
-        question: How much memory do stanzas take that wait for another node?
+        question: How much memory do the stanzas queued for each peer use?
         unit: bytes
         queries:
           '{{instance}} to {{peer}}': max by (instance, peer) (rookery_cluster_forward_queue_bytes)
       - title: Backpressure
-        question: How often was something refused because too much waits for another node?
+        question: How often is a stanza refused because the queue for a peer is full?
         unit: ops
         thresholds: {warning: '> 0'}
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_backpressure_total[$__rate_interval]))
-      - title: Lost between nodes
-        question: How many messages between nodes could not be read? It has to be 0.
+      - title: Undecodable peer messages
+        question: How many messages from peers could not be decoded? Must be 0.
         unit: ops
         thresholds: {critical: '> 0', alert: RookeryMessagesLost}
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_unreadable_letters_total[$__rate_interval]))
-      - title: New streams between nodes
-        question: How often is a stream to another node opened?
+      - title: New forwarding streams
+        question: How often is a forwarding stream to a peer opened?
         unit: ops
         queries:
           '{{instance}} {{peer}}': sum by (instance, peer) (rate(rookery_cluster_forward_connections_total[$__rate_interval]))
-      - title: Repeated messages of rooms
-        question: How many messages of rooms came twice after the loss of a node, and were left out?
+      - title: Duplicate room messages
+        question: How many duplicate room messages are dropped after a node failure?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_session_repeated_messages_total[$__rate_interval]))
       - title: Stale routes
-        question: What becomes of stanzas whose recipient is on another node by then?
+        question: How are stanzas handled whose recipient has moved to another node?
         unit: ops
         queries:
           '{{action}}': sum by (action) (rate(rookery_route_stale_total[$__rate_interval]))
-    Log of the cluster (Raft):
+    Raft:
       - title: Proposals
-        question: Do proposals get into the log?
+        question: How many Raft proposals are made per second, by result?
         unit: ops
         queries:
           '{{result}}': sum by (result) (rate(rookery_raft_proposals_total[$__rate_interval]))
@@ -873,50 +873,50 @@ cluster:
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_proposal_duration_seconds_bucket[$__rate_interval])))
       - title: Append time (p99)
-        question: How long do writes to the disk take?
+        question: How long does it take to append to the Raft log on disk?
         unit: s
         thresholds: {warning: '> 0.1'}
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_append_duration_seconds_bucket[$__rate_interval])))
       - title: Apply time (p99)
-        question: How long does it take to apply an entry of the log?
+        question: How long does it take to apply a Raft log entry?
         unit: s
         queries:
           '{{instance}}': histogram_quantile(0.99, sum by (instance, le) (rate(rookery_raft_apply_duration_seconds_bucket[$__rate_interval])))
       - title: Proposal retries
-        question: How many proposals are made again, because nobody answered?
+        question: How many proposals are retried for lack of a response?
         unit: ops
         queries:
           '{{instance}}': sum by (instance) (rate(rookery_raft_proposal_retries_total[$__rate_interval]))
       - title: Log index
-        question: How far is each node with the log?
+        question: What are the last and the applied log index on each node?
         unit: none
         queries:
           '{{instance}} {{pointer}}': rookery_raft_log_index{pointer=~"last|applied"}
       - title: Term
-        question: Are there elections? Each raises the term.
+        question: What is the current Raft term? Each election increments it.
         unit: none
         queries:
           '{{instance}}': rookery_raft_term
       - title: Heartbeat age
-        question: How long ago did a majority answer the leader, and each node?
+        question: How long ago did a quorum, and each peer, last acknowledge the leader?
         unit: s
         thresholds: {warning: '> 5'}
         queries:
-          majority: max(rookery_raft_quorum_ack_age_seconds)
+          quorum: max(rookery_raft_quorum_ack_age_seconds)
           '{{peer}}': max by (peer) (rookery_raft_peer_heartbeat_age_seconds)
       - title: Membership changes
-        question: How does the leader change who votes?
+        question: How many Raft membership changes are there, by operation and result?
         unit: ops
         queries:
           '{{operation}} {{result}}': sum by (operation, result) (rate(rookery_raft_membership_changes_total[$__rate_interval]))
       - title: Replication lag
-        question: How many entries of the log does a node lack?
+        question: How many log entries is each peer behind the leader?
         unit: short
         queries:
           '{{peer}}': max by (peer) (rookery_raft_replication_lag_entries)
       - title: Log size
-        question: How much of the disk does the log take?
+        question: How much disk space does the Raft log use?
         unit: bytes
         queries:
           '{{instance}}': rookery_raft_log_bytes
@@ -936,12 +936,12 @@ cluster:
         queries:
           '{{operation}}': histogram_quantile(0.99, sum by (operation, le) (rate(rookery_raft_snapshot_duration_seconds_bucket[$__rate_interval])))
       - title: 'Routing table: entries'
-        question: How many accounts and nodes are in the table that all nodes share?
+        question: How many accounts and nodes are in the replicated routing table?
         unit: short
         queries:
           '{{kind}}': max by (kind) (rookery_routing_table_entries)
       - title: 'Routing table: memory'
-        question: How much memory does that table take?
+        question: How much memory does the routing table use?
         unit: bytes
         queries:
           '{{instance}}': rookery_routing_table_bytes
@@ -952,12 +952,12 @@ cluster:
         queries:
           '{{instance}} {{phase}}': rookery_drain_sessions
       - title: Drained sessions
-        question: What became of the sessions of draining nodes?
+        question: How many sessions are drained per second, by outcome?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_drain_sessions_total[$__rate_interval]))
       - title: Moved accounts
-        question: What became of accounts that moved from one node to another?
+        question: How many accounts move between nodes, by outcome?
         unit: ops
         queries:
           '{{outcome}}': sum by (outcome) (rate(rookery_home_moves_total[$__rate_interval]))

@@ -1,10 +1,10 @@
-# One server for one domain, with a certificate from Let's Encrypt. The domain has to lead to this machine.
+# A standalone server for one domain, with a certificate from Let's Encrypt. The domain must resolve to this machine.
 #
 #   export DOMAIN=example.org CONTACT=mailto:admin@example.org
 #   docker compose --file deploy/compose/alone.yaml up --build --wait
 #   docker compose --file deploy/compose/alone.yaml exec rookery rookery user add alice@example.org
 #
-# Everything that it keeps is in the volume `rookery`.
+# All data is in the volume `rookery`.
 name: rookery
 
 services:
@@ -20,7 +20,7 @@ services:
       ROOKERY_LISTENER_HTTP_TLS_ADDRESS: 0.0.0.0:5443
       ROOKERY_LISTENER_HTTP_URL: https://${DOMAIN}
       ROOKERY_FEDERATION_ADDRESS: 0.0.0.0:5269
-      # Nobody sends clients here by the health of the container.
+      # No load balancer routes clients by the container's health.
       ROOKERY_SHUTDOWN_GRACE_SECONDS: "0"
       ROOKERY_ACME_ENABLED: "true"
       ROOKERY_ACME_CONTACT: ${CONTACT:?whom the authority writes to, as mailto:NAME@DOMAIN}

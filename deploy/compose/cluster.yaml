@@ -1,14 +1,14 @@
-# Three nodes that are one server, and their Redis, to play with: what `make cluster` starts, for those with Docker.
+# A three-node cluster with Redis, for experiments. The Docker equivalent of `make cluster`.
 #
 #   docker compose --file deploy/compose/cluster.yaml up --build --wait
 #   docker compose --file deploy/compose/cluster.yaml exec node-1 rookery user add alice@localhost --password PASSWORD
 #   docker compose --file deploy/compose/cluster.yaml exec node-1 rookery cluster status
 #   docker compose --file deploy/compose/cluster.yaml cp node-1:/var/lib/rookery/data/tls/ca.pem .
 #
-# Node N is at the ports 1N222 (STARTTLS), 1N223 (direct TLS), 1N443 (a page to chat with: https://localhost:11443/) and 1N091
-# (metrics) of this machine only. Clients have to trust the authority in ca.pem. `--profile monitoring` before `up` starts
-# Prometheus with the alerts (http://localhost:10090) and Grafana with the dashboards (http://localhost:10030), too.
-# `down --volumes` ends it and removes what it kept.
+# Node N listens on ports 1N222 (STARTTLS), 1N223 (direct TLS), 1N443 (web chat: https://localhost:11443/) and 1N091
+# (metrics), on loopback only. Clients must trust the CA in ca.pem. `--profile monitoring` before `up` also starts
+# Prometheus with the alerts (http://localhost:10090) and Grafana with the dashboards (http://localhost:10030).
+# `down --volumes` stops the cluster and deletes its data.
 name: rookery-cluster
 
 x-node: &node
@@ -27,11 +27,11 @@ x-node: &node
     ROOKERY_STORE_REDIS_DURABILITY: reply
     ROOKERY_CLUSTER_LISTEN: 0.0.0.0:7280
     ROOKERY_CLUSTER_PEERS: node-1:7280,node-2:7280,node-3:7280
-    # Nobody but these containers reaches the ports of their network.
+    # Only these containers can reach the ports on their network.
     ROOKERY_CLUSTER_PLAINTEXT: "true"
-    # Nobody sends clients here by the health of the containers.
+    # No load balancer routes clients by the containers' health.
     ROOKERY_SHUTDOWN_GRACE_SECONDS: "0"
-  # It ends with 0 as soon as the node has joined the others.
+  # The check exits with 0 once the node has joined the cluster.
   healthcheck: {test: [CMD, rookery, check, ready], interval: 2s, timeout: 2s, retries: 30}
   stop_grace_period: 60s
 
@@ -41,7 +41,7 @@ services:
     command: [redis-server, --save, ""]
     healthcheck: {test: [CMD, redis-cli, ping], interval: 2s, timeout: 2s, retries: 30}
 
-  # It makes the certificate that all of them show to clients.
+  # This node generates the client-facing certificate that all nodes use.
   node-1:
     <<: *node
     depends_on: {redis: {condition: service_healthy}}
@@ -73,7 +73,7 @@ services:
     image: grafana/grafana:12.1.0
     profiles: [monitoring]
     ports: ["127.0.0.1:10030:3000"]
-    # Nobody but this machine reaches it.
+    # Reachable only from this machine.
     environment: {GF_AUTH_ANONYMOUS_ENABLED: "true", GF_AUTH_ANONYMOUS_ORG_ROLE: Admin}
     volumes:
       - ./grafana/datasources.yaml:/etc/grafana/provisioning/datasources/rookery.yaml:ro

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: rookery
-description: An XMPP server, alone or as a cluster
+description: An XMPP server, standalone or clustered
 type: application
 version: 0.2.0
 appVersion: "0.1.0"

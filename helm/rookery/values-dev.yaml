@@ -1,4 +1,4 @@
-# To try the server in a cluster on one's own machine. Nothing is kept.
+# For trying the server on a local Kubernetes cluster. No data is persisted.
 config:
   host: [{name: localhost}]
   log: {level: debug, format: text}

@@ -1,9 +1,9 @@
-# Three pods in three zones, which outlive the loss of one. Needs cert-manager, the Prometheus operator in the namespace
+# Three pods in three zones, tolerating the loss of one. Requires cert-manager, the Prometheus operator in the namespace
 # `monitoring`, and a Redis with two replicas, named in `config.store.redis.urls`.
 replicaCount: 3
 config:
   store: {kind: redis}
-  # Half of the timeout is for moving sessions to other pods, 500 in a second: here 60000.
+  # Half of the timeout is spent moving sessions to other pods, at 500 per second: 60000 sessions here.
   shutdown: {grace_seconds: 15, timeout_seconds: 240}
 terminationGracePeriodSeconds: 270
 clusterTls: {certManager: true}

@@ -1,4 +1,4 @@
-# For going back to the image of revision 1ca6625: see UPGRADING.md. That server finds its peers by DNS only, and hangs if it starts
+# For rolling back to the image of revision 1ca6625: see UPGRADING.md. That server finds its peers by DNS only, and hangs if it starts
 # while a cache still has its pod's previous address. This delays its start until such records have expired.
 extraInitContainers:
   - name: wait-for-dns

@@ -1,68 +1,68 @@
-# The chart's values. Each comment that begins with `# -- ` is a row of README.md, which `helm/readme` writes.
+# Chart values. `helm/readme.py` turns each comment that begins with `# -- ` into a row of README.md.
 
-# -- The settings of the server, by the names that they have in its configuration file. `config.host` is required: it names the
-# domains. What is set here takes precedence over what the chart sets.
+# -- Server settings, with the same keys as the configuration file. `config.host` is required and lists the XMPP
+# domains. These settings override the ones that the chart generates.
 config: {}
 
-# -- How many pods there are. More than one need `config.store.kind: redis`.
+# -- Number of pods. More than one requires `config.store.kind: redis`.
 replicaCount: 1
 
 image:
-  # -- Where the image is.
+  # -- Image repository.
   repository: rookery
-  # -- Its tag; the version of the server that the chart is made for if it is left out.
+  # -- Image tag. Defaults to the chart's `appVersion`.
   tag: ""
-  # -- Its digest, such as `sha256:…`, in place of a tag.
+  # -- Image digest, such as `sha256:…`. Used instead of the tag.
   digest: ""
-  # -- When the image is pulled.
+  # -- Image pull policy.
   pullPolicy: IfNotPresent
-  # -- The Secrets to pull it with, as `- name: NAME`.
+  # -- Image pull Secrets, as `- name: NAME`.
   pullSecrets: []
 
-# -- The name of all objects in place of that of the release.
+# -- Overrides the base name of all objects, which is otherwise derived from the release name.
 fullnameOverride: ""
 
 # -- Labels for all objects.
 commonLabels: {}
 
-# -- The address that the server listens on: `[::]` where pods have IPv6 addresses only.
+# -- Listen address. Use `[::]` for IPv6-only pods.
 listenAddress: 0.0.0.0
 
 # -- The address that a pod of a cluster advertises to the other pods: `name`, its DNS name, or `podIP`. With `podIP`, `listenAddress`
-# has to be of the family of the pod's first IP address: `[::]` for IPv6, `0.0.0.0` for IPv4.
+# must match the address family of the pod's first IP address: `[::]` for IPv6, `0.0.0.0` for IPv4.
 advertise: name
 
 listeners:
-  # -- Whether clients can connect with STARTTLS, at port 5222.
+  # -- Accept client connections with STARTTLS on port 5222.
   c2s: true
-  # -- Whether clients can connect with TLS from the first byte, at port 5223.
+  # -- Accept client connections with direct TLS on port 5223.
   c2sTls: true
-  # -- Whether there is HTTPS for clients, at port 443: WebSocket, BOSH and uploaded files.
+  # -- Serve HTTPS on port 443: WebSocket, BOSH and file uploads.
   https: true
-  # -- Whether people can talk with those of other servers, which connect to port 5269.
+  # -- Enable federation (server-to-server) on port 5269.
   federation: false
-  # -- Whether other pods can connect as components, at port 5347. This is not encrypted. Components in the same pod need no switch.
+  # -- Accept unencrypted component connections from other pods on port 5347. Sidecar components do not need this.
   component: false
 
 service:
   xmpp:
-    # -- The type of the Service for the ports 5222 and 5223.
+    # -- Service type for ports 5222 and 5223.
     type: LoadBalancer
-    # -- `Local` shows the server the addresses of its clients; `Cluster` hides them.
+    # -- `Local` preserves client IP addresses; `Cluster` hides them.
     externalTrafficPolicy: Local
-    # -- Which load balancer; that of the platform if it is left out.
+    # -- Load balancer class. Empty uses the platform's default.
     loadBalancerClass: ""
-    # -- The networks that may connect, such as `192.0.2.0/24`; all if it is empty.
+    # -- Source networks allowed to connect, such as `192.0.2.0/24`. Empty allows all.
     loadBalancerSourceRanges: []
     # -- The addresses of load balancers that send the PROXY protocol, such as `10.0.0.0/8`.
     proxyProtocolFrom: []
-    # -- Annotations, which most platforms have for their load balancers.
+    # -- Service annotations, such as the platform's load balancer options.
     annotations: {}
   http:
-    # -- The type of the Service for port 443. An Ingress needs `ClusterIP` only.
+    # -- Service type for port 443. An Ingress needs `ClusterIP` only.
     type: LoadBalancer
-    # -- The addresses of proxies that end TLS, such as `10.0.0.0/8`: an Ingress, or a load balancer. With some, the pods speak HTTP
-    # without TLS. The Service has port 80 for an Ingress, and port 443 for a load balancer.
+    # -- The addresses of proxies that terminate TLS (an Ingress or a load balancer), such as `10.0.0.0/8`. If set, the pods serve
+    # plain HTTP. The Service has port 80 for an Ingress, and port 443 for a load balancer.
     tlsProxiesFrom: []
     # -- As for `service.xmpp`.
     externalTrafficPolicy: Local
@@ -73,7 +73,7 @@ service:
     # -- As for `service.xmpp`.
     annotations: {}
   federation:
-    # -- The type of the Service for port 5269, with `listeners.federation`.
+    # -- Service type for port 5269, with `listeners.federation`.
     type: LoadBalancer
     # -- As for `service.xmpp`.
     externalTrafficPolicy: Local
@@ -87,198 +87,198 @@ service:
     annotations: {}
 
 ingress:
-  # -- The class of an Ingress for HTTPS, such as `nginx`. Without one there is no Ingress. It needs `service.http.tlsProxiesFrom`.
+  # -- Ingress class for HTTPS, such as `nginx`. Empty creates no Ingress. Requires `service.http.tlsProxiesFrom`.
   className: ""
-  # -- Its annotations. It has to let a WebSocket be silent for minutes, and files be as large as `config.uploads.max_file_bytes`.
+  # -- Ingress annotations. The Ingress must allow WebSockets to idle for minutes, and request bodies up to `config.uploads.max_file_bytes`.
   annotations: {}
 
-# Routes of the Gateway API. The server sees the address of the gateway in place of its clients'.
+# Gateway API routes. The server sees the gateway's address instead of the client's.
 gateway:
-  # -- The listeners of a gateway that pass on port 5222 (TCPRoute), as `- {name: GATEWAY, sectionName: LISTENER}`.
+  # -- Gateway listeners to route to port 5222 (TCPRoute), as `- {name: GATEWAY, sectionName: LISTENER}`.
   c2s: []
-  # -- Those that pass on port 5223 (TLSRoute). They have to be in mode `Passthrough`.
+  # -- Gateway listeners to route to port 5223 (TLSRoute). They must use TLS mode `Passthrough`.
   c2sTls: []
-  # -- Those that pass on port 443 (TLSRoute). They have to be in mode `Passthrough`.
+  # -- Gateway listeners to route to port 443 (TLSRoute). They must use TLS mode `Passthrough`.
   https: []
 
-# The certificate that clients see.
+# The client-facing certificate.
 tls:
-  # -- A Secret with `tls.crt` and `tls.key`. Without one, and without `issuerRef`, the server makes a certificate that no client trusts.
+  # -- A Secret with `tls.crt` and `tls.key`. Without this or `issuerRef`, the server generates a certificate that clients do not trust.
   existingSecret: ""
-  # -- The issuer of cert-manager that signs a certificate for all hosts, as `{kind: ClusterIssuer, name: NAME}`.
+  # -- cert-manager issuer of the certificate for all hosts, as `{kind: ClusterIssuer, name: NAME}`.
   issuerRef: {}
-  # -- Names in that certificate beside the hosts.
+  # -- Additional DNS names for that certificate.
   dnsNames: []
 
-# The certificate that the pods show each other. With more than one pod, one of both is required.
+# The certificate for mutual TLS between pods. A cluster requires one of these two values.
 clusterTls:
-  # -- A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate is for the name `rookery-cluster`.
+  # -- A Secret with `tls.crt`, `tls.key` and `ca.crt`. The certificate must be valid for the name `rookery-cluster`.
   existingSecret: ""
-  # -- Whether cert-manager makes the certificate, and an authority that signs nothing else.
+  # -- Have cert-manager issue the certificate from a dedicated CA.
   certManager: false
 
 redis:
-  # -- A Secret with what is needed to log in to Redis. Its addresses are set in `config.store.redis.urls`.
+  # -- A Secret with the Redis credentials. Set the Redis addresses in `config.store.redis.urls`.
   existingSecret: ""
-  # -- The key of the password in it.
+  # -- Key of the Redis password in that Secret.
   passwordKey: password
-  # -- The key of the password of the Sentinels, if they have one.
+  # -- Key of the Sentinel password, if there is one.
   sentinelPasswordKey: ""
-  # -- The key of the authorities that sign the certificates of Redis, if they are not known to everybody.
+  # -- Key of the CA bundle for Redis, if its certificates come from a private CA.
   caKey: ""
 
 uploads:
   # -- A Secret with `key` and `secret` for the bucket that is set in `config.uploads.bucket`. Without one, the server uses the
   # pod's workload identity.
   bucketSecret: ""
-  # -- A claim with access mode `ReadWriteMany` in which all pods keep the files, in place of a bucket.
+  # -- A `ReadWriteMany` PersistentVolumeClaim that all pods share for uploads, instead of a bucket.
   existingClaim: ""
 
 persistence:
-  # -- Whether what the server keeps outlives its pod. Turn it off for tests only.
+  # -- Keep the data directory on a persistent volume. Disable only for tests.
   enabled: true
   # -- The size of each volume.
   size: 10Gi
-  # -- Its storage class; the default one if it is left out.
+  # -- StorageClass of the volumes. Empty uses the default class.
   storageClass: ""
-  # -- What becomes of the volumes when the release is deleted: `Retain` or `Delete`.
+  # -- Volume retention policy when the release is deleted: `Retain` or `Delete`.
   whenDeleted: Retain
-  # -- What becomes of the volume of a pod that is scaled away.
+  # -- Volume retention policy on scale-down: `Retain` or `Delete`.
   whenScaled: Retain
 
 backup:
-  # -- Whether backups of all accounts are made, as `rookery backup create` does it. `persistence` has to be enabled.
+  # -- Run scheduled backups of all accounts with `rookery backup create`. Requires `persistence.enabled`.
   enabled: false
-  # -- When, by the name of the file: each schedule replaces a file of its own, so that as many are kept as there are schedules.
+  # -- Cron schedules, keyed by backup file name. Each schedule overwrites its own file, so one backup per schedule is kept.
   schedules: {daily: "17 2 * * *", weekly: "17 3 * * 1", monthly: "17 4 1 * *"}
-  # -- The volume that they are written to, as a pod names it: `{persistentVolumeClaim: {claimName: backups}}`. The user 10001 has to be
-  # able to write there.
+  # -- Volume source for the backups, such as `{persistentVolumeClaim: {claimName: backups}}`. It must be writable by
+  # UID 10001.
   destination: {}
-  # -- What each backup may use.
+  # -- Resource requests and limits of a backup job.
   resources:
     requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
 
-# -- How long a pod may take to end. It has to be at least 10 seconds more than `shutdown.grace_seconds` and
-# `shutdown.timeout_seconds` in `config` together.
+# -- Time that a pod gets to shut down. Must be at least `config.shutdown.grace_seconds` plus
+# `config.shutdown.timeout_seconds` plus 10.
 terminationGracePeriodSeconds: 60
 
-# -- The number of the first pod.
+# -- Ordinal of the first pod.
 ordinalStart: 0
 
-# -- What each pod may use. There is no limit for processors, since a node that is slowed down is taken for a lost one.
+# -- Resource requests and limits of each pod. There is no CPU limit, because a throttled node can be declared dead.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 1Gi}
 
 podDisruptionBudget:
-  # -- Whether pods are evicted one after the other.
+  # -- Create a PodDisruptionBudget that allows one eviction at a time.
   enabled: true
 
 updateGuard:
-  # -- Whether an update of a cluster waits while a pod is not ready. This creates ValidatingAdmissionPolicies, which are
+  # -- Pause a cluster's rolling update while a pod is not ready. This creates ValidatingAdmissionPolicies, which are
   # cluster-scoped: turn it off if you may not create those.
   enabled: true
 
 spread:
-  # -- Whether two pods may be on one node: `preferred` avoids it, `required` forbids it.
+  # -- Pod anti-affinity: `preferred` avoids two pods on one Kubernetes node, `required` forbids it.
   nodes: preferred
-  # -- Whether pods may be spread unevenly over zones: `ScheduleAnyway` or `DoNotSchedule`.
+  # -- `whenUnsatisfiable` of the topology spread constraint for zones: `ScheduleAnyway` or `DoNotSchedule`.
   zones: ScheduleAnyway
 
 autoscaling:
-  # -- Whether pods are added by the number of connections. None are removed, since a removed pod is listed as down until it is
-  # decommissioned. Turn it on when you install: in a running release Kubernetes first goes down to one pod.
+  # -- Scale up on the connection count. It never scales down, because a removed pod is listed as down until it is
+  # decommissioned. Enable it at install time: on a running release, Kubernetes first scales down to one pod.
   enabled: false
-  # -- `hpa` needs an adapter that serves the metric `rookery_connections` of pods; `keda` asks Prometheus.
+  # -- `hpa` needs a metrics adapter that serves the pod metric `rookery_connections`; `keda` queries Prometheus.
   kind: hpa
-  # -- The fewest pods.
+  # -- Minimum number of pods.
   minReplicas: 3
-  # -- The most pods.
+  # -- Maximum number of pods.
   maxReplicas: 9
   # -- The target number of connections per pod. 0 derives it from the memory limit, with room for the clients of a pod that fails:
   # 12000 for 1 GiB, and at most 50000.
   connectionsPerPod: 0
-  # -- The address of Prometheus, for `keda`.
+  # -- Prometheus URL, for `keda`.
   prometheusUrl: ""
 
 networkPolicy:
-  # -- Whether the pods accept and open only the connections that they need.
+  # -- Create a NetworkPolicy that allows only the required ingress and egress traffic.
   enabled: true
-  # -- Who may read the metrics and use the administration interface, as peers of a NetworkPolicy; at first the pods of the same
+  # -- NetworkPolicy peers allowed to reach the metrics and the admin API. Defaults to the pods in the same
   # namespace.
   opsFrom:
     - podSelector: {}
-  # -- Who may connect as a component.
+  # -- NetworkPolicy peers allowed to connect as components.
   componentFrom:
     - podSelector: {}
-  # -- The ports of others that the server may connect to: Redis, a bucket, and other servers whose port is neither 5269 nor 5270.
+  # -- Allowed egress ports: for Redis, a bucket, and federated servers on ports other than 5269 and 5270.
   egressPorts: [443, 6379]
-  # -- Further rules for incoming connections.
+  # -- Additional ingress rules.
   extraIngress: []
-  # -- Further rules for outgoing connections.
+  # -- Additional egress rules.
   extraEgress: []
 
 metrics:
   podMonitor:
-    # -- Whether the Prometheus operator reads the metrics. `networkPolicy.opsFrom` has to let it in.
+    # -- Create a PodMonitor for the Prometheus operator. `networkPolicy.opsFrom` must admit Prometheus.
     enabled: false
-    # -- How often.
+    # -- Scrape interval.
     interval: 30s
-    # -- Labels by which the operator finds it.
+    # -- Labels that the operator selects the PodMonitor by.
     labels: {}
   prometheusRule:
-    # -- Whether the Prometheus operator gets the alerts.
+    # -- Create PrometheusRules with the alerts and recording rules.
     enabled: false
-    # -- Labels by which the operator finds them.
+    # -- Labels that the operator selects the PrometheusRules by.
     labels: {}
     # -- The URL at which you publish the runbooks of `docs/operations/alerts`. It is the base of each alert's `runbook_url`.
     runbookBaseUrl: ""
   dashboards:
-    # -- Whether Grafana's sidecar gets the dashboards.
+    # -- Create dashboard ConfigMaps for the Grafana sidecar.
     enabled: false
-    # -- Labels by which the sidecar finds them.
+    # -- Labels that the sidecar selects the ConfigMaps by.
     labels: {grafana_dashboard: "1"}
-    # -- Annotations, such as that for the folder.
+    # -- ConfigMap annotations, such as the Grafana folder.
     annotations: {}
 
-# What `helm test` does: it reads the metrics, logs in, and has messages sent between the pods.
+# `helm test` checks the metrics, logs in, and sends messages between the pods.
 tests:
-  # -- A Secret whose key `accounts` names two accounts, each a line with a JID and its password. `rookery user import` makes them from
-  # the same list. Without it, only the metrics are read.
+  # -- A Secret whose key `accounts` lists two accounts, one `JID PASSWORD` per line. `rookery user import` creates them from
+  # the same list. Without it, only the metrics are checked.
   accountsSecret: ""
-  # -- The key of the authority in the Secret of the certificate, such as `ca.crt`, if it is not known to everybody.
+  # -- Key of the CA certificate in the TLS Secret, such as `ca.crt`, if the CA is private.
   caKey: ""
 
-# -- Annotations of the pods.
+# -- Pod annotations.
 podAnnotations: {}
-# -- Labels of the pods.
+# -- Pod labels.
 podLabels: {}
 # -- The service account of the pods and the backup jobs. The server needs one only as its identity for a bucket.
 serviceAccountName: ""
 serviceAccount:
-  # -- Whether the chart creates the service account. Its name is `serviceAccountName`, or else that of the StatefulSet.
+  # -- Create the service account. Its name is `serviceAccountName`, or else that of the StatefulSet.
   create: false
-  # -- Its annotations, such as `eks.amazonaws.com/role-arn`.
+  # -- Service account annotations, such as `eks.amazonaws.com/role-arn`.
   annotations: {}
 # -- The priority class of the pods.
 priorityClassName: ""
-# -- Labels of the nodes that pods may be on.
+# -- Node selector of the pods.
 nodeSelector: {}
-# -- Taints that pods tolerate.
+# -- Tolerations of the pods.
 tolerations: []
-# -- Further rules for the nodes that pods may be on. `podAntiAffinity` here takes the place of `spread.nodes`.
+# -- Additional affinity rules. A `podAntiAffinity` here replaces `spread.nodes`.
 affinity: {}
 
-# -- Variables of the environment, such as secrets for settings: `ROOKERY_FEATURES_EXTERNAL_SERVICES_SECRET`.
+# -- Additional environment variables, for example for secret settings such as `ROOKERY_FEATURES_EXTERNAL_SERVICES_SECRET`.
 extraEnv: []
-# -- Volumes of the pods, such as Secrets with the secrets of components.
+# -- Additional volumes, such as Secrets for components.
 extraVolumes: []
-# -- Where they are mounted in the server's container.
+# -- Additional volume mounts of the server container.
 extraVolumeMounts: []
-# -- Containers beside the server, such as components, which reach it at `127.0.0.1:5347`.
+# -- Sidecar containers, such as components, which reach the server at `127.0.0.1:5347`.
 extraContainers: []
-# -- Containers that run before the server.
+# -- Additional init containers.
 extraInitContainers: []
-# -- Objects that are installed with the chart.
+# -- Additional Kubernetes objects to install with the release.
 extraObjects: []

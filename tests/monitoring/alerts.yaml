@@ -1,13 +1,13 @@
-# For each alert, data with which it fires, and data with which it stays silent.
+# For each alert, input series that fire it and input series that do not.
 #
 # name of the alert, with its severity if it has several:
-#   after: the time at which it is looked at; the data begin at 0
+#   after: the evaluation time; the series start at 0
 #   fires: {series: values}
 #   silent: {series: values}
 #
 # There is a value for each minute, in the notation of `promtool test rules`: 0+5x10 is 0, 5, 10 and so on to 50; 1x10 is eleven times 1.
 # 0x10 would be a hexadecimal number: eleven times 0 is 0+0x10.
-# Series without the labels job and instance get some.
+# Series without the labels job and instance get default values.
 
 RookeryLoginsFailing critical:
   after: 1h
@@ -61,7 +61,7 @@ RookeryMessagesUnaccounted:
     'rookery_messages_settled_total{outcome="delivered"}': 1000x20
     'rookery_messages_lost_total{reason="decode"}': 0+0x20
     'rookery_messages_in_flight': 0+0x20
-  silent:  # 50 are missing, and 60 come in each second
+  silent:  # 50 are missing, and 60 arrive per second
     'rookery_messages_accepted_total': 100+3600x20
     'rookery_messages_settled_total{outcome="delivered"}': 0+3600x20
     'rookery_messages_lost_total{reason="decode"}': 0+0x20
@@ -101,7 +101,7 @@ RookeryCrashLooping:
   fires:
     'rookery_build_info{version="1.0.0"}': 1x10
     'process_start_time_seconds': 0+60x10
-  silent:  # one restart, and another program
+  silent:  # one restart, and an unrelated job
     'rookery_build_info{version="1.0.0"}': 1x10
     'process_start_time_seconds': 1x5 300x5
     'process_start_time_seconds{job="web"}': 0+60x10
@@ -111,7 +111,7 @@ RookeryDown:
   fires:
     'up': 1x10 0+0x10
     'rookery_build_info{version="1.0.0"}': 1x10
-  silent:  # another program
+  silent:  # an unrelated job
     'up{job="web"}': 0+0x20
     'rookery_build_info{version="1.0.0"}': 1x20
 
@@ -127,7 +127,7 @@ RookeryClientsRefused:
   after: 20m
   fires:
     'rookery_connections_rejected_total{listener="c2s",reason="memory"}': 0+6x20
-  silent:  # one address has too many
+  silent:  # a per-address limit
     'rookery_connections_rejected_total{listener="c2s",reason="memory"}': 0+0x20
     'rookery_connections_rejected_total{listener="c2s",reason="address_connections"}': 0+6x20
 
@@ -172,7 +172,7 @@ RookeryPasswordGuessing:
   after: 3h
   fires:
     'rookery_logins_total{result="auth_failed"}': 0+60x150 9000+1200x30
-  silent:  # as many as always
+  silent:  # the usual rate
     'rookery_logins_total{result="auth_failed"}': 0+1200x180
 
 RookeryCertificateExpires warning:
@@ -308,7 +308,7 @@ RookeryProbesLost:
   fires:
     'rookery_cluster_probes_total{peer="b:7280",result="ok"}': 0+9x20
     'rookery_cluster_probes_total{peer="b:7280",result="lost"}': 0+3x20
-  silent:  # one node was killed, and another is gone for good
+  silent:  # one node was killed, and another is permanently down
     'rookery_cluster_probes_total{peer="b:7280",result="ok"}': 0+12x20
     'rookery_cluster_probes_total{peer="b:7280",result="lost"}': 0+0x14 3x6
     'rookery_cluster_probes_total{peer="c:7280",result="ok"}': 100x20
@@ -328,6 +328,6 @@ RookeryVersionsDiffer:
     'rookery_build_info{version="1.1.0",instance="b"}': 1x1500
     'rookery_cluster_lease_held{instance="a"}': 1x1500
     'rookery_cluster_lease_held{instance="b"}': 1x1500
-  silent:  # two servers that are alone
+  silent:  # two standalone servers
     'rookery_build_info{version="1.0.0",instance="a"}': 1x1500
     'rookery_build_info{version="1.1.0",instance="b"}': 1x1500

@@ -1,4 +1,4 @@
-# Whether a deployment has its nodes and whether they serve. A deployment is one job in one namespace.
+# Availability of a deployment's nodes. A deployment is one job in one namespace.
 #
 # `job:rookery_nodes:expected` is optional. The chart records it for its release; docs/operations/alerts/README.md shows how to
 # declare it without the chart.
@@ -35,7 +35,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No node serves clients
+          summary: No node is serving clients
           description: 'All nodes of {{ $labels.job }} are absent, pending, unreachable or not ready.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNoNodeServing.md
       # Counts the nodes that served within 5 minutes, because one node is out at almost every moment of a rolling restart.
@@ -48,7 +48,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Fewer nodes serve than are wanted
+          summary: Fewer nodes are serving than expected
           description: '{{ $value }} of the nodes of {{ $labels.job }} are absent, pending or not ready.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNodesMissing.md
       - alert: RookeryNodeStuck
@@ -57,7 +57,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node does not finish starting, joining or draining
+          summary: A node is stuck starting, joining or draining
           description: '{{ or $labels.pod $labels.instance }} has been {{ $labels.state }} for more than 10 minutes.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNodeStuck.md
       # A restarted container keeps its address. A pod that a rollout replaces is a new instance, and does not count.
@@ -70,6 +70,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node restarts repeatedly
+          summary: A node is crash looping
           description: '{{ or $labels.pod $labels.instance }} restarted at least {{ $value }} times in 30 minutes.'
           runbook_url: https://runbooks.example.com/rookery/RookeryCrashLooping.md

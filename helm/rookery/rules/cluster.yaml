@@ -1,5 +1,5 @@
-# How the nodes of a cluster work together. A server that is alone has none of these metrics.
-# All nodes of a cluster have to be one job, and each cluster a job or a namespace of its own.
+# Cluster alerts. A standalone server has none of these metrics.
+# All nodes of a cluster must be in one job, and each cluster needs its own job or namespace.
 groups:
   - name: rookery-cluster
     rules:
@@ -10,18 +10,18 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A node serves nobody, as the majority does not answer it
-          description: '{{ or $labels.pod $labels.instance }} does not reach a majority of the nodes that vote.'
+          summary: A node has lost contact with the quorum and stopped serving
+          description: '{{ or $labels.pod $labels.instance }} cannot reach a quorum of voters.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNodeCutOff.md
       - alert: RookeryRaftStopped
         expr: rookery_raft_fatal == 1
         labels:
           severity: critical
         annotations:
-          summary: A node has to be started again
-          description: '{{ or $labels.pod $labels.instance }} cannot write the log that the nodes share.'
+          summary: Raft has stopped on a node, which needs a restart
+          description: '{{ or $labels.pod $labels.instance }} cannot write its Raft log.'
           runbook_url: https://runbooks.example.com/rookery/RookeryRaftStopped.md
-      # With one or two members there is never one to spare. Learners count, because the leader demotes voters that are down.
+      # With one or two members the failure tolerance is always 0. Learners count, because the leader demotes voters that are down.
       # A node that has just begun to serve restarts the timer: scrapes can miss the seconds between two steps of a rolling restart.
       - alert: RookeryNoNodeToSpare
         expr: |
@@ -32,7 +32,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The loss of one more node stops the cluster
+          summary: The cluster cannot tolerate another node failure
           description: '{{ $labels.job }} has no serving voter beyond its quorum.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNoNodeToSpare.md
       - alert: RookeryPeerDown
@@ -41,15 +41,15 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A node is not reached by another one
-          description: 'At least one node of {{ $labels.job }} does not reach {{ $labels.peer }}.'
+          summary: A cluster peer is unreachable
+          description: 'At least one node of {{ $labels.job }} cannot reach {{ $labels.peer }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryPeerDown.md
       - alert: RookeryLeaderChanges
         expr: max by (namespace, job) (increase(rookery_raft_leader_changes_total[1h])) > 5
         labels:
           severity: warning
         annotations:
-          summary: The leader of the cluster changes often
+          summary: The Raft leader changes frequently
           description: 'The leader of {{ $labels.job }} changed {{ $value | humanize }} times in an hour.'
           runbook_url: https://runbooks.example.com/rookery/RookeryLeaderChanges.md
       - alert: RookeryPeerMessagesLate
@@ -58,8 +58,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Messages wait for another node
-          description: 'Messages from {{ or $labels.pod $labels.instance }} to {{ $labels.peer }} wait for {{ $value | humanizeDuration }}.'
+          summary: Forwarding to a peer is delayed
+          description: 'Messages from {{ or $labels.pod $labels.instance }} to {{ $labels.peer }} have been queued for {{ $value | humanizeDuration }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryPeerMessagesLate.md
       - alert: RookeryProbesLost
         expr: |
@@ -69,7 +69,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Messages between two nodes do not arrive in time
+          summary: Probes between two nodes time out
           description: '{{ $value | humanizePercentage }} of the probes from {{ or $labels.pod $labels.instance }} to {{ $labels.peer }} are lost.'
           runbook_url: https://runbooks.example.com/rookery/RookeryProbesLost.md
       - alert: RookeryClocksDiffer
@@ -78,8 +78,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The clocks of the nodes differ
-          description: 'The clock of {{ $labels.peer }} is {{ $value | humanizeDuration }} away from that of another node.'
+          summary: Clock skew between nodes is high
+          description: 'The clock of {{ $labels.peer }} differs from that of another node by {{ $value | humanizeDuration }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryClocksDiffer.md
       - alert: RookeryVersionsDiffer
         expr: |
@@ -90,6 +90,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The nodes have different versions
-          description: '{{ $value }} versions run at {{ $labels.job }} for more than a day.'
+          summary: Nodes run different versions
+          description: '{{ $labels.job }} has been running {{ $value }} versions for more than a day.'
           runbook_url: https://runbooks.example.com/rookery/RookeryVersionsDiffer.md

@@ -1,4 +1,4 @@
-# Each server by itself, whether it is alone or a node of a cluster.
+# Per-node alerts, for standalone servers and cluster nodes.
 groups:
   - name: rookery-server
     rules:
@@ -8,8 +8,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A server does not answer
-          description: 'Prometheus gets no metrics from {{ or $labels.pod $labels.instance }}.'
+          summary: A node cannot be scraped
+          description: 'Prometheus cannot scrape {{ or $labels.pod $labels.instance }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryDown.md
       - alert: RookeryNotReady
         expr: rookery_ready{gate!="not_draining"} == 0
@@ -17,7 +17,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A server is not ready for clients
+          summary: A node is not ready
           description: '{{ or $labels.pod $labels.instance }} is not ready: {{ $labels.gate }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryNotReady.md
       - alert: RookeryClientsRefused
@@ -26,7 +26,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A server is full and refuses clients
+          summary: A node is at capacity and refuses connections
           description: '{{ or $labels.pod $labels.instance }} refuses {{ $value | humanize }} connections per second: {{ $labels.reason }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryClientsRefused.md
       - alert: RookeryConnectionsHigh
@@ -35,18 +35,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A server has almost as many connections as it may
-          description: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its connections.'
+          summary: A node is close to its connection limit
+          description: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its connection limit.'
           runbook_url: https://runbooks.example.com/rookery/RookeryConnectionsHigh.md
-      # The server refuses clients from 90 % on. A limit of 0 is one that it could not find out.
+      # The server refuses clients at 90 %. A limit of 0 means that it could not be detected.
       - alert: RookeryMemoryHigh
         expr: process_resident_memory_bytes / on (namespace, job, instance, pod) (rookery_memory_limit_bytes > 0) > 0.8
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: A server has little memory left
-          description: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory.'
+          summary: A node is close to its memory limit
+          description: '{{ or $labels.pod $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMemoryHigh.md
       - alert: RookeryOverloaded
         expr: histogram_quantile(0.99, sum by (namespace, job, instance, pod, le) (rate(rookery_runtime_scheduling_lag_seconds_bucket[5m]))) > 0.25
@@ -54,16 +54,16 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A server does not keep up with its work
-          description: 'Work at {{ or $labels.pod $labels.instance }} begins up to {{ $value | humanizeDuration }} late.'
+          summary: A node is overloaded
+          description: 'The p99 scheduling lag on {{ or $labels.pod $labels.instance }} is {{ $value | humanizeDuration }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryOverloaded.md
       - alert: RookeryPanic
         expr: increase(rookery_panics_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: A part of a server failed by a bug
-          description: 'The log of {{ or $labels.pod $labels.instance }} says which part failed.'
+          summary: A server task panicked
+          description: 'A task panicked on {{ or $labels.pod $labels.instance }}. The log has the source location.'
           runbook_url: https://runbooks.example.com/rookery/RookeryPanic.md
       - alert: RookeryPasswordGuessing
         expr: |
@@ -75,8 +75,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Many logins have a wrong password
-          description: '{{ $value | humanize }} logins per second at {{ $labels.job }} have a wrong password, three times as many as before.'
+          summary: Authentication failures have spiked
+          description: '{{ $value | humanize }} logins per second at {{ $labels.job }} have a wrong password, over three times the earlier rate.'
           runbook_url: https://runbooks.example.com/rookery/RookeryPasswordGuessing.md
       - alert: RookeryCertificateExpires
         expr: rookery_tls_certificate_not_after_timestamp_seconds - time() < 14 * 86400
@@ -102,8 +102,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A changed configuration is not in use
-          description: '{{ or $labels.pod $labels.instance }} found a changed configuration that it cannot use, and keeps the old one.'
+          summary: Configuration reload failed
+          description: '{{ or $labels.pod $labels.instance }} rejected the changed configuration and keeps the previous one.'
           runbook_url: https://runbooks.example.com/rookery/RookeryConfigNotLoaded.md
       - alert: RookeryCertificateNotLoaded
         expr: rookery_config_last_reload_successful{files="certificates"} == 0
@@ -111,10 +111,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A changed certificate is not in use
-          description: '{{ or $labels.pod $labels.instance }} found changed files that it cannot use, and keeps the old certificate.'
+          summary: Certificate reload failed
+          description: '{{ or $labels.pod $labels.instance }} cannot load the changed TLS files and keeps the previous certificate.'
           runbook_url: https://runbooks.example.com/rookery/RookeryCertificateNotLoaded.md
-      # A component is connected to one node of a cluster. "other" is no component.
+      # A component is connected to one node of a cluster. "other" is a catch-all label value, not a component.
       - alert: RookeryComponentAway
         expr: max by (namespace, job, component) (rookery_component_connected{component!="other"}) == 0
         for: 10m

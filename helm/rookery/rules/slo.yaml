@@ -1,9 +1,9 @@
-# What users notice: whether they can log in, whether messages arrive in time, and whether any is lost.
+# Service level objectives (SLOs) for login success, delivery latency and message loss:
 # 99.9 % of logins succeed, 99 % of messages are delivered within 250 ms, no message is lost.
 groups:
   - name: rookery-slo
     rules:
-      # Wrong passwords and logins that a limit refuses are no failures of the server.
+      # Wrong passwords and logins refused by a limit do not count as server errors.
       - record: job:rookery_logins:rate5m
         expr: sum by (namespace, job) (rate(rookery_logins_total{result!~"auth_failed|policy"}[5m]))
       - record: job:rookery_logins_failed:rate5m
@@ -15,7 +15,7 @@ groups:
           job:rookery_messages:rate5m
             - sum by (namespace, job) (rate(rookery_message_delivery_duration_seconds_bucket{path="local",le="0.25"}[5m]))
 
-      # The part of logins that failed. The longer windows read the rates above, which costs little.
+      # Ratio of failed logins. The longer windows reuse the recorded rates above, which is cheap.
       - record: job:rookery_logins_failed:ratio5m
         expr: job:rookery_logins_failed:rate5m / job:rookery_logins:rate5m
       - record: job:rookery_logins_failed:ratio30m
@@ -27,7 +27,7 @@ groups:
       - record: job:rookery_logins_failed:ratio3d
         expr: sum_over_time(job:rookery_logins_failed:rate5m[3d]) / sum_over_time(job:rookery_logins:rate5m[3d])
 
-      # The part of messages that took longer than 250 ms.
+      # Ratio of messages that took longer than 250 ms.
       - record: job:rookery_messages_slow:ratio5m
         expr: job:rookery_messages_slow:rate5m / job:rookery_messages:rate5m
       - record: job:rookery_messages_slow:ratio30m
@@ -39,10 +39,10 @@ groups:
       - record: job:rookery_messages_slow:ratio3d
         expr: sum_over_time(job:rookery_messages_slow:rate5m[3d]) / sum_over_time(job:rookery_messages:rate5m[3d])
 
-      # Messages that nobody came for within archive.max_owed_days are removed on purpose.
+      # Undelivered messages that expire after archive.max_owed_days are deleted on purpose.
       - record: instance:rookery_messages_lost:increase15m
         expr: sum by (namespace, job, instance, pod) (increase(rookery_messages_lost_total{reason!="expired"}[15m]))
-      # Messages that came in and neither left, nor wait, nor were counted as lost.
+      # Accepted messages that are not settled, in flight or counted as lost.
       - record: instance:rookery_messages_unaccounted:sum
         expr: |
           sum by (namespace, job, instance, pod) (rookery_messages_accepted_total)
@@ -50,8 +50,8 @@ groups:
             - sum by (namespace, job, instance, pod) (rookery_messages_lost_total)
             - sum by (namespace, job, instance, pod) (rookery_messages_in_flight)
 
-  # The factors say how many times faster than allowed the errors of 30 days are used up.
-  # Fewer than 10 cases in an hour wake nobody.
+  # The factors are burn rates of the 30-day error budget.
+  # Fewer than 10 events in an hour do not alert.
   - name: rookery-slo-alerts
     rules:
       - alert: RookeryLoginsFailing
@@ -66,8 +66,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Logins fail
-          description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} fail by a fault of the server.'
+          summary: Login error rate is high
+          description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} fail with a server error.'
           runbook_url: https://runbooks.example.com/rookery/RookeryLoginsFailing.md
       - alert: RookeryLoginsFailing
         expr: |
@@ -77,8 +77,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Some logins fail, for days
-          description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} in three days failed by a fault of the server.'
+          summary: Login error rate has exceeded the SLO for days
+          description: '{{ $value | humanizePercentage }} of the logins at {{ $labels.job }} failed with a server error over the last three days.'
           runbook_url: https://runbooks.example.com/rookery/RookeryLoginsFailing.md
       - alert: RookeryMessagesSlow
         expr: |
@@ -92,7 +92,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Messages arrive late
+          summary: Message delivery latency is high
           description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} take longer than 250 ms.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessagesSlow.md
       - alert: RookeryMessagesSlow
@@ -103,8 +103,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Some messages arrive late, for days
-          description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} in three days took longer than 250 ms.'
+          summary: Message delivery latency has exceeded the SLO for days
+          description: '{{ $value | humanizePercentage }} of the messages at {{ $labels.job }} took longer than 250 ms over the last three days.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessagesSlow.md
       - alert: RookeryMessagesLost
         expr: |
@@ -113,10 +113,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Messages are lost
+          summary: Accepted messages were lost
           description: '{{ or $labels.pod $labels.instance }} lost {{ $value | humanize }} messages in 15 minutes.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessagesLost.md
-      # The four counts are not taken at the same moment: the messages of a few seconds may be missing.
+      # The four metrics are not sampled atomically, so allow for a few seconds of traffic.
       - alert: RookeryMessagesUnaccounted
         expr: |
           abs(instance:rookery_messages_unaccounted:sum)
@@ -125,6 +125,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The counts of messages do not match
-          description: '{{ or $labels.pod $labels.instance }} does not know what became of {{ $value | humanize }} messages.'
+          summary: Message counters do not add up
+          description: '{{ or $labels.pod $labels.instance }} cannot account for {{ $value | humanize }} messages.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessagesUnaccounted.md

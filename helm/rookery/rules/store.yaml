@@ -1,4 +1,4 @@
-# Where accounts and messages are kept: the files of a server, or Redis.
+# Alerts for the store of accounts and messages: embedded or Redis.
 groups:
   - name: rookery-store
     rules:
@@ -8,7 +8,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A server cannot use its store
+          summary: The store is unavailable
           description: 'The store ({{ $labels.backend }}) of {{ or $labels.pod $labels.instance }} cannot be reached or written.'
           runbook_url: https://runbooks.example.com/rookery/RookeryStoreDown.md
       - alert: RookeryStoreFailing
@@ -19,8 +19,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Operations of the store fail
-          description: '{{ $value | humanizePercentage }} of the operations of the store fail at {{ or $labels.pod $labels.instance }}.'
+          summary: Store error rate is high
+          description: '{{ $value | humanizePercentage }} of store operations fail on {{ or $labels.pod $labels.instance }}.'
           runbook_url: https://runbooks.example.com/rookery/RookeryStoreFailing.md
       # Only a server with the embedded store has a message log of its own.
       - alert: RookeryMessageLogDown
@@ -29,7 +29,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: A server cannot write messages to its disk
+          summary: The message log is not writable
           description: 'The message log ({{ $labels.part }}) of {{ or $labels.pod $labels.instance }} cannot be written.'
           runbook_url: https://runbooks.example.com/rookery/RookeryMessageLogDown.md
       - alert: RookeryReplicasMissing
@@ -38,14 +38,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Too few replicas of Redis confirm writes
-          description: 'Writes of {{ $labels.job }} wait for replicas of Redis that do not confirm them.'
+          summary: Too few Redis replicas acknowledge writes
+          description: 'Writes of {{ $labels.job }} are not acknowledged by enough Redis replicas.'
           runbook_url: https://runbooks.example.com/rookery/RookeryReplicasMissing.md
       - alert: RookeryArchiveTrimHeldBack
         expr: increase(rookery_archive_trims_held_back_total[1h]) > 0
         labels:
           severity: critical
         annotations:
-          summary: Unusually many old messages are due to be removed
+          summary: Unusually many archived messages are due for deletion
           description: 'The clock of {{ or $labels.pod $labels.instance }} may be wrong, or archive.max_age_days was lowered.'
           runbook_url: https://runbooks.example.com/rookery/RookeryArchiveTrimHeldBack.md

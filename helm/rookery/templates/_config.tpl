@@ -1,4 +1,4 @@
-{{/* Whether the pods are a cluster: "true" or empty. They are one as soon as they keep their data in Redis. */}}
+{{/* Whether the pods form a cluster, which they do if the store is Redis: "true" or empty. */}}
 {{- define "rookery.isCluster" -}}
 {{- if eq (dig "store" "kind" "embedded" .Values.config) "redis" -}}
 true
@@ -41,7 +41,7 @@ true
 {{- toJson $names -}}
 {{- end -}}
 
-{{/* What the chart sets in the server's configuration. */}}
+{{/* The server settings that the chart generates. */}}
 {{- define "rookery.settings" -}}
 {{- $address := .Values.listenAddress -}}
 log: {format: json}
@@ -119,7 +119,7 @@ uploads: {directory: /srv/uploads, shared: true}
 {{- toToml $settings -}}
 {{- end -}}
 
-{{/* What of it holds only after a restart. */}}
+{{/* The settings that take effect only after a restart. */}}
 {{- define "rookery.restartSettings" -}}
 {{- $settings := mergeOverwrite (include "rookery.settings" . | fromYaml) (deepCopy .Values.config) -}}
 {{- $live := .Files.Get "live-settings.json" | fromJson -}}
@@ -127,7 +127,7 @@ uploads: {directory: /srv/uploads, shared: true}
 {{- toJson $settings -}}
 {{- end -}}
 
-{{/* Takes out of "settings" what is "live", and tables in which nothing is left. */}}
+{{/* Removes the "live" keys from "settings", and any tables that become empty. */}}
 {{- define "rookery.withoutLive" -}}
 {{- $settings := .settings -}}
 {{- range $key, $live := .live -}}
@@ -147,7 +147,7 @@ uploads: {directory: /srv/uploads, shared: true}
 {{- end -}}
 {{- end -}}
 
-{{/* Makes the numbers in a map whole again. Helm reads 5 as 5.0, which the server refuses. */}}
+{{/* Converts the numbers in a map back to integers. Helm reads 5 as 5.0, which the server rejects. */}}
 {{- define "rookery.wholeNumbers" -}}
 {{- $map := . -}}
 {{- range $key, $value := $map -}}

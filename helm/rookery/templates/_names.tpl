@@ -30,7 +30,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{/* The Secret with the certificate that clients see; empty if there is none. */}}
+{{/* The Secret with the client-facing certificate; empty if there is none. */}}
 {{- define "rookery.tlsSecret" -}}
 {{- if .Values.tls.existingSecret -}}
 {{ .Values.tls.existingSecret }}
@@ -39,7 +39,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{/* The Secret with the certificate that the pods show each other; empty if there is none. */}}
+{{/* The Secret with the certificate for mutual TLS between pods; empty if there is none. */}}
 {{- define "rookery.clusterTlsSecret" -}}
 {{- if .Values.clusterTls.existingSecret -}}
 {{ .Values.clusterTls.existingSecret }}
@@ -48,7 +48,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{- end -}}
 
-{{/* The names that clients look for: those of the hosts, and others in the certificate. */}}
+{{/* The DNS names of the client-facing certificate: the hosts and the additional names. */}}
 {{- define "rookery.dnsNames" -}}
 {{- range .Values.config.host }}
 - {{ .name | quote }}

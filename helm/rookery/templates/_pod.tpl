@@ -8,7 +8,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The ports that the server listens on, and who connects to them. */}}
+{{/* The ports that the server listens on, and their traffic sources. */}}
 {{- define "rookery.ports" -}}
 {{- if .Values.listeners.c2s }}
 - {name: xmpp-client, port: 5222, from: xmpp}
@@ -108,7 +108,7 @@ true
 {{- end }}
 {{- end -}}
 
-{{/* Two pods on one node are lost together. */}}
+{{/* Anti-affinity: two pods on one Kubernetes node would fail together. */}}
 {{- define "rookery.affinity" -}}
 {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "rookery.selector" . | fromYaml)) -}}
 {{- $apart := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) -}}
@@ -131,7 +131,7 @@ those of docs/operations/sizing.md: 100 MiB, and 40 KiB per connection, in nine 
 {{- end -}}
 
 {{/*
-The autoscaler's target of connections per pod. The default is 4/7 of the capacity: a pod gets half as many again when one of three
+The autoscaler's target of connections per pod. The default is 4/7 of the capacity: a pod gets 50% more connections when one of three
 fails, and the autoscaler tolerates 10% above its target. Above 50000, a pod needs minutes to hand its sessions over.
 */}}
 {{- define "rookery.connectionTarget" -}}

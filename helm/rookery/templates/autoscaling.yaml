@@ -18,7 +18,7 @@ spec:
   triggers:
     - type: prometheus
       metadata:
-        serverAddress: {{ required "autoscaling.prometheusUrl: say where Prometheus is" .prometheusUrl | quote }}
+        serverAddress: {{ required "autoscaling.prometheusUrl: set the Prometheus URL" .prometheusUrl | quote }}
         query: sum(rookery_connections{namespace="{{ $.Release.Namespace }}",pod=~"{{ $name }}-[0-9]+"})
         threshold: {{ include "rookery.connectionTarget" $ | quote }}
 {{- else }}

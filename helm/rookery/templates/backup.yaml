@@ -7,7 +7,7 @@
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  # Kubernetes adds the time to the names of the jobs.
+  # Kubernetes appends a timestamp to the job names.
   name: {{ $name | trunc 34 | trimSuffix "-" }}-backup-{{ $file }}
   labels: {{- include "rookery.labels" $ | nindent 4 }}
 spec:
@@ -18,7 +18,7 @@ spec:
       backoffLimit: 2
       template:
         metadata:
-          # Not those by which the Services find the server.
+          # These labels must not match the Service selectors.
           labels: {app.kubernetes.io/name: rookery-backup, app.kubernetes.io/instance: {{ $.Release.Name | quote }}}
         spec:
           restartPolicy: Never
@@ -37,7 +37,7 @@ spec:
             fsGroup: 10001
             fsGroupChangePolicy: OnRootMismatch
             seccompProfile: {type: RuntimeDefault}
-          # It reads the volume of the first pod, which only pods on the same node can mount.
+          # The job reads the first pod's volume, which only pods on the same node can mount.
           affinity:
             podAffinity:
               requiredDuringSchedulingIgnoredDuringExecution:

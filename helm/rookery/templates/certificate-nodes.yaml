@@ -1,6 +1,6 @@
 {{- if and .Values.clusterTls.certManager (not .Values.clusterTls.existingSecret) (include "rookery.isCluster" .) }}
 {{- $name := include "rookery.name" . }}
-# Signs only the certificate of the authority.
+# Signs only the CA certificate.
 apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
@@ -9,7 +9,7 @@ metadata:
 spec:
   selfSigned: {}
 ---
-# The authority. It keeps its key when it is renewed, so that the pods go on to trust each other.
+# The CA. It keeps its key on renewal, so the pods continue to trust each other.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -31,7 +31,7 @@ metadata:
 spec:
   ca: {secretName: {{ $name }}-authority}
 ---
-# All pods show this certificate, and trust whoever has one for its name.
+# All pods present this certificate, and trust any peer with a certificate from the CA for the same name.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:

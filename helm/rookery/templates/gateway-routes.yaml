@@ -1,6 +1,6 @@
 {{- $name := include "rookery.name" . }}
 {{- with .Values.gateway.c2s }}
-# STARTTLS begins without TLS, so that a gateway cannot tell hosts apart.
+# STARTTLS begins in plaintext, so a gateway cannot route by host name.
 apiVersion: {{ include "rookery.routeVersion" (dict "root" $ "kind" "TCPRoute") }}
 kind: TCPRoute
 metadata:

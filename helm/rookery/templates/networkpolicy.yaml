@@ -10,7 +10,7 @@ metadata:
 spec:
   podSelector: {{- $pods.podSelector | toYaml | nindent 4 }}
   policyTypes: [Ingress, Egress]
-  # Clients and other servers come from everywhere.
+  # Clients and federated servers may connect from any address.
   ingress:
     {{- range include "rookery.ports" $ | fromYamlArray }}
     {{- if not (hasKey $peers .from) }}

@@ -6,7 +6,7 @@ metadata:
   labels: {{- include "rookery.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # A pod that is broken does not keep its node from being drained.
+  # An unhealthy pod must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "rookery.selector" . | nindent 6 }}

@@ -1,4 +1,4 @@
-# Gives each pod a name of its own, also while it is not ready: the pods need each other to become so.
+# Gives each pod a DNS name even while it is not ready: the pods must reach each other to become ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,11 +1,11 @@
-{{/* The Services that clients connect to. They have addresses of their own, since only XMPP can come with the PROXY protocol. */}}
+{{/* The client-facing Services. They are separate because only the XMPP ports accept the PROXY protocol. */}}
 {{- $ports := include "rookery.ports" . | fromYamlArray }}
 {{- range $kind, $service := .Values.service }}
 {{- $own := list }}
 {{- range $ports }}
 {{- if eq .from $kind }}
 {{- if eq .name "http" }}
-{{- /* An Ingress asks port 80. A load balancer that ends TLS passes on what comes to port 443. */}}
+{{- /* An Ingress connects to port 80. A load balancer that terminates TLS forwards port 443. */}}
 {{- $own = append $own (dict "name" "http" "port" 80 "targetPort" "http") }}
 {{- $own = append $own (dict "name" "https" "port" 443 "targetPort" "http") }}
 {{- else }}

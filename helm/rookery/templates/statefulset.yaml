@@ -12,7 +12,7 @@ spec:
   {{- end }}
   ordinals: {start: {{ .Values.ordinalStart }}}
   # After a full stop the pods need each other before any of them is ready. With Parallel, an update does not wait for a pod with
-  # a lower number that is down; update-guard.yaml makes it wait.
+  # a lower ordinal that is down; update-guard.yaml makes it wait.
   podManagementPolicy: Parallel
   minReadySeconds: 10
   selector:
@@ -25,13 +25,13 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
       annotations:
-        # The running server reads all other settings again.
+        # The server reloads all other settings without a restart.
         checksum/restart-config: {{ include "rookery.restartSettings" . | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # Otherwise a Service whose name begins with "rookery" makes variables that the server takes for settings.
+      # Otherwise a Service whose name begins with "rookery" injects environment variables that the server reads as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       {{- with include "rookery.serviceAccount" . }}
@@ -82,7 +82,7 @@ spec:
             {{- range include "rookery.ports" . | fromYamlArray }}
             - {name: {{ .name }}, containerPort: {{ .port }}}
             {{- end }}
-          # A server that runs alone may have much to read after a crash.
+          # A standalone server may have a large message log to replay after a crash.
           startupProbe:
             httpGet: {path: /startupz, port: ops}
             periodSeconds: 2

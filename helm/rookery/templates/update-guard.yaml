@@ -1,6 +1,6 @@
 {{/*
 Holds a rolling update while a pod is not ready. With podManagementPolicy Parallel, the StatefulSet controller waits only for pods with
-higher numbers, and it deletes pods without asking the PodDisruptionBudget.
+higher ordinals, and it deletes pods without asking the PodDisruptionBudget.
 
 The parameter is the StatefulSet and not the other pods, because only its `replicas` tell an update from a scale-down.
 */}}

@@ -1,3 +1,3 @@
-# One pod with nothing but what is required.
+# One pod with only the required values.
 config:
   host: [{name: example.org}]

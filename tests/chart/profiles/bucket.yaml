@@ -1,4 +1,4 @@
-# A cluster with its files in a bucket, an Ingress that ends TLS, and pods that are added by the number of connections.
+# A cluster with uploads in a bucket, an Ingress that terminates TLS, and autoscaling.
 config:
   host: [{name: example.org}]
   store: {kind: redis, redis: {urls: ["redis://redis:6379"]}}

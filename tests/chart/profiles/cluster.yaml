@@ -1,4 +1,4 @@
-# What values-ha.yaml leaves to its user.
+# The site-specific values that values-ha.yaml omits.
 config:
   host: [{name: example.org}]
   store: {redis: {urls: ["redis://redis:6379"]}}

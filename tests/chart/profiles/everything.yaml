@@ -1,4 +1,4 @@
-# A cluster that uses as much of the chart as goes together.
+# A cluster with as many chart features as can be combined.
 replicaCount: 3
 config:
   host: [{name: example.org, registration: true}, {name: example.net, archive_max_messages: 5000000}]

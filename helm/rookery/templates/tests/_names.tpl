@@ -1,4 +1,4 @@
-{{/* The labels that select the pods of `helm test`. No Service may take them for servers. */}}
+{{/* The labels that select the pods of `helm test`. They must not match any Service selector. */}}
 {{- define "rookery.testSelector" -}}
 app.kubernetes.io/name: rookery-test
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

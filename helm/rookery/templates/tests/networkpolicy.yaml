@@ -1,8 +1,8 @@
-{{/* These are not hooks: `helm test --logs` takes every hook for a pod, and fails when it finds no log. */}}
+{{/* These are not hooks: `helm test --logs` treats every hook as a pod, and fails when it finds no log. */}}
 {{- if .Values.networkPolicy.enabled }}
 {{- $servers := dict "podSelector" (dict "matchLabels" (include "rookery.selector" . | fromYaml)) }}
 {{- $tests := dict "podSelector" (dict "matchLabels" (include "rookery.testSelector" . | fromYaml)) }}
-# The pods of `helm test` may read the metrics, whoever else may.
+# The pods of `helm test` may read the metrics, regardless of networkPolicy.opsFrom.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -15,7 +15,7 @@ spec:
     - ports: [{port: 9091}]
       from: {{- list $tests | toYaml | nindent 8 }}
 ---
-# They connect to nobody but the servers.
+# The test pods may connect only to the servers.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

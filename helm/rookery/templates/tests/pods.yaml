@@ -1,4 +1,4 @@
-{{/* Each pod of `helm test` runs one command of `rookery check` against what was installed. */}}
+{{/* Each pod of `helm test` runs one `rookery check` command against the release. */}}
 {{- $name := include "rookery.name" . }}
 {{- $checks := list }}
 {{- $authorities := and .Values.tests.caKey (include "rookery.tlsSecret" .) }}
@@ -68,7 +68,7 @@ spec:
     {{- if ne (first $arguments) "metrics" }}
     - {name: accounts, secret: {secretName: {{ $.Values.tests.accountsSecret | quote }}}}
     {{- if $authorities }}
-    # Not the key of the certificate, which is in the same Secret.
+    # Do not mount the private key, which is in the same Secret.
     - name: tls
       secret:
         secretName: {{ include "rookery.tlsSecret" $ | quote }}
