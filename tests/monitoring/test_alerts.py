@@ -79,7 +79,7 @@ class Alerts(unittest.TestCase):
         given = [{"series": "rookery_raft_fatal{" + ",".join(f'{label}="{value}"' for label, value in labels.items()) + "}", "values": "1"}
                  for labels in targets.values()]
         expected = [{"exp_labels": labels | rule["labels"],
-                     "exp_annotations": rule["annotations"] | {"description": f"{shown} cannot write the log that the nodes share."}}
+                     "exp_annotations": rule["annotations"] | {"description": f"{shown} cannot write its Raft log."}}
                     for shown, labels in targets.items()]
         test = {"interval": "1m", "input_series": given,
                 "alert_rule_test": [{"eval_time": "0m", "alertname": rule["alert"], "exp_alerts": expected}]}

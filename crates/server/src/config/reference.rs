@@ -25,7 +25,7 @@ error that names the nearest known one. `rookery check-config FILE` reports ever
 
 A change to a key marked `live` applies within seconds, without a restart: either at once, or to each new
 connection or session. Everything else needs a restart. `rookery config diff` shows what differs between the running server and its
-file; [running a server](../operations/running.md#settings-that-change) says more.
+file; [running a server](../operations/running.md#reload-the-configuration) says more.
 ";
 
 /// The whole page.
