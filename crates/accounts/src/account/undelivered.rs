@@ -78,6 +78,17 @@ impl Account {
         if to_bare && kind == MessageType::Headline {
             return step.now().ignore(&stanza);
         }
+        // A later session with the same JID is not the occupant. It gets the room's history when it joins, and an error
+        // would remove it from the room.
+        let has_successor = || {
+            stanza
+                .to
+                .as_ref()
+                .is_some_and(|to| self.sessions.at(to).is_some())
+        };
+        if kind == MessageType::Groupchat && has_successor() {
+            return step.now().ignore(&stanza);
+        }
         self.note_delay(&mut stanza, cx.now);
         self.message(stanza, kind, None, cx, step);
     }

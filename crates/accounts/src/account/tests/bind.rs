@@ -2,7 +2,7 @@
 
 use rookery_stanza::{Condition, ErrorType};
 
-use super::world::{TestServer, bare, jid};
+use super::world::{TestServer, bare, jid, parse};
 use crate::config::{Config, Conflict};
 
 fn with(resource_conflict: Conflict) -> TestServer {
@@ -48,6 +48,25 @@ fn conflict_ends_the_old_session_first_by_s7_7_2_2() {
     );
     world.disconnect("juliet@example.com/balcony", vec![]);
     assert_eq!(world.bound[&new], Ok(jid("juliet@example.com/balcony")));
+}
+
+#[test]
+fn a_new_session_inherits_unread_chats_but_not_room_messages() {
+    let balcony = "juliet@example.com/balcony";
+    let mut world = with(Conflict::TerminateOld);
+    world.connect(balcony);
+    let new = world.bind("juliet@example.com", Some("balcony"));
+    let unread = ["groupchat", "chat"].map(|kind| {
+        let xml = format!("<message from='hall@rooms.example/romeo' to='{balcony}' type='{kind}'><body>b</body></message>");
+        parse(&xml).into()
+    });
+    world.disconnect(balcony, unread.into());
+    assert!(world.bound[&new].is_ok());
+    let received = world.received(balcony);
+    assert!(
+        received.len() == 1 && received[0].contains("type='chat'"),
+        "{received:?}"
+    );
 }
 
 #[test]
