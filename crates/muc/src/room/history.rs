@@ -124,7 +124,8 @@ impl HistoryLimits {
             return Self::default();
         };
         let number = |name| history.attribute(name)?.trim().parse::<usize>().ok();
-        let seconds = number("seconds").map(|it| now.saturating_sub(it as u64 * 1000));
+        let seconds =
+            number("seconds").map(|it| now.saturating_sub((it as u64).saturating_mul(1000)));
         let since = history.attribute("since").and_then(date::parse);
         let since = since.map(|it| u64::try_from(it).unwrap_or(0));
         Self {
@@ -132,5 +133,18 @@ impl HistoryLimits {
             stanzas: number("maxstanzas"),
             since: seconds.into_iter().chain(since).max(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_huge_number_of_seconds_means_all_history() {
+        let history =
+            Element::new("history", ns::MUC).with_attribute("seconds", usize::MAX.to_string());
+        let x = Element::new("x", ns::MUC).with_child(history);
+        assert_eq!(HistoryLimits::of(&x, 5000).since, Some(0));
     }
 }
