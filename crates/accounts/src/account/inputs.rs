@@ -208,7 +208,7 @@ mod tests {
     #[test]
     #[expect(
         clippy::disallowed_methods,
-        reason = "any moment will do, and nothing waits"
+        reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn stanzas_that_wait_too_long_are_taken_out_and_nothing_else_is() {
         let credit = Credit::new(Load {
@@ -232,7 +232,7 @@ mod tests {
         assert_eq!(
             credit.in_flight().stanzas,
             1,
-            "their senders are free again"
+            "their credit is returned"
         );
         assert_eq!(
             (inputs.len(), inputs.take_overdue(|_| at(60)).len()),
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     #[expect(
         clippy::disallowed_methods,
-        reason = "any moment will do, and nothing waits"
+        reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn a_message_that_was_returned_waits_until_its_sender_hears_of_it() {
         let (now, load) = (

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     /// A record from an earlier version with all fields, of which only the sessions and the feature state are read.
-    const OF_AN_ACCOUNT: &[u8] =
+    const GOLDEN_ACCOUNT: &[u8] =
         b"\x08\x01\x12\xfc\x01\x08\x01\x12\x9c\x01\x0a\x05a@b/c\x11\x02\0\0\0\0\0\0\0\x1a\x10\x03\
         \x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x20\x01*\x11\x0a\x0b<presence\
         />\x10\x01\x18\x010\x088\0B\x01dJ\x0c\x0a\x0a<message/>P\x01Z\x01tb\x06\x0a\x01q\x12\x01gj\
@@ -209,7 +209,7 @@ mod tests {
         \x09!\x02\0\0\0\0\0\0\0*\x0b\x08\x0d\x11\x01\0\0\0\0\0\0\0\x32\x0b\x08\x0e\x11\x01\0\0\0\0\0\
         \0\0\x32\x08\x0f\0\0\0\0\0\0\0:\x08\x0a\x01n\x10\x01\x1a\x01r@\x10H\x11";
 
-    const OF_A_SESSION: &[u8] = b"\x08\x01\x12\x88\x01\n\x05a@b/c\x11\x02\0\0\0\0\0\0\0\x1a\x10\x03\x03\x03\
+    const GOLDEN_SESSION: &[u8] = b"\x08\x01\x12\x88\x01\n\x05a@b/c\x11\x02\0\0\0\0\0\0\0\x1a\x10\x03\x03\x03\
         \x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03\x03 \x01*\x0f\n\x0b<presence/>\x10\x010\x08B\x01dP\x01Z\
         \x01tb\x06\n\x01q\x12\x01gj\x08\n\x01n\x10\x01\x1a\x01rr\x0b\x08\x05\x11\x01\0\0\0\0\0\0\0z\x1a\x12\x0b\x08\
         \x0b\x11\x01\0\0\0\0\0\0\0\x1a\x0b\x08\x0c\x11\x01\0\0\0\0\0\0\0\x80\x01\x01\x8a\x01\x08\n\x01n\x10\x01\
@@ -266,7 +266,7 @@ mod tests {
             sessions: vec![session()],
             kept: vec![kept()],
         };
-        assert_eq!(AccountMessage::from_record(OF_AN_ACCOUNT), Ok(account));
+        assert_eq!(AccountMessage::from_record(GOLDEN_ACCOUNT), Ok(account));
     }
 
     #[test]
@@ -276,7 +276,7 @@ mod tests {
             ..session()
         };
         let written = session.to_record();
-        assert_eq!(written, OF_A_SESSION, "{}", written.escape_ascii());
-        assert_eq!(SessionMessage::from_record(OF_A_SESSION), Ok(session));
+        assert_eq!(written, GOLDEN_SESSION, "{}", written.escape_ascii());
+        assert_eq!(SessionMessage::from_record(GOLDEN_SESSION), Ok(session));
     }
 }

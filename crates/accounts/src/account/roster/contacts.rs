@@ -260,18 +260,18 @@ mod tests {
             Just(Subscription::From),
             Just(Subscription::Both)
         ];
-        let told = any::<(bool, bool, bool, u64)>();
-        (jid, name, groups, request, subscription, told).prop_map(
-            |(jid, name, groups, pending_in, subscription, told)| RosterItem {
+        let flags = any::<(bool, bool, bool, u64)>();
+        (jid, name, groups, request, subscription, flags).prop_map(
+            |(jid, name, groups, pending_in, subscription, flags)| RosterItem {
                 jid: jid.parse().unwrap(),
                 name,
                 groups,
                 subscription,
-                pending_out: told.0,
-                approved: told.1,
+                pending_out: flags.0,
+                approved: flags.1,
                 pending_in,
-                listed: told.2,
-                changed: told.3,
+                listed: flags.2,
+                changed: flags.3,
             },
         )
     }

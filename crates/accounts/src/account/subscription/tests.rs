@@ -1,4 +1,4 @@
-//! The tables against RFC 6121 Appendix A, row by row.
+//! Checks the subscription state tables against RFC 6121 Appendix A, row by row.
 
 use super::Action::{self, Subscribe, Subscribed, Unsubscribe, Unsubscribed};
 use super::State::{

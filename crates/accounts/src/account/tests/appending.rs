@@ -9,16 +9,16 @@ use rookery_storage::message_log::{
 };
 
 use super::super::Input;
-use super::world::{TestServer, bare, jid, parse, write};
+use super::server::{TestServer, bare, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server
 }
 
 fn chat(to: &str, body: &str) -> String {
@@ -26,13 +26,13 @@ fn chat(to: &str, body: &str) -> String {
 }
 
 /// The contents of an account's archive.
-fn archive(world: &TestServer, account: &str) -> Vec<Row> {
+fn archive(server: &TestServer, account: &str) -> Vec<Row> {
     let query = PageQuery {
         limit: 1000,
         ..PageQuery::default()
     };
     let account = bare(account);
-    let page = world.log.page(&account, query).now_or_never().unwrap();
+    let page = server.log.page(&account, query).now_or_never().unwrap();
     match page.unwrap() {
         PageResult::Page(page) => page.rows,
         PageResult::NoSuchRow(_) => panic!("no row was named"),
@@ -49,20 +49,20 @@ fn id(delivery: &Delivery, by: &str) -> Option<String> {
     id
 }
 
-fn messages(world: &mut TestServer, client: &str) -> Vec<Delivery> {
-    let deliveries = world.deliveries(client).into_iter();
+fn messages(server: &mut TestServer, client: &str) -> Vec<Delivery> {
+    let deliveries = server.deliveries(client).into_iter();
     let message = |delivery: &Delivery| write(&delivery.stanza).starts_with("<message");
     deliveries.filter(message).collect()
 }
 
 #[test]
 fn both_sides_have_a_row_with_the_same_ingress_id_and_the_other_address_by_xep0313_s6_1() {
-    let mut world = world();
-    world.login(JULIET);
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
+    let mut server = server();
+    server.login(JULIET);
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
     let (sent, received) = (
-        archive(&world, "romeo@example.com"),
-        archive(&world, "juliet@example.com"),
+        archive(&server, "romeo@example.com"),
+        archive(&server, "juliet@example.com"),
     );
     let ([sent], [received]) = (&sent[..], &received[..]) else {
         panic!("a row each")
@@ -76,10 +76,10 @@ fn both_sides_have_a_row_with_the_same_ingress_id_and_the_other_address_by_xep03
 
 #[test]
 fn a_message_has_the_id_of_its_row_and_no_forged_one_by_xep0359_s3() {
-    let mut world = world();
-    world.login(JULIET);
+    let mut server = server();
+    server.login(JULIET);
     let forged = |by: &str| format!("<stanza-id xmlns='urn:xmpp:sid:0' id='1' by='{by}'/>");
-    world.send(
+    server.send(
         ROMEO,
         &format!(
             "<message to='juliet@example.com' type='chat'><body>b</body>{}{}</message>",
@@ -87,114 +87,114 @@ fn a_message_has_the_id_of_its_row_and_no_forged_one_by_xep0359_s3() {
             forged("romeo@example.com")
         ),
     );
-    let [message] = &messages(&mut world, JULIET)[..] else {
+    let [message] = &messages(&mut server, JULIET)[..] else {
         panic!("one message")
     };
-    let [row] = &archive(&world, "juliet@example.com")[..] else {
+    let [row] = &archive(&server, "juliet@example.com")[..] else {
         panic!("one row")
     };
     assert_eq!(message.custody.row(), Some(row.id));
     assert_eq!(id(message, "juliet@example.com"), Some(row.id.to_string()));
-    assert_eq!(id(message, "romeo@example.com"), None, "his alone to give");
+    assert_eq!(id(message, "romeo@example.com"), None, "forged id removed");
 }
 
 #[test]
 fn a_message_that_was_not_confirmed_comes_again_under_the_same_id_and_with_a_delay() {
-    let mut world = world();
-    world.login(JULIET);
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
-    let first = messages(&mut world, JULIET);
-    // The home is gone, and with it whatever it knew of sessions.
-    world.crash("juliet@example.com");
-    world.login_and_keep(JULIET);
-    let again = messages(&mut world, JULIET);
+    let mut server = server();
+    server.login(JULIET);
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
+    let first = messages(&mut server, JULIET);
+    // The crash loses all session state of the home.
+    server.crash("juliet@example.com");
+    server.login_and_keep(JULIET);
+    let again = messages(&mut server, JULIET);
     let by = "juliet@example.com";
     assert_eq!(id(&first[0], by), id(&again[0], by));
     assert_eq!(again.len(), 1);
     assert!(again[0].stanza.has("delay", ns::DELAY));
-    world.confirm(
+    server.confirm(
         JULIET,
         again.iter().filter_map(|d| d.custody.row()).collect(),
     );
-    world.crash("juliet@example.com");
-    world.login_and_keep(JULIET);
-    assert_eq!(messages(&mut world, JULIET).len(), 0, "once is enough");
+    server.crash("juliet@example.com");
+    server.login_and_keep(JULIET);
+    assert_eq!(messages(&mut server, JULIET).len(), 0, "no redelivery");
 }
 
 #[test]
 fn one_of_several_resources_confirms_for_all() {
-    let mut world = world();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
-    let (one, other) = (messages(&mut world, JULIET), messages(&mut world, CHAMBER));
+    let mut server = server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
+    let (one, other) = (messages(&mut server, JULIET), messages(&mut server, CHAMBER));
     assert_eq!((one.len(), other.len()), (1, 1));
-    world.confirm(CHAMBER, vec![other[0].custody.row().unwrap()]);
-    assert_eq!(world.owed("juliet@example.com").len(), 0);
-    world.disconnect(JULIET, one);
-    assert_eq!(messages(&mut world, CHAMBER).len(), 0, "she has it");
+    server.confirm(CHAMBER, vec![other[0].custody.row().unwrap()]);
+    assert_eq!(server.owed("juliet@example.com").len(), 0);
+    server.disconnect(JULIET, one);
+    assert_eq!(messages(&mut server, CHAMBER).len(), 0, "already confirmed");
 }
 
 #[test]
 fn what_one_resource_still_has_is_not_given_to_another() {
-    let mut world = world();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
-    let one = messages(&mut world, JULIET);
-    world.disconnect(JULIET, one);
-    assert_eq!(messages(&mut world, CHAMBER).len(), 1);
-    world.disconnect(CHAMBER, vec![]);
-    assert_eq!(world.owed("juliet@example.com").len(), 1);
+    let mut server = server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
+    let one = messages(&mut server, JULIET);
+    server.disconnect(JULIET, one);
+    assert_eq!(messages(&mut server, CHAMBER).len(), 1);
+    server.disconnect(CHAMBER, vec![]);
+    assert_eq!(server.owed("juliet@example.com").len(), 1);
 }
 
 #[test]
 fn a_message_whose_sender_has_no_row_of_it_goes_nowhere() {
-    let mut world = world();
-    world.login(JULIET);
-    world.fail_store(true);
-    world.send(ROMEO, &chat(JULIET, "1"));
-    world.fail_store(false);
-    let error = &world.received(ROMEO)[0];
+    let mut server = server();
+    server.login(JULIET);
+    server.fail_store(true);
+    server.send(ROMEO, &chat(JULIET, "1"));
+    server.fail_store(false);
+    let error = &server.received(ROMEO)[0];
     assert!(error.contains("<resource-constraint "), "{error}");
-    assert_eq!(messages(&mut world, JULIET).len(), 0);
+    assert_eq!(messages(&mut server, JULIET).len(), 0);
 }
 
 #[test]
 fn a_message_that_arrives_is_not_refused_for_want_of_the_senders_copy() {
-    let mut world = world();
-    world.login(JULIET);
-    world.full = Some(bare("romeo@example.com"));
-    world.send(ROMEO, &chat(JULIET, "1"));
-    assert_eq!(world.received(ROMEO).len(), 0, "no error");
-    assert_eq!(messages(&mut world, JULIET).len(), 1);
-    assert_eq!(world.uncopied, 1);
-    // Refused where it would have been kept, it is returned once.
-    world.full = Some(bare("juliet@example.com"));
-    world.send(ROMEO, &chat(JULIET, "2"));
-    assert_eq!(world.received(ROMEO).len(), 1);
-    assert_eq!(messages(&mut world, JULIET).len(), 0);
+    let mut server = server();
+    server.login(JULIET);
+    server.full = Some(bare("romeo@example.com"));
+    server.send(ROMEO, &chat(JULIET, "1"));
+    assert_eq!(server.received(ROMEO).len(), 0, "no error");
+    assert_eq!(messages(&mut server, JULIET).len(), 1);
+    assert_eq!(server.uncopied, 1);
+    // If the recipient's log is full, the message is bounced once.
+    server.full = Some(bare("juliet@example.com"));
+    server.send(ROMEO, &chat(JULIET, "2"));
+    assert_eq!(server.received(ROMEO).len(), 1);
+    assert_eq!(messages(&mut server, JULIET).len(), 0);
 }
 
 #[test]
 fn a_message_to_oneself_has_one_row() {
-    let mut world = world();
-    world.send(ROMEO, &chat("romeo@example.com", "1"));
-    assert_eq!(archive(&world, "romeo@example.com").len(), 1);
-    assert_eq!(messages(&mut world, ROMEO).len(), 1);
+    let mut server = server();
+    server.send(ROMEO, &chat("romeo@example.com", "1"));
+    assert_eq!(archive(&server, "romeo@example.com").len(), 1);
+    assert_eq!(messages(&mut server, ROMEO).len(), 1);
 }
 
 #[test]
 fn what_must_not_be_stored_has_no_row_by_xep0334_s4_2() {
-    let mut world = world();
-    world.login(JULIET);
-    world.send(
+    let mut server = server();
+    server.login(JULIET);
+    server.send(
         ROMEO,
         "<message to='juliet@example.com' type='chat'><body>b</body><no-store xmlns='urn:xmpp:hints'/></message>",
     );
-    assert_eq!(archive(&world, "romeo@example.com").len(), 0);
-    assert_eq!(world.owed("juliet@example.com").len(), 0);
-    let [message] = &messages(&mut world, JULIET)[..] else {
+    assert_eq!(archive(&server, "romeo@example.com").len(), 0);
+    assert_eq!(server.owed("juliet@example.com").len(), 0);
+    let [message] = &messages(&mut server, JULIET)[..] else {
         panic!("one message")
     };
     assert_eq!(id(message, "juliet@example.com"), None);
@@ -202,109 +202,109 @@ fn what_must_not_be_stored_has_no_row_by_xep0334_s4_2() {
 
 #[test]
 fn new_messages_come_behind_those_that_are_left_and_to_others_at_once() {
-    let mut world = world();
+    let mut server = server();
     for body in 0..100 {
-        world.send(ROMEO, &chat("juliet@example.com", &body.to_string()));
+        server.send(ROMEO, &chat("juliet@example.com", &body.to_string()));
     }
-    world.login_and_keep(JULIET);
-    world.login_and_keep(CHAMBER);
-    world.send(ROMEO, &chat("juliet@example.com", "new"));
-    let got = messages(&mut world, JULIET);
+    server.login_and_keep(JULIET);
+    server.login_and_keep(CHAMBER);
+    server.send(ROMEO, &chat("juliet@example.com", "new"));
+    let got = messages(&mut server, JULIET);
     assert_eq!(got.len(), 64, "a page");
-    let other = messages(&mut world, CHAMBER);
+    let other = messages(&mut server, CHAMBER);
     assert_eq!(other.len(), 1);
     let rows = |got: &[Delivery]| got.iter().filter_map(|d| d.custody.row()).collect();
-    world.confirm(CHAMBER, rows(&other));
+    server.confirm(CHAMBER, rows(&other));
     assert_eq!(
-        world.owed("juliet@example.com").len(),
+        server.owed("juliet@example.com").len(),
         101,
-        "it is still to come to the balcony"
+        "still in the balcony's backlog"
     );
-    world.confirm(JULIET, rows(&got));
-    let rest = messages(&mut world, JULIET);
+    server.confirm(JULIET, rows(&got));
+    let rest = messages(&mut server, JULIET);
     assert_eq!(rest.len(), 37);
     assert!(write(&rest[36].stanza).contains("<body>new</body>"));
-    world.confirm(JULIET, rows(&rest));
-    assert_eq!(world.owed("juliet@example.com").len(), 0);
+    server.confirm(JULIET, rows(&rest));
+    assert_eq!(server.owed("juliet@example.com").len(), 0);
 }
 
 #[test]
 fn what_others_have_comes_to_them_once_when_the_one_that_it_is_still_to_come_to_goes() {
     for has_it in [true, false] {
-        let mut world = world();
+        let mut server = server();
         for body in 0..100 {
-            world.send(ROMEO, &chat("juliet@example.com", &body.to_string()));
+            server.send(ROMEO, &chat("juliet@example.com", &body.to_string()));
         }
-        world.login_and_keep(JULIET);
-        world.login_and_keep(CHAMBER);
-        world.send(ROMEO, &chat("juliet@example.com", "new"));
-        let [new] = &messages(&mut world, CHAMBER)[..] else {
+        server.login_and_keep(JULIET);
+        server.login_and_keep(CHAMBER);
+        server.send(ROMEO, &chat("juliet@example.com", "new"));
+        let [new] = &messages(&mut server, CHAMBER)[..] else {
             panic!("one message")
         };
         let row = new.custody.row().unwrap();
         if has_it {
-            world.confirm(CHAMBER, vec![row]);
+            server.confirm(CHAMBER, vec![row]);
         }
-        let page = messages(&mut world, JULIET);
-        world.disconnect(JULIET, page);
+        let page = messages(&mut server, JULIET);
+        server.disconnect(JULIET, page);
         let mut count = 0;
         loop {
-            let page = messages(&mut world, CHAMBER);
+            let page = messages(&mut server, CHAMBER);
             if page.is_empty() {
                 break;
             }
             let rows: Vec<_> = page.iter().filter_map(|one| one.custody.row()).collect();
-            assert!(!rows.contains(&row), "once more");
+            assert!(!rows.contains(&row), "delivered twice");
             count += rows.len();
-            world.confirm(CHAMBER, rows);
+            server.confirm(CHAMBER, rows);
         }
         assert_eq!(count, 100);
         let left = usize::from(!has_it);
-        assert_eq!(world.owed("juliet@example.com").len(), left);
+        assert_eq!(server.owed("juliet@example.com").len(), left);
     }
 }
 
 #[test]
 fn what_a_session_had_that_ends_comes_before_what_came_for_it_since_by_rfc6120_s10_1() {
-    let mut world = world();
-    world.connect(CHAMBER);
-    world.send(CHAMBER, "<presence/>");
-    world.connect(JULIET);
-    world.send(JULIET, "<presence><priority>5</priority></presence>");
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
-    let had = messages(&mut world, JULIET);
+    let mut server = server();
+    server.connect(CHAMBER);
+    server.send(CHAMBER, "<presence/>");
+    server.connect(JULIET);
+    server.send(JULIET, "<presence><priority>5</priority></presence>");
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
+    let had = messages(&mut server, JULIET);
     assert_eq!(had.len(), 1);
-    world.bind("juliet@example.com", Some("balcony"));
-    world.send(ROMEO, &chat("juliet@example.com", "2"));
+    server.bind("juliet@example.com", Some("balcony"));
+    server.send(ROMEO, &chat("juliet@example.com", "2"));
     assert_eq!(
-        messages(&mut world, CHAMBER).len(),
+        messages(&mut server, CHAMBER).len(),
         0,
         "not before the first"
     );
-    world.disconnect(JULIET, had);
-    let got = messages(&mut world, CHAMBER);
+    server.disconnect(JULIET, had);
+    let got = messages(&mut server, CHAMBER);
     assert_eq!(got.len(), 2);
     assert!(write(&got[0].stanza).contains("<body>1</body>"));
 }
 
 #[test]
 fn what_a_client_has_and_the_log_could_not_note_is_not_handed_over_again() {
-    let mut world = world();
-    world.login(JULIET);
-    world.send(ROMEO, &chat("juliet@example.com", "1"));
-    world.send(ROMEO, &chat("juliet@example.com", "2"));
-    let got = messages(&mut world, JULIET);
+    let mut server = server();
+    server.login(JULIET);
+    server.send(ROMEO, &chat("juliet@example.com", "1"));
+    server.send(ROMEO, &chat("juliet@example.com", "2"));
+    let got = messages(&mut server, JULIET);
     let rows: Vec<_> = got.iter().filter_map(|one| one.custody.row()).collect();
     let juliet = bare("juliet@example.com");
-    let account = &mut world.accounts.get_mut(&juliet).unwrap().account;
+    let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
     account.not_noted(vec![rows[0]]);
-    assert_eq!(account.unnoted(), [rows[0]], "it is asked again");
-    world.disconnect(JULIET, vec![got[1].clone()]);
-    world.login_and_keep(JULIET);
-    let again = messages(&mut world, JULIET);
+    assert_eq!(account.unnoted(), [rows[0]], "to be retried");
+    server.disconnect(JULIET, vec![got[1].clone()]);
+    server.login_and_keep(JULIET);
+    let again = messages(&mut server, JULIET);
     assert_eq!(again.len(), 1);
     assert_eq!(again[0].custody.row(), Some(rows[1]));
-    let account = &mut world.accounts.get_mut(&juliet).unwrap().account;
+    let account = &mut server.accounts.get_mut(&juliet).unwrap().account;
     account.noted(&rows);
     assert!(!account.has_unnoted());
 }
@@ -312,32 +312,32 @@ fn what_a_client_has_and_the_log_could_not_note_is_not_handed_over_again() {
 #[test]
 fn what_is_neither_archived_nor_promised_is_kept_only_while_nobody_is_there() {
     for promised in [true, false] {
-        let mut world = TestServer::new(&["romeo", "juliet"]).without_archives();
-        world.login(ROMEO);
-        world.promised = promised;
-        world.login(JULIET);
-        world.send(ROMEO, &chat(JULIET, "1"));
-        let [got] = &messages(&mut world, JULIET)[..] else {
+        let mut server = TestServer::new(&["romeo", "juliet"]).without_archives();
+        server.login(ROMEO);
+        server.promised = promised;
+        server.login(JULIET);
+        server.send(ROMEO, &chat(JULIET, "1"));
+        let [got] = &messages(&mut server, JULIET)[..] else {
             panic!("one message")
         };
         assert_eq!(got.custody.row().is_some(), promised);
         let returned = vec![got.clone()];
-        world.disconnect(JULIET, returned);
+        server.disconnect(JULIET, returned);
         let juliet = bare("juliet@example.com");
-        let tail = world.log.tail(&juliet).now_or_never().unwrap().unwrap();
-        assert_eq!(tail.owed, 1, "its client did not get it");
-        world.send(ROMEO, &chat("juliet@example.com", "2"));
-        world.connect(JULIET);
-        world.send(JULIET, "<presence/>");
-        assert_eq!(messages(&mut world, JULIET).len(), 2);
+        let tail = server.log.tail(&juliet).now_or_never().unwrap().unwrap();
+        assert_eq!(tail.owed, 1, "the returned message is owed");
+        server.send(ROMEO, &chat("juliet@example.com", "2"));
+        server.connect(JULIET);
+        server.send(JULIET, "<presence/>");
+        assert_eq!(messages(&mut server, JULIET).len(), 2);
     }
 }
 
 #[test]
 fn what_is_not_for_the_archive_keeps_its_place_and_has_no_id_of_it_by_xep0313_s3_5() {
-    let mut world = world();
-    world.promised = false;
-    world.login(JULIET);
+    let mut server = server();
+    server.promised = false;
+    server.login(JULIET);
     for number in 0..4 {
         let hint = match number % 2 {
             0 => "",
@@ -346,12 +346,12 @@ fn what_is_not_for_the_archive_keeps_its_place_and_has_no_id_of_it_by_xep0313_s3
         let message = format!(
             "<message to='{JULIET}' type='chat' id='{number}'><body>b</body>{hint}</message>"
         );
-        world.send(ROMEO, &message);
+        server.send(ROMEO, &message);
     }
-    let returned = messages(&mut world, JULIET);
-    world.disconnect(JULIET, returned);
-    world.login_and_keep(CHAMBER);
-    let again = messages(&mut world, CHAMBER);
+    let returned = messages(&mut server, JULIET);
+    server.disconnect(JULIET, returned);
+    server.login_and_keep(CHAMBER);
+    let again = messages(&mut server, CHAMBER);
     let ids = again.iter().map(|it| it.stanza.id.as_deref().unwrap());
     assert_eq!(ids.collect::<Vec<_>>(), ["0", "1", "2", "3"]);
     let known = again
@@ -369,57 +369,57 @@ fn what_must_not_be_stored_goes_back_to_who_may_know_that_nobody_is_there() {
     let hint = "<no-store xmlns='urn:xmpp:hints'/>";
     let message =
         format!("<message to='juliet@example.com' type='chat'><body>b</body>{hint}</message>");
-    let mut world = world();
-    world.send(ROMEO, &message);
-    assert_eq!(world.received(ROMEO).len(), 0, "a stranger learns nothing");
-    world.login(JULIET);
-    world.befriend(ROMEO, JULIET);
-    world.disconnect(JULIET, vec![]);
-    world.forget();
-    world.send(ROMEO, &message);
-    let error = &world.received(ROMEO)[0];
+    let mut server = server();
+    server.send(ROMEO, &message);
+    assert_eq!(server.received(ROMEO).len(), 0, "a stranger learns nothing");
+    server.login(JULIET);
+    server.befriend(ROMEO, JULIET);
+    server.disconnect(JULIET, vec![]);
+    server.clear_received();
+    server.send(ROMEO, &message);
+    let error = &server.received(ROMEO)[0];
     assert!(error.contains("<service-unavailable "), "{error}");
     let typing = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
-    world.send(
+    server.send(
         ROMEO,
         &format!("<message to='juliet@example.com' type='chat'>{typing}{hint}</message>"),
     );
-    assert_eq!(world.received(ROMEO).len(), 0);
+    assert_eq!(server.received(ROMEO).len(), 0);
 }
 
 #[test]
 fn what_a_later_home_has_fenced_off_is_done_there_once() {
-    let mut world = world();
-    world.login(JULIET);
-    world.fence("romeo@example.com");
-    world.fence("juliet@example.com");
-    world.send_at_once(
+    let mut server = server();
+    server.login(JULIET);
+    server.fence("romeo@example.com");
+    server.fence("juliet@example.com");
+    server.send_at_once(
         ROMEO,
         &[
             &chat("juliet@example.com", "1"),
             &chat("juliet@example.com", "2"),
         ],
     );
-    let received = messages(&mut world, JULIET);
+    let received = messages(&mut server, JULIET);
     let bodies = |rows: &[Row]| {
         let has = |row: &Row, body: &str| write_row(row).contains(&format!("<body>{body}<"));
         let bodies = rows.iter().map(|row| (has(row, "1"), has(row, "2")));
         bodies.collect::<Vec<_>>()
     };
     let once = [(true, false), (false, true)];
-    assert_eq!(bodies(&archive(&world, "romeo@example.com")), once);
-    assert_eq!(bodies(&archive(&world, "juliet@example.com")), once);
+    assert_eq!(bodies(&archive(&server, "romeo@example.com")), once);
+    assert_eq!(bodies(&archive(&server, "juliet@example.com")), once);
     assert_eq!(received.len(), 2);
 }
 
 #[test]
 fn nothing_overtakes_a_message_that_a_later_home_has_fenced_off() {
-    let mut world = world();
-    world.login(JULIET);
-    world.forget();
-    world.fence("romeo@example.com");
+    let mut server = server();
+    server.login(JULIET);
+    server.clear_received();
+    server.fence("romeo@example.com");
     let typing = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
-    world.send_at_once(
+    server.send_at_once(
         ROMEO,
         &[
             &chat(JULIET, "1"),
@@ -427,7 +427,7 @@ fn nothing_overtakes_a_message_that_a_later_home_has_fenced_off() {
             &format!("<presence to='{JULIET}'/>"),
         ],
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     let at = |part: &str| received.iter().position(|it| it.contains(part));
     let order = ["<body>1<", "composing", "<presence"].map(at);
     assert_eq!(order, [Some(0), Some(1), Some(2)], "{received:?}");
@@ -440,20 +440,20 @@ fn write_row(row: &Row) -> String {
 #[test]
 fn what_another_node_brings_once_more_is_handed_over_once_by_each_home() {
     for promised in [true, false] {
-        let mut world = world();
-        world.promised = promised;
-        world.login(JULIET);
+        let mut server = server();
+        server.promised = promised;
+        server.login(JULIET);
         let message = parse(&chat(JULIET, "1")).with_from(jid("nurse@capulet.example"));
         let ingress = IngressId::of_content(7, 0);
         for heard in [1, 0, 1] {
-            if world.ledger.accepted == 2 {
-                world.now += 600_000;
+            if server.ledger.accepted == 2 {
+                server.now += 600_000;
             }
-            world.ledger.accepted += 1;
+            server.ledger.accepted += 1;
             let again = Input::Received(message.clone(), Some(ingress));
-            world.input(&bare("juliet@example.com"), again);
-            assert_eq!(messages(&mut world, JULIET).len(), heard);
+            server.input(&bare("juliet@example.com"), again);
+            assert_eq!(messages(&mut server, JULIET).len(), heard);
         }
-        assert_eq!(archive(&world, "juliet@example.com").len(), 2);
+        assert_eq!(archive(&server, "juliet@example.com").len(), 2);
     }
 }

@@ -1,29 +1,29 @@
-//! Copies for the account's other clients (XEP-0280).
+//! Message carbons (XEP-0280).
 
 use rookery_delivery::{Delivery, RejectReason, SessionId};
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::{Carbon, Direction};
 
 use super::super::Input;
-use super::world::{TestServer, jid, parse, write};
+use super::server::{TestServer, jid, parse, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const GARDEN: &str = "romeo@example.com/garden";
 const JULIET: &str = "juliet@example.com/balcony";
 const CHAMBER: &str = "juliet@example.com/chamber";
 
-/// A world in which the garden and the chamber have enabled carbons and get no messages to their bare JID.
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
+/// A server on which `GARDEN` and `CHAMBER` have carbons enabled and a negative priority.
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
     for client in [ROMEO, GARDEN, JULIET, CHAMBER] {
-        world.login(client);
+        server.login(client);
     }
     for client in [GARDEN, CHAMBER] {
-        world.follow(client, ns::CARBONS);
-        world.send(client, "<presence><priority>-1</priority></presence>");
+        server.follow(client, ns::CARBONS);
+        server.send(client, "<presence><priority>-1</priority></presence>");
     }
-    world.forget();
-    world
+    server.clear_received();
+    server
 }
 
 fn chat(to: &str, payload: &str) -> String {
@@ -31,12 +31,12 @@ fn chat(to: &str, payload: &str) -> String {
 }
 
 /// The carbons that a client got, each with its direction.
-fn copies(world: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
-    let deliveries = world.deliveries(client);
+fn copies(server: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
+    let deliveries = server.deliveries(client);
     let copy = |delivery: &Delivery| {
         let child = delivery.stanza.children().unwrap().into_iter().next()?;
         let copy = Carbon::parse(&child).ok()?;
-        assert!(delivery.custody.is_copy(), "nobody misses it");
+        assert!(delivery.custody.is_copy(), "a carbon may be dropped");
         assert_eq!(delivery.stanza.to.as_ref().unwrap().as_str(), client);
         let from = delivery.stanza.from.as_ref().unwrap();
         assert!(
@@ -48,11 +48,11 @@ fn copies(world: &mut TestServer, client: &str) -> Vec<(Direction, String)> {
     deliveries.iter().filter_map(copy).collect()
 }
 
-fn is_copied(world: &mut TestServer, message: &str) -> (bool, bool) {
-    world.send(ROMEO, message);
-    let sent = copies(world, GARDEN);
-    let received = copies(world, CHAMBER);
-    world.forget();
+fn is_copied(server: &mut TestServer, message: &str) -> (bool, bool) {
+    server.send(ROMEO, message);
+    let sent = copies(server, GARDEN);
+    let received = copies(server, CHAMBER);
+    server.clear_received();
     let only = |copies: &[(Direction, String)], wanted| {
         assert!(copies.len() < 2);
         copies.iter().all(|(direction, _)| *direction == wanted)
@@ -63,13 +63,13 @@ fn is_copied(world: &mut TestServer, message: &str) -> (bool, bool) {
 
 #[test]
 fn other_clients_get_what_was_sent_and_received_with_the_ids_of_their_accounts_s7_s8() {
-    let mut world = world();
-    world.send(ROMEO, &chat("juliet@example.com", "<body>b</body>"));
-    let [(Direction::Sent, sent)] = &copies(&mut world, GARDEN)[..] else {
+    let mut server = server();
+    server.send(ROMEO, &chat("juliet@example.com", "<body>b</body>"));
+    let [(Direction::Sent, sent)] = &copies(&mut server, GARDEN)[..] else {
         panic!("one copy")
     };
     assert!(sent.contains("by='romeo@example.com'") && sent.contains("<body>b</body>"));
-    let [(Direction::Received, received)] = &copies(&mut world, CHAMBER)[..] else {
+    let [(Direction::Received, received)] = &copies(&mut server, CHAMBER)[..] else {
         panic!("one copy")
     };
     assert!(received.contains("by='juliet@example.com'"), "{received}");
@@ -78,22 +78,22 @@ fn other_clients_get_what_was_sent_and_received_with_the_ids_of_their_accounts_s
 
 #[test]
 fn whoever_sent_or_received_a_message_gets_no_copy_of_it_s7_s8() {
-    let mut world = world();
-    world.follow(ROMEO, ns::CARBONS);
-    world.follow(JULIET, ns::CARBONS);
+    let mut server = server();
+    server.follow(ROMEO, ns::CARBONS);
+    server.follow(JULIET, ns::CARBONS);
     for to in ["juliet@example.com", JULIET] {
-        world.send(ROMEO, &chat(to, "<body>b</body>"));
-        assert_eq!(copies(&mut world, ROMEO), []);
-        assert_eq!(copies(&mut world, JULIET), []);
+        server.send(ROMEO, &chat(to, "<body>b</body>"));
+        assert_eq!(copies(&mut server, ROMEO), []);
+        assert_eq!(copies(&mut server, JULIET), []);
     }
-    world.send(ROMEO, &chat("romeo@example.com", "<body>note</body>"));
-    assert_eq!(copies(&mut world, ROMEO), []);
-    assert_eq!(copies(&mut world, GARDEN).len(), 3);
+    server.send(ROMEO, &chat("romeo@example.com", "<body>note</body>"));
+    assert_eq!(copies(&mut server, ROMEO), []);
+    assert_eq!(copies(&mut server, GARDEN).len(), 3);
 }
 
 #[test]
 fn each_message_is_copied_or_not_as_s6_1_and_s9_say() {
-    let mut world = world();
+    let mut server = server();
     let private =
         "<body>b</body><private xmlns='urn:xmpp:carbons:2'/><no-copy xmlns='urn:xmpp:hints'/>";
     let state = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
@@ -114,15 +114,15 @@ fn each_message_is_copied_or_not_as_s6_1_and_s9_say() {
             (false, false),
         ),
     ] {
-        assert_eq!(is_copied(&mut world, &message), expected, "{message}");
+        assert_eq!(is_copied(&mut server, &message), expected, "{message}");
     }
 }
 
 #[test]
 fn an_error_is_copied_if_the_message_was_that_it_answers_s6_1() {
-    let mut world = world();
-    world.send(ROMEO, &chat("nobody@example.com", "<body>b</body>"));
-    let copied = copies(&mut world, GARDEN);
+    let mut server = server();
+    server.send(ROMEO, &chat("nobody@example.com", "<body>b</body>"));
+    let copied = copies(&mut server, GARDEN);
     let [(Direction::Sent, _), (Direction::Received, error)] = &copied[..] else {
         panic!("{copied:?}")
     };
@@ -131,41 +131,41 @@ fn an_error_is_copied_if_the_message_was_that_it_answers_s6_1() {
 
 #[test]
 fn what_cannot_be_kept_is_not_copied_either() {
-    let mut world = world();
-    world.fail_store(true);
-    world.send(ROMEO, &chat(JULIET, "<body>b</body>"));
-    world.fail_store(false);
-    assert_eq!(copies(&mut world, GARDEN), []);
-    assert_eq!(copies(&mut world, CHAMBER), []);
+    let mut server = server();
+    server.fail_store(true);
+    server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
+    server.fail_store(false);
+    assert_eq!(copies(&mut server, GARDEN), []);
+    assert_eq!(copies(&mut server, CHAMBER), []);
 }
 
 #[test]
 fn a_copy_that_nobody_takes_is_missed_by_nobody_s10_3() {
-    let mut world = world();
-    world.refuse(CHAMBER, RejectReason::Busy);
-    world.send(ROMEO, &chat(JULIET, "<body>b</body>"));
-    world.disconnect(CHAMBER, vec![]);
-    let errors = world.received(ROMEO);
+    let mut server = server();
+    server.refuse(CHAMBER, RejectReason::Busy);
+    server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
+    server.disconnect(CHAMBER, vec![]);
+    let errors = server.received(ROMEO);
     assert!(
         errors.iter().all(|xml| !xml.contains("<error")),
         "{errors:?}"
     );
-    let got = world.received(JULIET).into_iter();
+    let got = server.received(JULIET).into_iter();
     let messages = got.filter(|xml| xml.starts_with("<message"));
     assert_eq!(messages.count(), 1);
 }
 
 #[test]
 fn who_gets_a_message_since_another_client_has_left_gets_no_copy_of_it_s7() {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(CHAMBER);
-    world.follow(CHAMBER, ns::CARBONS);
-    let session = SessionId(world.connect(JULIET));
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(CHAMBER);
+    server.follow(CHAMBER, ns::CARBONS);
+    let session = SessionId(server.connect(JULIET));
     let message = parse(&chat(JULIET, "<body>b</body>")).with_from(jid(ROMEO));
-    // She is gone when the store has the message.
+    // The session expires while the store writes the message.
     let inputs = [Input::Received(message, None), Input::Expired(session)];
-    world.input_together("juliet@example.com", inputs);
-    let got = world.received(CHAMBER);
+    server.input_together("juliet@example.com", inputs);
+    let got = server.received(CHAMBER);
     let messages = got.iter().filter(|xml| xml.contains("<body>b</body>"));
     assert_eq!(messages.count(), 1, "{got:?}");
 }

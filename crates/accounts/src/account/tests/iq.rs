@@ -1,16 +1,16 @@
-//! Requests and answers (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
+//! Routing of IQ requests and replies (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
 
-use super::world::TestServer;
+use super::server::TestServer;
 use crate::config::{Config, StrangersRequests};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world.login(JULIET);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server.login(JULIET);
+    server
 }
 
 fn ask(to: Option<&str>) -> String {
@@ -18,25 +18,25 @@ fn ask(to: Option<&str>) -> String {
     format!("<iq type='get' id='q'{to}><ask xmlns='test'/></iq>")
 }
 
-/// The one answer that Romeo gets.
-fn answer(world: &mut TestServer, xml: &str) -> String {
-    world.forget();
-    world.send(ROMEO, xml);
-    let received = world.received(ROMEO);
+/// Sends a stanza from Romeo and returns his only reply.
+fn answer(server: &mut TestServer, xml: &str) -> String {
+    server.clear_received();
+    server.send(ROMEO, xml);
+    let received = server.received(ROMEO);
     assert_eq!(received.len(), 1, "{xml} gets one answer: {received:?}");
     received.into_iter().next().unwrap()
 }
 
 #[test]
 fn request_without_to_is_answered_for_the_account_by_rfc6120_s10_3_3() {
-    let mut world = world();
-    let own = answer(&mut world, &ask(None));
+    let mut server = server();
+    let own = answer(&mut server, &ask(None));
     assert_eq!(
         own,
         format!("<iq to='{ROMEO}' id='q' type='result'><own xmlns='test'/></iq>")
     );
     let unknown = answer(
-        &mut world,
+        &mut server,
         "<iq type='get' id='q'><x xmlns='unknown'/></iq>",
     );
     assert!(unknown.contains("<service-unavailable "), "{unknown}");
@@ -44,118 +44,118 @@ fn request_without_to_is_answered_for_the_account_by_rfc6120_s10_3_3() {
 
 #[test]
 fn request_to_a_bare_jid_is_answered_by_the_server_by_s8_5_2_1_3() {
-    let mut world = world();
-    let stranger = answer(&mut world, &ask(Some("juliet@example.com")));
-    let nobody = answer(&mut world, &ask(Some("nobody@example.com")));
+    let mut server = server();
+    let stranger = answer(&mut server, &ask(Some("juliet@example.com")));
+    let nobody = answer(&mut server, &ask(Some("nobody@example.com")));
     assert!(stranger.contains("<service-unavailable "), "{stranger}");
     assert_eq!(
         stranger.replace("juliet", "nobody"),
         nobody,
-        "nobody learns who exists"
+        "the reply does not reveal whether the account exists"
     );
-    world.befriend(ROMEO, JULIET);
-    let friend = answer(&mut world, &ask(Some("juliet@example.com")));
+    server.befriend(ROMEO, JULIET);
+    let friend = answer(&mut server, &ask(Some("juliet@example.com")));
     assert!(friend.contains("<subscriber "), "{friend}");
     let unknown = "<iq type='set' id='q' to='juliet@example.com'><x xmlns='unknown'/></iq>";
-    assert!(answer(&mut world, unknown).contains("<service-unavailable "));
+    assert!(answer(&mut server, unknown).contains("<service-unavailable "));
     assert!(
-        world.received(JULIET).is_empty(),
+        server.received(JULIET).is_empty(),
         "no resource sees any of this"
     );
 }
 
 #[test]
 fn request_to_the_host_is_answered_by_rfc6120_s10_5_1() {
-    let mut world = world();
-    let host = answer(&mut world, &ask(Some("example.com")));
+    let mut server = server();
+    let host = answer(&mut server, &ask(Some("example.com")));
     assert_eq!(
         host,
         format!(
             "<iq from='example.com' to='{ROMEO}' id='q' type='result'><host xmlns='test'/></iq>"
         )
     );
-    let resource = answer(&mut world, &ask(Some("example.com/x")));
+    let resource = answer(&mut server, &ask(Some("example.com/x")));
     assert!(resource.contains("<service-unavailable "), "{resource}");
 }
 
 #[test]
 fn request_of_a_stranger_reaches_the_resource_unless_refused_by_s8_5_3_1() {
-    let mut world = world();
-    world.send(ROMEO, &ask(Some(JULIET)));
+    let mut server = server();
+    server.send(ROMEO, &ask(Some(JULIET)));
     assert_eq!(
-        world.received(JULIET),
+        server.received(JULIET),
         [format!(
             "<iq from='{ROMEO}' to='{JULIET}' id='q' type='get'><ask xmlns='test'/></iq>"
         )]
     );
-    assert!(world.received(ROMEO).is_empty());
-    let absent = answer(&mut world, &ask(Some("juliet@example.com/garden")));
+    assert!(server.received(ROMEO).is_empty());
+    let absent = answer(&mut server, &ask(Some("juliet@example.com/garden")));
     assert!(absent.contains("<service-unavailable "), "{absent}");
 }
 
 #[test]
 fn request_that_strangers_may_not_send_needs_shared_presence_by_s8_5_3_1() {
-    let mut world = world();
-    world.rules.config.set(Config {
+    let mut server = server();
+    server.rules.config.set(Config {
         iq_from_strangers: StrangersRequests::Refuse,
         ..Config::default()
     });
-    let stranger = answer(&mut world, &ask(Some(JULIET)));
+    let stranger = answer(&mut server, &ask(Some(JULIET)));
     assert!(stranger.contains("<service-unavailable "), "{stranger}");
-    assert!(world.received(JULIET).is_empty());
-    world.send(JULIET, &format!("<presence to='{ROMEO}'/>"));
-    world.forget();
-    world.send(ROMEO, &ask(Some(JULIET)));
+    assert!(server.received(JULIET).is_empty());
+    server.send(JULIET, &format!("<presence to='{ROMEO}'/>"));
+    server.clear_received();
+    server.send(ROMEO, &ask(Some(JULIET)));
     assert_eq!(
-        world.received(JULIET).len(),
+        server.received(JULIET).len(),
         1,
         "directed presence is enough"
     );
-    world.send(
+    server.send(
         JULIET,
         &format!("<presence to='{ROMEO}' type='unavailable'/>"),
     );
-    assert!(answer(&mut world, &ask(Some(JULIET))).contains("<service-unavailable "));
-    world.befriend(ROMEO, JULIET);
-    world.send(ROMEO, &ask(Some(JULIET)));
+    assert!(answer(&mut server, &ask(Some(JULIET))).contains("<service-unavailable "));
+    server.befriend(ROMEO, JULIET);
+    server.send(ROMEO, &ask(Some(JULIET)));
     assert_eq!(
-        world.received(JULIET),
+        server.received(JULIET),
         [format!(
             "<iq from='{ROMEO}' to='{JULIET}' id='q' type='get'><ask xmlns='test'/></iq>"
         )]
     );
-    let absent = answer(&mut world, &ask(Some("juliet@example.com/garden")));
+    let absent = answer(&mut server, &ask(Some("juliet@example.com/garden")));
     assert!(absent.contains("<service-unavailable "), "{absent}");
 }
 
 #[test]
 fn results_and_errors_reach_the_resource_and_are_never_answered() {
-    let mut world = world();
+    let mut server = server();
     for kind in ["result", "error"] {
-        world.send(ROMEO, &format!("<iq to='{JULIET}' id='q' type='{kind}'/>"));
-        assert_eq!(world.received(JULIET).len(), 1, "{kind}");
+        server.send(ROMEO, &format!("<iq to='{JULIET}' id='q' type='{kind}'/>"));
+        assert_eq!(server.received(JULIET).len(), 1, "{kind}");
         for to in [
             "juliet@example.com/garden",
             "juliet@example.com",
             "example.com",
             "example.org",
         ] {
-            world.send(ROMEO, &format!("<iq to='{to}' id='q' type='{kind}'/>"));
-            assert!(world.received(ROMEO).is_empty(), "{kind} to {to}");
+            server.send(ROMEO, &format!("<iq to='{to}' id='q' type='{kind}'/>"));
+            assert!(server.received(ROMEO).is_empty(), "{kind} to {to}");
         }
-        world.send(ROMEO, &format!("<iq id='q' type='{kind}'/>"));
-        assert!(world.received(ROMEO).is_empty(), "{kind} to nobody");
+        server.send(ROMEO, &format!("<iq id='q' type='{kind}'/>"));
+        assert!(server.received(ROMEO).is_empty(), "{kind} without to");
     }
-    assert!(world.received(JULIET).is_empty());
+    assert!(server.received(JULIET).is_empty());
 }
 
 #[test]
 fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
-    let mut world = world();
+    let mut server = server();
     let query = "<query xmlns='jabber:iq:roster'><item jid='nurse@example.com'/></query>";
     for to in ["juliet@example.com", "nobody@example.com"] {
         let answer = answer(
-            &mut world,
+            &mut server,
             &format!("<iq to='{to}' type='set' id='q'>{query}</iq>"),
         );
         assert!(answer.contains("<forbidden "), "{answer}");
@@ -165,19 +165,19 @@ fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
 #[test]
 fn a_request_for_a_session_that_is_ending_is_answered_at_once() {
     let (romeo, juliet) = ("romeo@example.com/orchard", "juliet@example.com/balcony");
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(romeo);
-    world.login(juliet);
-    world.befriend(romeo, juliet);
-    world.forget();
-    world.refuse(juliet, rookery_delivery::RejectReason::Gone);
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(romeo);
+    server.login(juliet);
+    server.befriend(romeo, juliet);
+    server.clear_received();
+    server.refuse(juliet, rookery_delivery::RejectReason::Gone);
     // The session refuses the first one itself, and is not offered the second.
     for id in ["1", "2"] {
-        world.send(
+        server.send(
             romeo,
             &format!("<iq type='get' id='{id}' to='{juliet}'><a xmlns='b'/></iq>"),
         );
-        let answers = world.received(romeo);
+        let answers = server.received(romeo);
         assert!(
             matches!(&answers[..], [it] if it.contains("service-unavailable")),
             "{answers:?}"

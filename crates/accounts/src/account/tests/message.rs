@@ -2,7 +2,7 @@
 
 use rookery_delivery::RejectReason;
 
-use super::world::TestServer;
+use super::server::TestServer;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const BALCONY: &str = "juliet@example.com/balcony";
@@ -30,147 +30,147 @@ fn service_unavailable(from: &str) -> Vec<String> {
     )]
 }
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server
 }
 
-/// Sends a message and looks who got what: Romeo, the balcony, the chamber.
-fn send(world: &mut TestServer, to: &str, kind: &str) -> [Vec<String>; 3] {
-    world.forget();
-    world.send(ROMEO, &message(to, kind));
-    [ROMEO, BALCONY, CHAMBER].map(|client| world.received(client))
+/// Sends a message and returns the stanzas received by `ROMEO`, `BALCONY` and `CHAMBER`.
+fn send(server: &mut TestServer, to: &str, kind: &str) -> [Vec<String>; 3] {
+    server.clear_received();
+    server.send(ROMEO, &message(to, kind));
+    [ROMEO, BALCONY, CHAMBER].map(|client| server.received(client))
 }
 
 const NOTHING: Vec<String> = Vec::new();
 
 #[test]
 fn message_to_nobody_is_answered_or_ignored_by_s8_5_1() {
-    let mut world = world();
+    let mut server = server();
     for to in ["nobody@example.com", "nobody@example.com/there"] {
         for kind in ["normal", "chat", "groupchat"] {
             assert_eq!(
-                send(&mut world, to, kind)[0],
+                send(&mut server, to, kind)[0],
                 service_unavailable(to),
                 "{to} {kind}"
             );
         }
         for kind in ["headline", "error"] {
-            assert_eq!(send(&mut world, to, kind)[0], NOTHING, "{to} {kind}");
+            assert_eq!(send(&mut server, to, kind)[0], NOTHING, "{to} {kind}");
         }
     }
 }
 
 #[test]
 fn message_to_an_account_without_resources_by_s8_5_2_2_1() {
-    let mut world = world();
+    let mut server = server();
     let bare = "juliet@example.com";
-    assert_eq!(send(&mut world, bare, "normal")[0], NOTHING);
-    assert_eq!(send(&mut world, bare, "chat")[0], NOTHING);
-    assert_eq!(send(&mut world, BALCONY, "chat")[0], NOTHING);
+    assert_eq!(send(&mut server, bare, "normal")[0], NOTHING);
+    assert_eq!(send(&mut server, bare, "chat")[0], NOTHING);
+    assert_eq!(send(&mut server, BALCONY, "chat")[0], NOTHING);
     assert_eq!(
-        world.ledger.settled.get("offline"),
+        server.ledger.settled.get("offline"),
         Some(&3),
-        "three are kept"
+        "three are stored offline"
     );
     assert_eq!(
-        send(&mut world, bare, "groupchat")[0],
+        send(&mut server, bare, "groupchat")[0],
         service_unavailable(bare)
     );
-    assert_eq!(send(&mut world, bare, "headline")[0], NOTHING);
+    assert_eq!(send(&mut server, bare, "headline")[0], NOTHING);
     assert_eq!(
-        send(&mut world, BALCONY, "normal")[0],
+        send(&mut server, BALCONY, "normal")[0],
         service_unavailable(BALCONY)
     );
-    assert_eq!(send(&mut world, BALCONY, "headline")[0], NOTHING);
-    assert_eq!(world.ledger.settled.get("offline"), Some(&3));
+    assert_eq!(send(&mut server, BALCONY, "headline")[0], NOTHING);
+    assert_eq!(server.ledger.settled.get("offline"), Some(&3));
 }
 
 #[test]
 fn message_to_negative_resources_only_by_s8_5_4() {
-    let mut world = world();
-    world.connect(BALCONY);
-    world.send(BALCONY, "<presence><priority>-1</priority></presence>");
+    let mut server = server();
+    server.connect(BALCONY);
+    server.send(BALCONY, "<presence><priority>-1</priority></presence>");
     let bare = "juliet@example.com";
     assert_eq!(
-        send(&mut world, bare, "normal"),
+        send(&mut server, bare, "normal"),
         [NOTHING, NOTHING, NOTHING]
     );
     assert_eq!(
-        send(&mut world, bare, "headline"),
+        send(&mut server, bare, "headline"),
         [NOTHING, NOTHING, NOTHING]
     );
     assert_eq!(
-        send(&mut world, bare, "groupchat")[0],
+        send(&mut server, bare, "groupchat")[0],
         service_unavailable(bare)
     );
     for kind in ["normal", "chat", "groupchat", "headline", "error"] {
         assert_eq!(
-            send(&mut world, BALCONY, kind)[1],
+            send(&mut server, BALCONY, kind)[1],
             delivered(BALCONY, kind),
             "{kind}"
         );
     }
-    assert_eq!(send(&mut world, CHAMBER, "chat")[1], NOTHING, "kept");
-    assert_eq!(world.ledger.settled.get("offline"), Some(&2));
+    assert_eq!(send(&mut server, CHAMBER, "chat")[1], NOTHING, "kept");
+    assert_eq!(server.ledger.settled.get("offline"), Some(&2));
 }
 
 #[test]
 fn message_to_non_negative_resources_by_s8_5_4() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.login(CHAMBER);
-    world.send(CHAMBER, "<presence><priority>5</priority></presence>");
+    let mut server = server();
+    server.login(BALCONY);
+    server.login(CHAMBER);
+    server.send(CHAMBER, "<presence><priority>5</priority></presence>");
     let bare = "juliet@example.com";
     for kind in ["normal", "chat"] {
-        let [_, balcony, chamber] = send(&mut world, bare, kind);
+        let [_, balcony, chamber] = send(&mut server, bare, kind);
         assert_eq!(
             (balcony, chamber),
             (NOTHING, delivered(bare, kind)),
-            "the most available"
+            "only the highest priority"
         );
     }
-    let [_, balcony, chamber] = send(&mut world, bare, "headline");
+    let [_, balcony, chamber] = send(&mut server, bare, "headline");
     assert_eq!(
         (balcony, chamber),
         (delivered(bare, "headline"), delivered(bare, "headline"))
     );
     assert_eq!(
-        send(&mut world, bare, "groupchat")[0],
+        send(&mut server, bare, "groupchat")[0],
         service_unavailable(bare)
     );
-    assert_eq!(send(&mut world, bare, "error"), [NOTHING, NOTHING, NOTHING]);
+    assert_eq!(send(&mut server, bare, "error"), [NOTHING, NOTHING, NOTHING]);
     assert_eq!(
-        send(&mut world, BALCONY, "chat")[1],
+        send(&mut server, BALCONY, "chat")[1],
         delivered(BALCONY, "chat")
     );
     let absent = "juliet@example.com/garden";
     assert_eq!(
-        send(&mut world, absent, "chat")[2],
+        send(&mut server, absent, "chat")[2],
         delivered(absent, "chat")
     );
     assert_eq!(
-        send(&mut world, absent, "normal")[0],
+        send(&mut server, absent, "normal")[0],
         service_unavailable(absent)
     );
     assert_eq!(
-        send(&mut world, absent, "groupchat")[0],
+        send(&mut server, absent, "groupchat")[0],
         service_unavailable(absent)
     );
     assert_eq!(
-        send(&mut world, absent, "headline"),
+        send(&mut server, absent, "headline"),
         [NOTHING, NOTHING, NOTHING]
     );
 }
 
 #[test]
 fn resources_that_share_the_highest_priority_all_get_the_message() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.login(CHAMBER);
+    let mut server = server();
+    server.login(BALCONY);
+    server.login(CHAMBER);
     let bare = "juliet@example.com";
-    let [_, balcony, chamber] = send(&mut world, bare, "chat");
+    let [_, balcony, chamber] = send(&mut server, bare, "chat");
     assert_eq!(
         (balcony, chamber),
         (delivered(bare, "chat"), delivered(bare, "chat"))
@@ -179,10 +179,10 @@ fn resources_that_share_the_highest_priority_all_get_the_message() {
 
 #[test]
 fn message_without_to_is_for_the_own_account_by_rfc6120_s10_3_1() {
-    let mut world = world();
-    world.send(ROMEO, "<message type='chat'><body>note</body></message>");
+    let mut server = server();
+    server.send(ROMEO, "<message type='chat'><body>note</body></message>");
     assert_eq!(
-        world.received(ROMEO),
+        server.received(ROMEO),
         [format!(
             "<message from='{ROMEO}' to='romeo@example.com' type='chat'><body>note</body></message>"
         )]
@@ -191,39 +191,39 @@ fn message_without_to_is_for_the_own_account_by_rfc6120_s10_3_1() {
 
 #[test]
 fn message_to_the_own_account_is_decided_before_the_next_stanza_by_rfc6120_s10_1() {
-    let mut world = world();
+    let mut server = server();
     let balcony = "romeo@example.com/balcony";
-    world.login(balcony);
+    server.login(balcony);
     let away = "<presence type='unavailable'/>";
     for note in [
         "<message type='headline'><body>note</body></message>",
         "<message type='headline' to='romeo@example.com'><body>note</body></message>",
     ] {
-        world.forget();
-        world.send_at_once(ROMEO, &[note, away]);
+        server.clear_received();
+        server.send_at_once(ROMEO, &[note, away]);
         for client in [ROMEO, balcony] {
-            let received = world.received(client);
+            let received = server.received(client);
             let [first, second] = received.as_slice() else {
                 panic!("{received:?}")
             };
             assert!(first.contains("<body>note</body>"), "{first}");
             assert!(second.contains("type='unavailable'"), "{second}");
         }
-        world.send(ROMEO, "<presence/>");
+        server.send(ROMEO, "<presence/>");
     }
 }
 
 #[test]
 fn message_to_another_server_is_answered_by_rfc6120_s10_4_3() {
-    let mut world = world();
-    world.send(ROMEO, &message("tybalt@example.org", "chat"));
-    let [error] = &world.received(ROMEO)[..] else {
+    let mut server = server();
+    server.send(ROMEO, &message("tybalt@example.org", "chat"));
+    let [error] = &server.received(ROMEO)[..] else {
         panic!("one answer")
     };
     assert!(error.contains("<remote-server-not-found "), "{error}");
-    world.send(ROMEO, &message("tybalt@example.org", "error"));
+    server.send(ROMEO, &message("tybalt@example.org", "error"));
     assert_eq!(
-        world.received(ROMEO),
+        server.received(ROMEO),
         NOTHING,
         "an error is never answered with an error"
     );
@@ -231,9 +231,9 @@ fn message_to_another_server_is_answered_by_rfc6120_s10_4_3() {
 
 #[test]
 fn delay_notes_in_the_name_of_the_server_are_removed() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.send(
+    let mut server = server();
+    server.login(BALCONY);
+    server.send(
         ROMEO,
         &format!(
             "<message to='{BALCONY}'><delay xmlns='urn:xmpp:delay' from='example.com' \
@@ -241,7 +241,7 @@ fn delay_notes_in_the_name_of_the_server_are_removed() {
          from='room@example.org' stamp='2002-09-10T23:08:25Z'/></message>"
         ),
     );
-    let [message] = &world.received(BALCONY)[..] else {
+    let [message] = &server.received(BALCONY)[..] else {
         panic!("one message")
     };
     assert!(!message.contains("'example.com'"), "{message}");
@@ -250,13 +250,13 @@ fn delay_notes_in_the_name_of_the_server_are_removed() {
 
 #[test]
 fn what_an_ended_session_returns_goes_to_another_resource_with_a_delay() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.send(ROMEO, &message(BALCONY, "chat"));
-    let undelivered = world.deliveries(BALCONY);
-    world.login(CHAMBER);
-    world.disconnect(BALCONY, undelivered);
-    let received = world.received(CHAMBER);
+    let mut server = server();
+    server.login(BALCONY);
+    server.send(ROMEO, &message(BALCONY, "chat"));
+    let undelivered = server.deliveries(BALCONY);
+    server.login(CHAMBER);
+    server.disconnect(BALCONY, undelivered);
+    let received = server.received(CHAMBER);
     let message = received
         .iter()
         .find(|xml| xml.starts_with("<message"))
@@ -269,15 +269,15 @@ fn what_an_ended_session_returns_goes_to_another_resource_with_a_delay() {
 
 #[test]
 fn what_another_resource_has_had_is_not_given_to_it_twice() {
-    let mut world = world();
-    world.login(CHAMBER);
-    world.login(BALCONY);
-    world.send(ROMEO, &message("juliet@example.com", "chat"));
-    assert_eq!(world.received(CHAMBER).len(), 1);
-    let undelivered = world.deliveries(BALCONY);
+    let mut server = server();
+    server.login(CHAMBER);
+    server.login(BALCONY);
+    server.send(ROMEO, &message("juliet@example.com", "chat"));
+    assert_eq!(server.received(CHAMBER).len(), 1);
+    let undelivered = server.deliveries(BALCONY);
     assert_eq!(undelivered.len(), 1);
-    world.disconnect(BALCONY, undelivered);
-    let received = world.received(CHAMBER);
+    server.disconnect(BALCONY, undelivered);
+    let received = server.received(CHAMBER);
     assert!(
         received.iter().all(|xml| xml.starts_with("<presence")),
         "{received:?}"
@@ -286,28 +286,28 @@ fn what_another_resource_has_had_is_not_given_to_it_twice() {
 
 #[test]
 fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
-    let mut world = world();
-    world.login(BALCONY);
+    let mut server = server();
+    server.login(BALCONY);
     let first = format!("<message to='{BALCONY}' type='chat'><body>1</body></message>");
-    world.send(ROMEO, &first);
-    let undelivered = world.deliveries(BALCONY);
-    world.refuse(BALCONY, RejectReason::Busy);
+    server.send(ROMEO, &first);
+    let undelivered = server.deliveries(BALCONY);
+    server.refuse(BALCONY, RejectReason::Busy);
     for body in ["2", "3"] {
-        world.send(
+        server.send(
             ROMEO,
             &format!("<message to='{BALCONY}' type='chat'><body>{body}</body></message>"),
         );
     }
-    world.disconnect(BALCONY, undelivered);
-    world.login("juliet@example.com/later");
-    world.send(
+    server.disconnect(BALCONY, undelivered);
+    server.login("juliet@example.com/later");
+    server.send(
         ROMEO,
         "<message to='juliet@example.com' type='chat'><body>4</body></message>",
     );
-    world.disconnect("juliet@example.com/later", vec![]);
-    world.connect(CHAMBER);
-    world.send(CHAMBER, "<presence/>");
-    let received = world.received(CHAMBER).join("");
+    server.disconnect("juliet@example.com/later", vec![]);
+    server.connect(CHAMBER);
+    server.send(CHAMBER, "<presence/>");
+    let received = server.received(CHAMBER).join("");
     let at = |body: &str| received.find(&format!("<body>{body}</body>"));
     assert!(
         at("1").is_some() && at("1") < at("2") && at("2") < at("3"),
@@ -317,12 +317,12 @@ fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
 
 #[test]
 fn the_bytes_that_wait_for_a_session_to_unbind_are_bounded_and_none_is_lost() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.refuse(BALCONY, RejectReason::Busy);
+    let mut server = server();
+    server.login(BALCONY);
+    server.refuse(BALCONY, RejectReason::Busy);
     let body = "x".repeat(100_000);
     for _ in 0..15 {
-        world.send(
+        server.send(
             ROMEO,
             &format!(
                 "<message to='{BALCONY}' type='chat'><body>{body}</body>\
@@ -330,28 +330,28 @@ fn the_bytes_that_wait_for_a_session_to_unbind_are_bounded_and_none_is_lost() {
             ),
         );
     }
-    let refused = world.received(ROMEO);
-    assert_eq!(refused.len(), 5, "a mebibyte waits");
+    let refused = server.received(ROMEO);
+    assert_eq!(refused.len(), 5, "1 MiB is held");
     assert!(refused[0].contains("<resource-constraint "));
-    world.login(CHAMBER);
-    world.disconnect(BALCONY, vec![]);
-    let received = world.received(CHAMBER).join("");
+    server.login(CHAMBER);
+    server.disconnect(BALCONY, vec![]);
+    let received = server.received(CHAMBER).join("");
     assert!(received.contains(&body));
 }
 
 #[test]
 fn a_request_that_was_not_delivered_is_answered() {
-    let mut world = world();
-    world.login(BALCONY);
-    world.befriend(ROMEO, BALCONY);
-    world.send(
+    let mut server = server();
+    server.login(BALCONY);
+    server.befriend(ROMEO, BALCONY);
+    server.send(
         ROMEO,
         &format!("<iq to='{BALCONY}' type='get' id='q'><x xmlns='y'/></iq>"),
     );
-    let undelivered = world.deliveries(BALCONY);
+    let undelivered = server.deliveries(BALCONY);
     assert_eq!(undelivered.len(), 1);
-    world.disconnect(BALCONY, undelivered);
-    let received = world.received(ROMEO);
+    server.disconnect(BALCONY, undelivered);
+    let received = server.received(ROMEO);
     let answers: Vec<_> = received
         .iter()
         .filter(|xml| xml.starts_with("<iq"))

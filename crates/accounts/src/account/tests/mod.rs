@@ -1,5 +1,5 @@
-//! Scenes with several accounts, played without actors: the world below does what a shard does, and checks
-//! after every input that no account's memory differs from the store.
+//! Tests with several accounts and no actors. `TestServer` stands in for a shard, and checks after every input
+//! that each account's in-memory state matches the store.
 
 mod appending;
 mod bind;
@@ -7,7 +7,7 @@ mod carbons;
 mod iq;
 mod message;
 mod owed;
-mod points;
+mod extension_points;
 mod presence;
 mod random;
 mod registration;
@@ -17,7 +17,7 @@ mod rows;
 mod subscription;
 mod survey;
 mod waiting;
-mod world;
+mod server;
 
 /// Panics on a stanza with the id `mistake`, to test panic recovery.
 pub(super) fn mistake(input: &super::Input) {

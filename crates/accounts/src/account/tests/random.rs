@@ -1,5 +1,5 @@
-//! Whatever clients do, and whatever fails: nothing panics, memory is what the store has, every message is
-//! accounted for, every request gets one answer, and both sides of a subscription agree.
+//! Property tests with random client actions and failures: nothing panics, memory matches the store, every message
+//! is accounted for, every request gets one answer, and both sides of a subscription agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,21 +8,21 @@ use rookery_delivery::{Delivery, RejectReason};
 use rookery_stanza::Kind;
 
 use super::super::roster::{has_from, has_to};
-use super::points::{NS, Shunning};
-use super::world::{TestServer, bare};
+use super::extension_points::{NS, LocalpartBlocker};
+use super::server::{TestServer, bare};
 
 const ACCOUNTS: [&str; 3] = ["a", "b", "c"];
 const RESOURCES: [&str; 2] = ["1", "2"];
 
 #[derive(Clone, Debug)]
-enum Move {
+enum ClientAction {
     Connect(String),
     Disconnect { client: String, returned: usize },
     Send { client: String, xml: String },
     Read(String),
     Refuse(String),
     FailStore(bool),
-    LetGo(String),
+    Unload(String),
     Detach(String),
     Resume(String),
     Relocate(String),
@@ -47,7 +47,7 @@ fn address() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Stanzas for the feature in `points`: blocks, broadcasts and replies to its queries.
+/// Stanzas for the feature in `extension_points`: blocks, broadcasts and replies to its queries.
 fn for_feature() -> impl Strategy<Value = String> {
     let name = prop::sample::select(vec!["a", "b", "c", "nobody"]);
     prop_oneof![
@@ -103,19 +103,19 @@ fn stanza() -> impl Strategy<Value = String> {
     ]
 }
 
-fn moves(with_failures: bool) -> impl Strategy<Value = Vec<Move>> {
+fn actions(with_failures: bool) -> impl Strategy<Value = Vec<ClientAction>> {
     let failures = u32::from(with_failures);
     let one = prop_oneof![
-        4 => client().prop_map(Move::Connect),
-        2 => (client(), 0_usize..4).prop_map(|(client, returned)| Move::Disconnect { client, returned }),
-        24 => (client(), stanza()).prop_map(|(client, xml)| Move::Send { client, xml }),
-        3 * failures => (client(), for_feature()).prop_map(|(client, xml)| Move::Send { client, xml }),
-        3 => client().prop_map(Move::Read),
-        1 => account().prop_map(Move::LetGo),
-        2 => prop_oneof![client().prop_map(Move::Detach), client().prop_map(Move::Resume)],
-        4 => prop_oneof![account().prop_map(Move::Relocate), account().prop_map(Move::Fence)],
-        failures => client().prop_map(Move::Refuse),
-        failures => any::<bool>().prop_map(Move::FailStore),
+        4 => client().prop_map(ClientAction::Connect),
+        2 => (client(), 0_usize..4).prop_map(|(client, returned)| ClientAction::Disconnect { client, returned }),
+        24 => (client(), stanza()).prop_map(|(client, xml)| ClientAction::Send { client, xml }),
+        3 * failures => (client(), for_feature()).prop_map(|(client, xml)| ClientAction::Send { client, xml }),
+        3 => client().prop_map(ClientAction::Read),
+        1 => account().prop_map(ClientAction::Unload),
+        2 => prop_oneof![client().prop_map(ClientAction::Detach), client().prop_map(ClientAction::Resume)],
+        4 => prop_oneof![account().prop_map(ClientAction::Relocate), account().prop_map(ClientAction::Fence)],
+        failures => client().prop_map(ClientAction::Refuse),
+        failures => any::<bool>().prop_map(ClientAction::FailStore),
     ];
     prop::collection::vec(one, 1..80)
 }
@@ -126,15 +126,15 @@ fn between(xml: &str, start: &str, end: &str) -> Option<String> {
     Some(inner.to_owned())
 }
 
-/// Requests that were sent, and what became of them.
+/// The IQ requests that were sent, with the number of answers to each.
 #[derive(Default)]
-struct Requests {
+struct IqTracker {
     next: usize,
-    sent: BTreeMap<String, Request>,
+    sent: BTreeMap<String, TrackedIq>,
 }
 
-struct Request {
-    asker: String,
+struct TrackedIq {
+    requester: String,
     asked: Option<String>,
     answers: usize,
     /// No answer is due: the request reached a client that may stay silent, or the requester left or blocked the
@@ -142,13 +142,13 @@ struct Request {
     excused: bool,
 }
 
-impl Requests {
-    fn send(&mut self, world: &mut TestServer, client: &str, xml: &str) {
+impl IqTracker {
+    fn send(&mut self, server: &mut TestServer, client: &str, xml: &str) {
         self.next += 1;
         let id = format!("q{}", self.next);
         if xml.contains("id='ID'") {
-            let request = Request {
-                asker: client.to_owned(),
+            let request = TrackedIq {
+                requester: client.to_owned(),
                 asked: between(xml, " to='", "@"),
                 answers: 0,
                 excused: false,
@@ -156,9 +156,9 @@ impl Requests {
             self.sent.insert(id.clone(), request);
         }
         if let Some(name) = between(xml, " name='", "'") {
-            self.shunned(client, &name);
+            self.blocked(client, &name);
         }
-        world.send(client, &xml.replace("'ID'", &format!("'{id}'")));
+        server.send(client, &xml.replace("'ID'", &format!("'{id}'")));
     }
 
     fn saw(&mut self, client: &str, delivery: &Delivery) {
@@ -170,7 +170,7 @@ impl Requests {
         match stanza.kind {
             Kind::Iq(kind) if kind.is_request() => request.excused = true,
             Kind::Iq(_) => {
-                assert_eq!(request.asker, client, "{id}");
+                assert_eq!(request.requester, client, "{id}");
                 request.answers += 1;
                 assert_eq!(request.answers, 1, "{id}");
             }
@@ -179,95 +179,95 @@ impl Requests {
     }
 
     /// An account that blocks another does not get its answers either.
-    fn shunned(&mut self, client: &str, name: &str) {
+    fn blocked(&mut self, client: &str, name: &str) {
         for request in self.sent.values_mut() {
-            let is_own = request.asker.split('/').next() == client.split('/').next();
+            let is_own = request.requester.split('/').next() == client.split('/').next();
             if is_own && request.asked.as_deref() == Some(name) {
                 request.excused = true;
             }
         }
     }
 
-    /// A client that went waits for nothing.
+    /// Excuses the requests of a client that has disconnected.
     fn gone(&mut self, client: &str) {
         for request in self
             .sent
             .values_mut()
-            .filter(|request| request.asker == client)
+            .filter(|request| request.requester == client)
         {
             request.excused = true;
         }
     }
 }
 
-/// A game of moves.
-struct Play {
-    world: TestServer,
-    requests: Requests,
+/// Applies actions to a test server and tracks the IQ requests.
+struct ActionRunner {
+    server: TestServer,
+    requests: IqTracker,
     refusing: BTreeSet<String>,
 }
 
-impl Play {
-    fn new(world: TestServer) -> Self {
-        let (requests, refusing) = (Requests::default(), BTreeSet::new());
+impl ActionRunner {
+    fn new(server: TestServer) -> Self {
+        let (requests, refusing) = (IqTracker::default(), BTreeSet::new());
         Self {
-            world,
+            server,
             requests,
             refusing,
         }
     }
 
-    fn make(&mut self, one: Move) {
-        let world = &mut self.world;
+    fn apply(&mut self, one: ClientAction) {
+        let server = &mut self.server;
         match one {
-            Move::Connect(client) => {
+            ClientAction::Connect(client) => {
                 let (account, resource) = client.split_once('/').unwrap();
-                if !world.is_connected(&client) {
-                    world.bind(account, Some(resource));
+                if !server.is_connected(&client) {
+                    server.bind(account, Some(resource));
                 }
             }
-            Move::Disconnect { client, returned } => self.disconnect(&client, returned),
-            Move::Send { client, xml } if world.is_connected(&client) => {
-                self.requests.send(world, &client, &xml);
+            ClientAction::Disconnect { client, returned } => self.disconnect(&client, returned),
+            ClientAction::Send { client, xml } if server.is_connected(&client) => {
+                self.requests.send(server, &client, &xml);
                 if self.refusing.contains(&client) {
                     self.requests.gone(&client);
                 }
             }
-            Move::Read(client) => {
+            ClientAction::Read(client) => {
                 let deliveries = self.read(&client);
                 let rows: Vec<_> = deliveries.iter().filter_map(|d| d.custody.row()).collect();
                 if !rows.is_empty() {
-                    self.world.confirm(&client, rows);
+                    self.server.confirm(&client, rows);
                 }
             }
-            Move::Refuse(client) if world.is_connected(&client) => {
-                world.refuse(&client, RejectReason::Busy);
+            ClientAction::Refuse(client) if server.is_connected(&client) => {
+                server.refuse(&client, RejectReason::Busy);
                 self.requests.gone(&client);
                 self.refusing.insert(client);
             }
-            Move::FailStore(fails) => world.fail_store(fails),
-            Move::LetGo(account) => {
-                if world
+            ClientAction::FailStore(fails) => server.fail_store(fails),
+            ClientAction::Unload(account) => {
+                if server
                     .accounts
                     .get(&bare(&account))
                     .is_some_and(|home| home.account.is_idle())
                 {
-                    world.let_go(&account);
+                    server.unload(&account);
                 }
             }
-            Move::Detach(client) if world.is_connected(&client) => {
-                world.detach(&client, Vec::new());
+            ClientAction::Detach(client) if server.is_connected(&client) => {
+                server.detach(&client, Vec::new());
             }
-            Move::Resume(client) if world.is_connected(&client) => world.resume(&client),
-            Move::Relocate(account) => world.move_home(&account),
-            Move::Fence(account) => world.fence(&account),
-            Move::Send { .. } | Move::Refuse(_) | Move::Detach(_) | Move::Resume(_) => {}
+            ClientAction::Resume(client) if server.is_connected(&client) => server.resume(&client),
+            ClientAction::Relocate(account) => server.move_home(&account),
+            ClientAction::Fence(account) => server.fence(&account),
+            ClientAction::Send { .. } | ClientAction::Refuse(_) | ClientAction::Detach(_) | ClientAction::Resume(_) => {}
         }
     }
 
     /// Disconnects a client. Returned stanzas count as undelivered, and delivered requests may stay unanswered.
     fn disconnect(&mut self, client: &str, returned: usize) {
-        let mut deliveries = self.world.deliveries(client);
+        let mut deliveries = self.server.deliveries(client);
         let undelivered = deliveries.split_off(deliveries.len().saturating_sub(returned));
         self.requests.gone(client);
         self.refusing.remove(client);
@@ -277,11 +277,11 @@ impl Play {
         {
             self.requests.saw(client, delivery);
         }
-        self.world.disconnect(client, undelivered);
+        self.server.disconnect(client, undelivered);
     }
 
     fn read(&mut self, client: &str) -> Vec<Delivery> {
-        let deliveries = self.world.deliveries(client);
+        let deliveries = self.server.deliveries(client);
         for delivery in &deliveries {
             self.requests.saw(client, delivery);
         }
@@ -292,7 +292,7 @@ impl Play {
     fn end(mut self) -> TestServer {
         for client in std::mem::take(&mut self.refusing) {
             self.read(&client);
-            self.world.disconnect(&client, vec![]);
+            self.server.disconnect(&client, vec![]);
         }
         for name in ACCOUNTS {
             for resource in RESOURCES {
@@ -301,27 +301,27 @@ impl Play {
         }
         for (id, request) in &self.requests.sent {
             let is_answered = request.excused || request.answers == 1;
-            assert!(is_answered, "{id} of {} is not answered", request.asker);
+            assert!(is_answered, "{id} of {} is not answered", request.requester);
         }
-        self.world
+        self.server
     }
 }
 
-fn play(world: TestServer, moves: Vec<Move>) -> TestServer {
-    let mut play = Play::new(world);
-    for one in moves {
-        play.make(one);
+fn run_actions(server: TestServer, actions: Vec<ClientAction>) -> TestServer {
+    let mut runner = ActionRunner::new(server);
+    for one in actions {
+        runner.apply(one);
     }
-    play.end()
+    runner.end()
 }
 
-/// Both sides agree who receives whose presence.
-fn agree(world: &mut TestServer) {
+/// Asserts that each pair of rosters agrees on subscriptions and pending requests.
+fn assert_rosters_agree(server: &mut TestServer) {
     use futures_util::FutureExt;
     use rookery_storage::DataStore;
     let roster = |name: &str| {
         let jid = bare(&format!("{name}@example.com"));
-        world
+        server
             .store
             .load_account(&jid, &[])
             .now_or_never()
@@ -355,7 +355,7 @@ fn agree(world: &mut TestServer) {
 }
 
 /// Removes push ids, because a new home restarts their count if no session has seen one.
-fn without_numbers(told: Vec<String>) -> Vec<String> {
+fn without_numbers(transcript: Vec<String>) -> Vec<String> {
     let without = |one: String| {
         let mut parts = one.split("id='push-");
         let first = parts.next().unwrap_or_default().to_owned();
@@ -363,49 +363,49 @@ fn without_numbers(told: Vec<String>) -> Vec<String> {
             text + "id='push" + part.trim_start_matches(|it: char| it.is_ascii_digit())
         })
     };
-    told.into_iter().map(without).collect()
+    transcript.into_iter().map(without).collect()
 }
 
-/// The sessions' output when all effective `moves` are made, and when some are skipped.
-fn told(
-    mut moves: Vec<Move>,
-    counts: impl Fn(&Move) -> bool,
-    is_left_out: impl Fn(&Move) -> bool,
+/// The sessions' output when all effective `actions` are applied, and when some are skipped.
+fn transcript(
+    mut actions: Vec<ClientAction>,
+    counts: impl Fn(&ClientAction) -> bool,
+    is_left_out: impl Fn(&ClientAction) -> bool,
 ) -> (Vec<String>, Vec<String>) {
-    let told = |moves| play(TestServer::new(&ACCOUNTS).with_feature(Shunning), moves).told;
-    moves.retain(counts);
-    let all = told(moves.clone());
-    moves.retain(|one| !is_left_out(one));
-    (all, told(moves))
+    let transcript = |actions| run_actions(TestServer::new(&ACCOUNTS).with_feature(LocalpartBlocker), actions).transcript;
+    actions.retain(counts);
+    let all = transcript(actions.clone());
+    actions.retain(|one| !is_left_out(one));
+    (all, transcript(actions))
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn anything_may_happen(moves in moves(true)) {
-        play(TestServer::new(&ACCOUNTS).with_feature(Shunning), moves);
+    fn anything_may_happen(actions in actions(true)) {
+        run_actions(TestServer::new(&ACCOUNTS).with_feature(LocalpartBlocker), actions);
     }
 
     #[test]
-    fn both_sides_agree_while_nothing_fails(moves in moves(false)) {
-        agree(&mut play(TestServer::new(&ACCOUNTS), moves));
+    fn both_sides_agree_while_nothing_fails(actions in actions(false)) {
+        assert_rosters_agree(&mut run_actions(TestServer::new(&ACCOUNTS), actions));
     }
 
-    /// Except for a session that rejects deliveries: the next home retries them.
+    /// Excludes sessions that reject deliveries, because the next home retries those.
     #[test]
-    fn nobody_sees_that_a_home_has_moved(moves in moves(true)) {
+    fn nobody_sees_that_a_home_has_moved(actions in actions(true)) {
         let others =
-            |one: &Move| !matches!(one, Move::FailStore(_) | Move::Fence(_) | Move::Refuse(_));
-        let (moved, stayed) = told(moves, others, |one| matches!(one, Move::Relocate(_)));
+            |one: &ClientAction| !matches!(one, ClientAction::FailStore(_) | ClientAction::Fence(_) | ClientAction::Refuse(_));
+        let (moved, stayed) = transcript(actions, others, |one| matches!(one, ClientAction::Relocate(_)));
         prop_assert_eq!(without_numbers(moved), without_numbers(stayed));
     }
 
-    /// Except for a session that rejects deliveries: it may see fewer.
+    /// Excludes sessions that reject deliveries, because they may be offered fewer.
     #[test]
-    fn nobody_sees_that_a_home_was_fenced_off(moves in moves(true)) {
-        let others = |one: &Move| !matches!(one, Move::FailStore(_) | Move::Refuse(_));
-        let (fenced, stayed) = told(moves, others, |one| matches!(one, Move::Fence(_)));
+    fn nobody_sees_that_a_home_was_fenced_off(actions in actions(true)) {
+        let others = |one: &ClientAction| !matches!(one, ClientAction::FailStore(_) | ClientAction::Refuse(_));
+        let (fenced, stayed) = transcript(actions, others, |one| matches!(one, ClientAction::Fence(_)));
         prop_assert_eq!(fenced, stayed);
     }
 }

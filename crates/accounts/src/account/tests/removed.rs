@@ -8,20 +8,20 @@ use rookery_storage::{
 };
 
 use super::super::{Input, notice};
-use super::world::{TestServer, bare, split_version};
+use super::server::{TestServer, bare, split_version};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world.login(JULIET);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server.login(JULIET);
+    server
 }
 
 /// Removes romeo's account: stores juliet's removal record and notifies her home.
-fn remove_romeo(world: &mut TestServer) {
+fn remove_romeo(server: &mut TestServer) {
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
     let note = DataUpdate {
         account: juliet.clone(),
@@ -33,93 +33,93 @@ fn remove_romeo(world: &mut TestServer) {
         }],
         limit: u64::MAX,
     };
-    world
+    server
         .store
         .update_data(note, Fence::NONE)
         .now_or_never()
         .unwrap()
         .unwrap();
-    let removed = world.store.delete_account(&romeo).now_or_never().unwrap();
+    let removed = server.store.delete_account(&romeo).now_or_never().unwrap();
     assert_eq!(removed, Ok(true));
-    world.accounts.remove(&romeo);
+    server.accounts.remove(&romeo);
     let notice = notice(&romeo, &juliet).unwrap();
-    world.input(&juliet, Input::Received(notice, None));
+    server.input(&juliet, Input::Received(notice, None));
 }
 
 /// Juliet's account in the store.
-fn juliets(world: &TestServer) -> AccountState {
+fn stored_juliet(server: &TestServer) -> AccountState {
     let (juliet, kinds) = (
         bare("juliet@example.com"),
         [removal::REMOVED, Accounts::APPROVED],
     );
-    let stored = world.store.load_account(&juliet, &kinds).now_or_never();
+    let stored = server.store.load_account(&juliet, &kinds).now_or_never();
     stored.unwrap().unwrap().unwrap()
 }
 
 /// Romeo's item in juliet's roster.
-fn romeo(world: &TestServer) -> Option<RosterItem> {
-    let mut items = juliets(world).roster.items.into_iter();
+fn romeo(server: &TestServer) -> Option<RosterItem> {
+    let mut items = stored_juliet(server).roster.items.into_iter();
     items.find(|item| item.jid == bare("romeo@example.com"))
 }
 
-fn notes(world: &TestServer) -> usize {
-    juliets(world).data.len()
+fn record_count(server: &TestServer) -> usize {
+    stored_juliet(server).data.len()
 }
 
-fn received(world: &mut TestServer) -> Vec<String> {
-    let received = world.received(JULIET);
+fn received(server: &mut TestServer) -> Vec<String> {
+    let received = server.received(JULIET);
     received.iter().map(|it| split_version(it).1).collect()
 }
 
 #[test]
 fn subscriptions_end_in_both_directions_with_one_push() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
-    remove_romeo(&mut world);
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
+    remove_romeo(&mut server);
     let told = |kind: &str| {
         format!("<presence from='romeo@example.com' to='juliet@example.com' type='{kind}'/>")
     };
-    let received = received(&mut world);
+    let received = received(&mut server);
     assert_eq!(received[..2], [told("unsubscribed"), told("unsubscribe")]);
     assert!(received[2].contains("<item jid='romeo@example.com' subscription='none'/>"));
     assert_eq!(received.len(), 3);
-    assert_eq!(romeo(&world).unwrap().subscription, Subscription::None);
-    assert_eq!(notes(&world), 0, "the note is gone");
+    assert_eq!(romeo(&server).unwrap().subscription, Subscription::None);
+    assert_eq!(record_count(&server), 0, "the record is deleted");
 }
 
 #[test]
 fn requests_end_whoever_has_asked() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='juliet@example.com'/>",
     );
-    world.forget();
-    remove_romeo(&mut world);
-    assert_eq!(romeo(&world), None, "he was no contact");
-    let mut world = self::world();
-    world.send(
+    server.clear_received();
+    remove_romeo(&mut server);
+    assert_eq!(romeo(&server), None, "no roster item remains");
+    let mut server = self::server();
+    server.send(
         JULIET,
         "<presence type='subscribe' to='romeo@example.com'/>",
     );
-    remove_romeo(&mut world);
-    assert!(!romeo(&world).unwrap().pending_out);
+    remove_romeo(&mut server);
+    assert!(!romeo(&server).unwrap().pending_out);
 }
 
 #[test]
 fn an_approval_ahead_is_not_for_whoever_gets_the_name_next() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         JULIET,
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
-    assert!(romeo(&world).unwrap().approved);
+    assert!(romeo(&server).unwrap().approved);
     let terms = vec![removal::about(&bare("romeo@example.com"))];
-    let found = (world.store).find_data("example.com", Accounts::APPROVED, terms, 10);
+    let found = (server.store).find_data("example.com", Accounts::APPROVED, terms, 10);
     assert_eq!(found.now_or_never().unwrap().unwrap().len(), 1);
-    remove_romeo(&mut world);
-    assert!(!romeo(&world).unwrap().approved);
-    assert_eq!(notes(&world), 0);
+    remove_romeo(&mut server);
+    assert!(!romeo(&server).unwrap().approved);
+    assert_eq!(record_count(&server), 0);
 }
 
 #[test]
@@ -130,48 +130,48 @@ fn an_approval_that_is_taken_back_leaves_no_note() {
         "<presence type='unsubscribed' to='romeo@example.com'/>".to_owned(),
         format!("<iq type='set' id='1'>{query}</iq>"),
     ] {
-        let mut world = world();
-        world.send(
+        let mut server = server();
+        server.send(
             JULIET,
             "<presence type='subscribed' to='romeo@example.com'/>",
         );
-        assert_eq!(notes(&world), 1);
-        world.send(JULIET, &end);
-        assert_eq!(notes(&world), 0, "{end}");
+        assert_eq!(record_count(&server), 1);
+        server.send(JULIET, &end);
+        assert_eq!(record_count(&server), 0, "{end}");
     }
 }
 
 #[test]
 fn a_roster_that_cannot_be_written_keeps_the_note() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
-    world.fail_store(true);
+    server.fail_store(true);
     let told = notice(&romeo, &juliet).unwrap();
-    world.input(&juliet, Input::Received(told, None));
-    world.fail_store(false);
-    assert!(received(&mut world).is_empty());
+    server.input(&juliet, Input::Received(told, None));
+    server.fail_store(false);
+    assert!(received(&mut server).is_empty());
     assert_eq!(
-        self::romeo(&world).unwrap().subscription,
+        self::romeo(&server).unwrap().subscription,
         Subscription::Both
     );
-    remove_romeo(&mut world);
+    remove_romeo(&mut server);
     assert_eq!(
-        self::romeo(&world).unwrap().subscription,
+        self::romeo(&server).unwrap().subscription,
         Subscription::None
     );
 }
 
 #[test]
 fn only_the_host_can_say_that_an_account_is_removed() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
     let item = "<item xmlns='jabber:iq:roster' jid='romeo@example.com' subscription='remove'/>";
     for sender in [ROMEO, JULIET] {
-        world.send(
+        server.send(
             sender,
             &format!("<presence type='unsubscribed' from='example.com' to='juliet@example.com'>{item}</presence>"),
         );
     }
-    assert_eq!(romeo(&world).unwrap().subscription, Subscription::From);
+    assert_eq!(romeo(&server).unwrap().subscription, Subscription::From);
 }

@@ -1,6 +1,6 @@
 //! Rosters (RFC 6121 §2).
 
-use super::world::{TestServer, bare, split_version};
+use super::server::{TestServer, bare, split_version};
 use crate::config::Config;
 
 const JULIET: &str = "juliet@example.com/balcony";
@@ -25,84 +25,84 @@ fn result(id: &str) -> String {
 }
 
 /// A client's received stanzas, split into roster versions and the stanzas without them.
-fn received(world: &mut TestServer, client: &str) -> (Vec<u64>, Vec<String>) {
-    let received = world.received(client);
+fn received(server: &mut TestServer, client: &str) -> (Vec<u64>, Vec<String>) {
+    let received = server.received(client);
     let (mut versions, stanzas): (Vec<_>, Vec<_>) =
         received.iter().map(|stanza| split_version(stanza)).unzip();
     versions.retain(|version| *version > 0);
     (versions, stanzas)
 }
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["juliet", "nurse", "romeo"]);
-    world.connect(JULIET);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["juliet", "nurse", "romeo"]);
+    server.connect(JULIET);
+    server
 }
 
 #[test]
 fn empty_roster_is_an_empty_query_by_s2_1_4() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
-    let (versions, stanzas) = received(&mut world, JULIET);
+    let mut server = server();
+    server.send(JULIET, &get(""));
+    let (versions, stanzas) = received(&mut server, JULIET);
     assert_eq!(
         stanzas,
         [format!(
             "<iq to='{JULIET}' id='g' type='result'><query xmlns='jabber:iq:roster' ver=''/></iq>"
         )]
     );
-    world.send(JULIET, &get(&format!(" ver='{}'", versions[0])));
-    assert_eq!(world.received(JULIET), [result("g")], "it is still empty");
+    server.send(JULIET, &get(&format!(" ver='{}'", versions[0])));
+    assert_eq!(server.received(JULIET), [result("g")], "unchanged roster");
 }
 
 #[test]
 fn set_is_pushed_to_interested_resources_and_answered_by_s2_3_2() {
-    let mut world = world();
+    let mut server = server();
     let chamber = "juliet@example.com/chamber";
-    world.connect(chamber);
-    world.send(JULIET, &get(""));
-    world.forget();
-    world.send(
+    server.connect(chamber);
+    server.send(JULIET, &get(""));
+    server.clear_received();
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' name='Nurse'><group>Servants</group></item>"),
     );
     let item = "<item jid='nurse@example.com' subscription='none' name='Nurse'>\
                 <group>Servants</group></item>";
-    let (first, stanzas) = received(&mut world, JULIET);
+    let (first, stanzas) = received(&mut server, JULIET);
     assert_eq!(stanzas, [push(1, JULIET, item), result("s")]);
     assert!(
-        world.received(chamber).is_empty(),
+        server.received(chamber).is_empty(),
         "it never asked for the roster"
     );
-    world.send(
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' name='' subscription='both'/>"),
     );
     let item = "<item jid='nurse@example.com' subscription='none'/>";
-    let (second, stanzas) = received(&mut world, JULIET);
+    let (second, stanzas) = received(&mut server, JULIET);
     assert_eq!(stanzas, [push(2, JULIET, item), result("s")]);
     assert!(first < second);
-    world.send(JULIET, "<iq type='result' id='push-1'/>");
-    assert!(world.received(JULIET).is_empty());
+    server.send(JULIET, "<iq type='result' id='push-1'/>");
+    assert!(server.received(JULIET).is_empty());
 }
 
 #[test]
 fn removal_is_pushed_and_an_unknown_contact_is_not_found_by_s2_5() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
-    world.send(JULIET, &set("<item jid='nurse@example.com'/>"));
-    world.forget();
-    world.send(
+    let mut server = server();
+    server.send(JULIET, &get(""));
+    server.send(JULIET, &set("<item jid='nurse@example.com'/>"));
+    server.clear_received();
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' subscription='remove'/>"),
     );
     let item = "<item jid='nurse@example.com' subscription='remove'/>";
-    let (_, stanzas) = received(&mut world, JULIET);
+    let (_, stanzas) = received(&mut server, JULIET);
     assert_eq!(stanzas, [push(2, JULIET, item), result("s")]);
-    world.send(
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' subscription='remove'/>"),
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert!(received[0].contains("<item-not-found "), "{received:?}");
 }
 
@@ -113,8 +113,8 @@ fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
         roster_groups: 2,
         ..Config::default()
     };
-    let mut world = TestServer::with(&["juliet"], config);
-    world.connect(JULIET);
+    let mut server = TestServer::with(&["juliet"], config);
+    server.connect(JULIET);
     let long = "x".repeat(11);
     for (item, condition) in [
         (String::new(), "bad-request"),
@@ -147,70 +147,70 @@ fn bad_sets_are_refused_with_the_condition_of_s2_3_3() {
         ),
         ("<item jid='juliet@example.com'/>".to_owned(), "not-allowed"),
     ] {
-        world.send(JULIET, &set(&item));
-        let received = world.received(JULIET);
+        server.send(JULIET, &set(&item));
+        let received = server.received(JULIET);
         assert_eq!(received.len(), 1, "{item}");
         assert!(
             received[0].contains(&format!("<{condition} ")),
             "{item}: {received:?}"
         );
     }
-    world.send(
+    server.send(
         JULIET,
         "<iq type='get' id='g'><query xmlns='jabber:iq:roster'><item/></query></iq>",
     );
     assert!(
-        world.received(JULIET)[0].contains("<bad-request "),
+        server.received(JULIET)[0].contains("<bad-request "),
         "§2.1.3"
     );
 }
 
 #[test]
 fn a_full_roster_takes_no_further_contact() {
-    let mut world = TestServer::with(
+    let mut server = TestServer::with(
         &["juliet", "romeo"],
         Config {
             roster_items: 1,
             ..Config::default()
         },
     );
-    world.connect(JULIET);
-    world.send(JULIET, &set("<item jid='nurse@example.com'/>"));
-    world.send(JULIET, &set("<item jid='nurse@example.com' name='Nurse'/>"));
-    world.forget();
-    world.send(JULIET, &set("<item jid='romeo@example.com'/>"));
-    assert!(world.received(JULIET)[0].contains("<resource-constraint "));
-    world.send(
+    server.connect(JULIET);
+    server.send(JULIET, &set("<item jid='nurse@example.com'/>"));
+    server.send(JULIET, &set("<item jid='nurse@example.com' name='Nurse'/>"));
+    server.clear_received();
+    server.send(JULIET, &set("<item jid='romeo@example.com'/>"));
+    assert!(server.received(JULIET)[0].contains("<resource-constraint "));
+    server.send(
         JULIET,
         "<presence type='subscribe' to='romeo@example.com'/>",
     );
-    assert!(world.received(JULIET)[0].contains("<resource-constraint "));
+    assert!(server.received(JULIET)[0].contains("<resource-constraint "));
 }
 
 #[test]
 fn names_and_groups_have_a_bound_over_the_whole_roster() {
-    let mut world = TestServer::with(
+    let mut server = TestServer::with(
         &["juliet", "romeo"],
         Config {
             roster_bytes: 10,
             ..Config::default()
         },
     );
-    world.connect(JULIET);
-    world.send(
+    server.connect(JULIET);
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' name='Nurse'><group>Home</group></item>"),
     );
-    world.forget();
-    world.send(JULIET, &set("<item jid='romeo@example.com' name='Ro'/>"));
-    assert!(world.received(JULIET)[0].contains("<resource-constraint "));
+    server.clear_received();
+    server.send(JULIET, &set("<item jid='romeo@example.com' name='Ro'/>"));
+    assert!(server.received(JULIET)[0].contains("<resource-constraint "));
     // An item is counted once, however often it is changed.
-    world.send(
+    server.send(
         JULIET,
         &set("<item jid='nurse@example.com' name='1234567890'/>"),
     );
     assert!(
-        world
+        server
             .received(JULIET)
             .iter()
             .any(|stanza| stanza.contains("type='result'"))
@@ -218,27 +218,27 @@ fn names_and_groups_have_a_bound_over_the_whole_roster() {
 }
 
 /// Changes the roster, and gives the version of the change.
-fn change(world: &mut TestServer, item: &str) -> u64 {
-    world.send(JULIET, &set(item));
-    let (versions, _) = received(world, JULIET);
+fn change(server: &mut TestServer, item: &str) -> u64 {
+    server.send(JULIET, &set(item));
+    let (versions, _) = received(server, JULIET);
     *versions.last().unwrap()
 }
 
 #[test]
 fn versions_bring_only_what_changed_in_order_by_s2_6_3() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
+    let mut server = server();
+    server.send(JULIET, &get(""));
     let mut added = ["a", "b", "c", "d"].map(|name| format!("<item jid='{name}@example.com'/>"));
-    let added = added.each_mut().map(|item| change(&mut world, item));
-    let named = change(&mut world, "<item jid='a@example.com' name='A'/>");
+    let added = added.each_mut().map(|item| change(&mut server, item));
+    let named = change(&mut server, "<item jid='a@example.com' name='A'/>");
     let removed = change(
-        &mut world,
+        &mut server,
         "<item jid='b@example.com' subscription='remove'/>",
     );
-    world.send(JULIET, &get(&format!(" ver='{removed}'")));
-    assert_eq!(world.received(JULIET), [result("g")], "nothing is new");
-    world.send(JULIET, &get(&format!(" ver='{}'", added[3])));
-    let (versions, stanzas) = received(&mut world, JULIET);
+    server.send(JULIET, &get(&format!(" ver='{removed}'")));
+    assert_eq!(server.received(JULIET), [result("g")], "nothing is new");
+    server.send(JULIET, &get(&format!(" ver='{}'", added[3])));
+    let (versions, stanzas) = received(&mut server, JULIET);
     assert_eq!(versions, [named, removed]);
     assert_eq!(
         stanzas,
@@ -260,17 +260,17 @@ fn versions_bring_only_what_changed_in_order_by_s2_6_3() {
 
 #[test]
 fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
-    change(&mut world, "<item jid='a@example.com'/>");
-    let last = change(&mut world, "<item jid='b@example.com'/>");
+    let mut server = server();
+    server.send(JULIET, &get(""));
+    change(&mut server, "<item jid='a@example.com'/>");
+    let last = change(&mut server, "<item jid='b@example.com'/>");
     // Versions from an earlier account, or from after a restored backup, which this roster never had.
     let others = [last - 4, last + 2].map(|version| version.to_string());
     // Versions from earlier releases and from other servers.
     let others = others.iter().map(String::as_str);
     for version in others.chain(["", "0", "1", "2", "ver14"]) {
-        world.send(JULIET, &get(&format!(" ver='{version}'")));
-        let (versions, stanzas) = received(&mut world, JULIET);
+        server.send(JULIET, &get(&format!(" ver='{version}'")));
+        let (versions, stanzas) = received(&mut server, JULIET);
         assert_eq!(versions, [last], "{version}");
         assert_eq!(stanzas[0].matches("<item ").count(), 2, "{version}");
     }
@@ -280,7 +280,7 @@ fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
 fn a_roster_whose_changes_were_counted_is_told_whole_once() {
     use futures_util::FutureExt;
     use rookery_storage::{Fence, RosterStore, RosterUpdate, RosterWrite};
-    let mut world = TestServer::new(&["juliet", "romeo"]);
+    let mut server = TestServer::new(&["juliet", "romeo"]);
     for (account, name) in [("juliet", "nurse"), ("romeo", "tybalt")] {
         let item = rookery_storage::RosterItem {
             listed: true,
@@ -293,71 +293,71 @@ fn a_roster_whose_changes_were_counted_is_told_whole_once() {
             floor: 0,
             writes: vec![RosterWrite::Put(item)],
         };
-        let updated = world
+        let updated = server
             .store
             .update_roster(update, Fence::NONE)
             .now_or_never();
         assert_eq!(updated, Some(Ok(true)));
     }
-    world.connect(JULIET);
-    world.connect("romeo@example.com/orchard");
-    world.send(JULIET, &get(" ver='1'"));
-    let (juliets, stanzas) = received(&mut world, JULIET);
+    server.connect(JULIET);
+    server.connect("romeo@example.com/orchard");
+    server.send(JULIET, &get(" ver='1'"));
+    let (juliets, stanzas) = received(&mut server, JULIET);
     assert_eq!(stanzas[0].matches("<item ").count(), 1);
-    world.send(JULIET, &get(&format!(" ver='{}'", juliets[0])));
-    assert_eq!(world.received(JULIET), [result("g")]);
-    world.send("romeo@example.com/orchard", &get(" ver='1'"));
-    let (romeos, _) = received(&mut world, "romeo@example.com/orchard");
+    server.send(JULIET, &get(&format!(" ver='{}'", juliets[0])));
+    assert_eq!(server.received(JULIET), [result("g")]);
+    server.send("romeo@example.com/orchard", &get(" ver='1'"));
+    let (romeos, _) = received(&mut server, "romeo@example.com/orchard");
     assert_ne!(juliets, romeos);
-    assert!(change(&mut world, "<item jid='a@example.com'/>") != juliets[0]);
-    world.send(JULIET, &get(&format!(" ver='{}'", juliets[0])));
-    let (_, stanzas) = received(&mut world, JULIET);
+    assert!(change(&mut server, "<item jid='a@example.com'/>") != juliets[0]);
+    server.send(JULIET, &get(&format!(" ver='{}'", juliets[0])));
+    let (_, stanzas) = received(&mut server, JULIET);
     assert_eq!(stanzas[0].matches("<item ").count(), 2);
 }
 
 #[test]
 fn versions_older_than_the_oldest_tombstone_bring_the_whole_roster() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
+    let mut server = server();
+    server.send(JULIET, &get(""));
     for name in 0..200 {
         change(
-            &mut world,
+            &mut server,
             &format!("<item jid='keep-{name}@example.com'/>"),
         );
     }
     let removals = (0..101).map(|name| {
         change(
-            &mut world,
+            &mut server,
             &format!("<item jid='gone-{name}@example.com'/>"),
         );
         let item = format!("<item jid='gone-{name}@example.com' subscription='remove'/>");
-        change(&mut world, &item)
+        change(&mut server, &item)
     });
     let removals: Vec<u64> = removals.collect();
-    world.send(JULIET, &get(&format!(" ver='{}'", removals[0])));
+    server.send(JULIET, &get(&format!(" ver='{}'", removals[0])));
     assert_eq!(
-        world.received(JULIET).len(),
+        server.received(JULIET).len(),
         1,
         "the first removal is forgotten"
     );
-    world.send(JULIET, &get(&format!(" ver='{}'", removals[1])));
-    assert_eq!(world.received(JULIET).len(), 100, "the others are not");
+    server.send(JULIET, &get(&format!(" ver='{}'", removals[1])));
+    assert_eq!(server.received(JULIET).len(), 100, "the others are not");
 }
 
 #[test]
 fn a_store_that_fails_changes_nothing() {
-    let mut world = world();
-    world.send(JULIET, &get(""));
-    world.forget();
-    world.fail_store(true);
-    world.send(JULIET, &set("<item jid='nurse@example.com'/>"));
-    let received = world.received(JULIET);
+    let mut server = server();
+    server.send(JULIET, &get(""));
+    server.clear_received();
+    server.fail_store(true);
+    server.send(JULIET, &set("<item jid='nurse@example.com'/>"));
+    let received = server.received(JULIET);
     assert_eq!(received.len(), 1, "no push: {received:?}");
     assert!(
         received[0].contains("<error type='wait'><resource-constraint "),
         "{received:?}"
     );
-    world.fail_store(false);
-    world.send(JULIET, &get(""));
-    assert!(!world.received(JULIET)[0].contains("<item "));
+    server.fail_store(false);
+    server.send(JULIET, &get(""));
+    assert!(!server.received(JULIET)[0].contains("<item "));
 }

@@ -7,26 +7,26 @@ use proptest::prelude::*;
 use rookery_delivery::Delivery;
 use rookery_stanza::{RowId, ns};
 
-use super::world::{TestServer, write};
+use super::server::{TestServer, write};
 
 const SENDER: &str = "a@example.com/1";
 const ACCOUNT: &str = "b@example.com";
 const RESOURCES: [&str; 3] = ["1", "2", "3"];
 
 #[derive(Clone, Debug)]
-enum Move {
+enum MessageAction {
     /// Send this many messages.
     Send(usize),
     /// A client connects, with this priority.
     Connect(String, i8),
     Priority(String, i8),
-    /// A client reads, and confirms as many of what it has not confirmed.
+    /// A client reads its deliveries and confirms up to this many rows.
     Read(String, usize),
-    /// A client goes, and returns what it has not read.
+    /// A client disconnects, and its session returns the unread deliveries.
     Disconnect(String),
-    /// The home is lost, with all clients.
+    /// The home crashes, and all its clients are disconnected.
     Crash,
-    /// Time passes.
+    /// The clock advances by this many milliseconds.
     Wait(u64),
 }
 
@@ -34,21 +34,21 @@ fn client() -> impl Strategy<Value = String> {
     prop::sample::select(&RESOURCES[..]).prop_map(|resource| format!("{ACCOUNT}/{resource}"))
 }
 
-fn moves() -> impl Strategy<Value = Vec<Move>> {
+fn actions() -> impl Strategy<Value = Vec<MessageAction>> {
     let one = prop_oneof![
-        6 => (1_usize..4).prop_map(Move::Send),
-        1 => (60_usize..150).prop_map(Move::Send),
-        4 => (client(), -1_i8..2).prop_map(|(client, priority)| Move::Connect(client, priority)),
-        2 => (client(), -1_i8..2).prop_map(|(client, priority)| Move::Priority(client, priority)),
-        8 => (client(), 0_usize..100).prop_map(|(client, confirmed)| Move::Read(client, confirmed)),
-        2 => client().prop_map(Move::Disconnect),
-        1 => Just(Move::Crash),
-        1 => (0_u64..5000).prop_map(Move::Wait),
+        6 => (1_usize..4).prop_map(MessageAction::Send),
+        1 => (60_usize..150).prop_map(MessageAction::Send),
+        4 => (client(), -1_i8..2).prop_map(|(client, priority)| MessageAction::Connect(client, priority)),
+        2 => (client(), -1_i8..2).prop_map(|(client, priority)| MessageAction::Priority(client, priority)),
+        8 => (client(), 0_usize..100).prop_map(|(client, confirmed)| MessageAction::Read(client, confirmed)),
+        2 => client().prop_map(MessageAction::Disconnect),
+        1 => Just(MessageAction::Crash),
+        1 => (0_u64..5000).prop_map(MessageAction::Wait),
     ];
     prop::collection::vec(one, 1..60)
 }
 
-/// The number of a message that is owed, and its row, which its id names.
+/// The body number and row id of an owed message. Asserts that its stanza id is the row id.
 fn row(delivery: &Delivery) -> Option<(usize, RowId)> {
     let row = delivery.custody.row()?;
     let xml = write(&delivery.stanza);
@@ -57,24 +57,24 @@ fn row(delivery: &Delivery) -> Option<(usize, RowId)> {
     Some((body.split_once("</body>")?.0.parse().ok()?, row))
 }
 
-struct Play {
-    world: TestServer,
+struct DeliveryChecker {
+    server: TestServer,
     sent: usize,
     /// The id of each delivered message.
     ids: BTreeMap<usize, RowId>,
     confirmed: BTreeSet<RowId>,
     /// Each client's unconfirmed rows.
     unconfirmed: BTreeMap<String, Vec<RowId>>,
-    /// The last row that each client got at once.
+    /// The last row that each client received without a delay.
     last: BTreeMap<String, RowId>,
 }
 
-impl Play {
+impl DeliveryChecker {
     fn new() -> Self {
-        let mut world = TestServer::new(&["a", "b"]);
-        world.login(SENDER);
+        let mut server = TestServer::new(&["a", "b"]);
+        server.login(SENDER);
         Self {
-            world,
+            server,
             sent: 0,
             ids: BTreeMap::new(),
             confirmed: BTreeSet::new(),
@@ -83,27 +83,27 @@ impl Play {
         }
     }
 
-    fn make(&mut self, one: Move) {
+    fn apply(&mut self, one: MessageAction) {
         match one {
-            Move::Send(messages) => self.send(messages),
-            Move::Connect(client, priority) if !self.world.is_connected(&client) => {
-                self.world.connect(&client);
+            MessageAction::Send(messages) => self.send(messages),
+            MessageAction::Connect(client, priority) if !self.server.is_connected(&client) => {
+                self.server.connect(&client);
                 self.set_priority(&client, priority);
             }
-            Move::Priority(client, priority) => self.set_priority(&client, priority),
-            Move::Read(client, confirmed) => self.read(&client, confirmed),
-            Move::Disconnect(client) => {
+            MessageAction::Priority(client, priority) => self.set_priority(&client, priority),
+            MessageAction::Read(client, confirmed) => self.read(&client, confirmed),
+            MessageAction::Disconnect(client) => {
                 let undelivered = self.gone(&client);
-                self.world.disconnect(&client, undelivered);
+                self.server.disconnect(&client, undelivered);
             }
-            Move::Crash => {
+            MessageAction::Crash => {
                 for resource in RESOURCES {
                     self.gone(&format!("{ACCOUNT}/{resource}"));
                 }
-                self.world.crash(ACCOUNT);
+                self.server.crash(ACCOUNT);
             }
-            Move::Wait(millis) => self.world.now += millis,
-            Move::Connect(..) => {}
+            MessageAction::Wait(millis) => self.server.now += millis,
+            MessageAction::Connect(..) => {}
         }
     }
 
@@ -113,15 +113,15 @@ impl Play {
             let body = self.sent;
             let message =
                 format!("<message to='{ACCOUNT}' type='chat'><body>{body}</body></message>");
-            self.world.send(SENDER, &message);
+            self.server.send(SENDER, &message);
         }
-        assert!(self.world.received(SENDER).is_empty(), "no errors");
+        assert!(self.server.received(SENDER).is_empty(), "no errors");
     }
 
     fn set_priority(&mut self, client: &str, priority: i8) {
-        if self.world.is_connected(client) {
+        if self.server.is_connected(client) {
             let presence = format!("<presence><priority>{priority}</priority></presence>");
-            self.world.send(client, &presence);
+            self.server.send(client, &presence);
         }
     }
 
@@ -129,7 +129,7 @@ impl Play {
     fn gone(&mut self, client: &str) -> Vec<Delivery> {
         self.unconfirmed.remove(client);
         self.last.remove(client);
-        let unread = self.world.deliveries(client);
+        let unread = self.server.deliveries(client);
         for (number, row) in unread.iter().filter_map(row) {
             self.ids.entry(number).or_insert(row);
         }
@@ -137,7 +137,7 @@ impl Play {
     }
 
     fn read(&mut self, client: &str, confirmed: usize) {
-        for delivery in self.world.deliveries(client) {
+        for delivery in self.server.deliveries(client) {
             self.got(client, &delivery);
         }
         let unconfirmed = self.unconfirmed.entry(client.to_owned()).or_default();
@@ -146,7 +146,7 @@ impl Play {
             .collect();
         if !rows.is_empty() {
             self.confirmed.extend(&rows);
-            self.world.confirm(client, rows);
+            self.server.confirm(client, rows);
         }
     }
 
@@ -166,31 +166,31 @@ impl Play {
         unconfirmed.push(row);
     }
 
-    /// A client that stays reads everything.
+    /// Lets one remaining client read everything, then checks the invariants.
     fn end(mut self) {
         for resource in RESOURCES {
             let client = format!("{ACCOUNT}/{resource}");
             if resource != "1" {
-                self.make(Move::Disconnect(client));
+                self.apply(MessageAction::Disconnect(client));
             }
         }
         let client = format!("{ACCOUNT}/1");
-        self.make(Move::Connect(client.clone(), 0));
+        self.apply(MessageAction::Connect(client.clone(), 0));
         self.set_priority(&client, 0);
         for _ in 0..=self.sent {
             self.read(&client, usize::MAX);
         }
         let all: Vec<_> = self.ids.keys().copied().collect();
         assert_eq!(all, (1..=self.sent).collect::<Vec<_>>(), "none is lost");
-        assert!(self.ids.values().is_sorted(), "the log has their order");
-        assert_eq!(self.world.owed(ACCOUNT), [], "nothing is owed");
+        assert!(self.ids.values().is_sorted(), "logged in send order");
+        assert_eq!(self.server.owed(ACCOUNT), [], "nothing is owed");
         let rows: BTreeSet<_> = self.ids.values().copied().collect();
         assert_eq!(self.confirmed, rows);
-        self.make(Move::Disconnect(client.clone()));
-        self.make(Move::Connect(client.clone(), 0));
-        let again = self.world.deliveries(&client);
+        self.apply(MessageAction::Disconnect(client.clone()));
+        self.apply(MessageAction::Connect(client.clone(), 0));
+        let again = self.server.deliveries(&client);
         let is_row = |delivery: &Delivery| delivery.custody.row().is_some();
-        assert!(!again.iter().any(is_row), "nothing comes again");
+        assert!(!again.iter().any(is_row), "nothing is redelivered");
     }
 }
 
@@ -198,11 +198,11 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_was_accepted_reaches_somebody_under_one_id_and_in_order(moves in moves()) {
-        let mut play = Play::new();
-        for one in moves {
-            play.make(one);
+    fn what_was_accepted_reaches_somebody_under_one_id_and_in_order(actions in actions()) {
+        let mut checker = DeliveryChecker::new();
+        for one in actions {
+            checker.apply(one);
         }
-        play.end();
+        checker.end();
     }
 }

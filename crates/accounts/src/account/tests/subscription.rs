@@ -1,16 +1,16 @@
 //! Subscriptions between two accounts (RFC 6121 §3).
 
-use super::world::TestServer;
+use super::server::TestServer;
 use crate::config::Config;
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world.login(JULIET);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server.login(JULIET);
+    server
 }
 
 /// The text between `<item ` and the end of the item in a push.
@@ -25,34 +25,34 @@ fn presence(kind: &str, from: &str, to: &str) -> String {
 
 #[test]
 fn request_and_approval_by_s3_1() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         ROMEO,
         &format!("<presence type='subscribe' to='{JULIET}' id='x'><status>hi</status></presence>"),
     );
-    let pushes = world.received(ROMEO);
+    let pushes = server.received(ROMEO);
     assert_eq!(pushes.len(), 1);
     assert_eq!(
         item(&pushes[0]),
         "jid='juliet@example.com' subscription='none' ask='subscribe'"
     );
     assert_eq!(
-        world.received(JULIET),
+        server.received(JULIET),
         [
             "<presence from='romeo@example.com' to='juliet@example.com' id='x' type='subscribe'>\
          <status>hi</status></presence>"
         ]
     );
-    world.send(
+    server.send(
         JULIET,
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert_eq!(
         item(&received[0]),
         "jid='romeo@example.com' subscription='from'"
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert_eq!(
         received[0],
         presence("subscribed", "juliet@example.com", "romeo@example.com")
@@ -70,27 +70,27 @@ fn request_and_approval_by_s3_1() {
 
 #[test]
 fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
     for status in ["first", "second"] {
-        world.send(ROMEO, &format!(
+        server.send(ROMEO, &format!(
             "<presence type='subscribe' to='juliet@example.com'><status>{status}</status></presence>"
         ));
     }
-    world.let_go("juliet@example.com");
+    server.unload("juliet@example.com");
     for client in [JULIET, "juliet@example.com/chamber"] {
-        world.connect(client);
-        world.send(
+        server.connect(client);
+        server.send(
             client,
             "<iq type='get' id='g'><query xmlns='jabber:iq:roster'/></iq>",
         );
-        let received = world.received(client);
+        let received = server.received(client);
         assert!(
             !received[0].contains("<item "),
             "no item before approval: {received:?}"
         );
-        world.send(client, "<presence/>");
-        let received = world.received(client);
+        server.send(client, "<presence/>");
+        let received = server.received(client);
         let requests: Vec<_> = received
             .iter()
             .filter(|xml| xml.contains("'subscribe'"))
@@ -101,12 +101,12 @@ fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
             "the complete stanza"
         );
     }
-    world.forget();
-    world.send(
+    server.clear_received();
+    server.send(
         JULIET,
         "<presence type='unsubscribed' to='romeo@example.com'/>",
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert_eq!(
         received[0],
         presence("unsubscribed", "juliet@example.com", "romeo@example.com")
@@ -115,9 +115,9 @@ fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
         item(&received[1]),
         "jid='juliet@example.com' subscription='none'"
     );
-    world.connect("juliet@example.com/later");
-    world.send("juliet@example.com/later", "<presence/>");
-    let received = world.received("juliet@example.com/later");
+    server.connect("juliet@example.com/later");
+    server.send("juliet@example.com/later", "<presence/>");
+    let received = server.received("juliet@example.com/later");
     assert!(
         received.iter().all(|xml| !xml.contains("'subscribe'")),
         "answered: {received:?}"
@@ -126,13 +126,13 @@ fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
 
 #[test]
 fn cancellation_by_s3_2() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
-    world.send(
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
+    server.send(
         JULIET,
         "<presence type='unsubscribed' to='romeo@example.com'/>",
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert_eq!(
         received[0],
         presence("unavailable", JULIET, "romeo@example.com")
@@ -146,30 +146,30 @@ fn cancellation_by_s3_2() {
         "jid='juliet@example.com' subscription='from'"
     );
     assert_eq!(received.len(), 3);
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert_eq!(
         item(&received[0]),
         "jid='romeo@example.com' subscription='to'"
     );
-    world.send(
+    server.send(
         JULIET,
         "<presence type='unsubscribed' to='romeo@example.com'/>",
     );
     assert!(
-        world.received(ROMEO).is_empty(),
+        server.received(ROMEO).is_empty(),
         "nothing is left to cancel"
     );
 }
 
 #[test]
 fn unsubscribing_by_s3_3() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
-    world.send(
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
+    server.send(
         ROMEO,
         "<presence type='unsubscribe' to='juliet@example.com'/>",
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert_eq!(
         item(&received[0]),
         "jid='juliet@example.com' subscription='from'"
@@ -181,9 +181,9 @@ fn unsubscribing_by_s3_3() {
     assert_eq!(
         received.len(),
         2,
-        "the automatic answer means nothing any more"
+        "the automatic reply is not delivered"
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert_eq!(
         received[0],
         presence("unsubscribe", "romeo@example.com", "juliet@example.com")
@@ -196,10 +196,10 @@ fn unsubscribing_by_s3_3() {
 
 #[test]
 fn removal_ends_both_subscriptions_by_s2_5_2() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
-    world.send(ROMEO, "<iq type='set' id='s'><query xmlns='jabber:iq:roster'><item jid='juliet@example.com' subscription='remove'/></query></iq>");
-    let received = world.received(JULIET);
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
+    server.send(ROMEO, "<iq type='set' id='s'><query xmlns='jabber:iq:roster'><item jid='juliet@example.com' subscription='remove'/></query></iq>");
+    let received = server.received(JULIET);
     assert_eq!(
         received[0],
         presence("unsubscribe", "romeo@example.com", "juliet@example.com")
@@ -224,44 +224,44 @@ fn removal_ends_both_subscriptions_by_s2_5_2() {
 
 #[test]
 fn approval_ahead_by_s3_4() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         JULIET,
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
-    assert!(world.received(ROMEO).is_empty());
-    let received = world.received(JULIET);
+    assert!(server.received(ROMEO).is_empty());
+    let received = server.received(JULIET);
     assert_eq!(
         item(&received[0]),
         "jid='romeo@example.com' subscription='none' approved='true'"
     );
-    world.send(
+    server.send(
         JULIET,
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
-    assert!(world.received(JULIET).is_empty(), "it is approved already");
-    world.send(
+    assert!(server.received(JULIET).is_empty(), "it is approved already");
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='juliet@example.com' id='r'/>",
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert_eq!(received.len(), 1, "the request is not delivered");
     assert_eq!(
         item(&received[0]),
         "jid='romeo@example.com' subscription='from' approved='true'"
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert!(
         received
             .iter()
             .any(|xml| xml.contains("id='r' type='subscribed'")),
         "{received:?}"
     );
-    world.send(
+    server.send(
         JULIET,
         "<presence type='unsubscribed' to='romeo@example.com'/>",
     );
-    let received = world.received(JULIET);
+    let received = server.received(JULIET);
     assert_eq!(
         item(&received[0]),
         "jid='romeo@example.com' subscription='none'"
@@ -270,33 +270,33 @@ fn approval_ahead_by_s3_4() {
 
 #[test]
 fn approval_ahead_can_be_taken_back_by_s3_2_2() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         JULIET,
         "<presence type='subscribed' to='romeo@example.com'/>",
     );
-    world.forget();
-    world.send(
+    server.clear_received();
+    server.send(
         JULIET,
         "<presence type='unsubscribed' to='romeo@example.com'/>",
     );
     assert_eq!(
-        item(&world.received(JULIET)[0]),
+        item(&server.received(JULIET)[0]),
         "jid='romeo@example.com' subscription='none'"
     );
-    assert!(world.received(ROMEO).is_empty());
+    assert!(server.received(ROMEO).is_empty());
 }
 
 #[test]
 fn repeated_request_of_a_subscriber_is_granted_by_s3_1_3() {
-    let mut world = world();
-    world.befriend(ROMEO, JULIET);
-    world.send(
+    let mut server = server();
+    server.befriend(ROMEO, JULIET);
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='juliet@example.com'/>",
     );
-    assert!(world.received(JULIET).is_empty());
-    let received = world.received(ROMEO);
+    assert!(server.received(JULIET).is_empty());
+    let received = server.received(ROMEO);
     assert_eq!(
         received,
         [format!(
@@ -307,22 +307,22 @@ fn repeated_request_of_a_subscriber_is_granted_by_s3_1_3() {
 
 #[test]
 fn request_for_nobody_stays_open_and_abroad_is_answered() {
-    let mut world = world();
-    world.send(
+    let mut server = server();
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='nobody@example.com'/>",
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert_eq!(
         item(&received[0]),
         "jid='nobody@example.com' subscription='none' ask='subscribe'"
     );
     assert_eq!(received.len(), 1, "§8.5.1: ignored in silence");
-    world.send(
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='tybalt@example.org'/>",
     );
-    let received = world.received(ROMEO);
+    let received = server.received(ROMEO);
     assert!(
         received[0].contains("<remote-server-not-found "),
         "{received:?}"
@@ -336,19 +336,19 @@ fn too_many_requests_are_refused() {
         subscription_requests: 1,
         ..Config::default()
     };
-    let mut world = TestServer::with(&["romeo", "paris", "juliet"], config);
-    world.login(ROMEO);
-    world.login("paris@example.com/square");
-    world.send(
+    let mut server = TestServer::with(&["romeo", "paris", "juliet"], config);
+    server.login(ROMEO);
+    server.login("paris@example.com/square");
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='juliet@example.com'/>",
     );
-    world.forget();
-    world.send(
+    server.clear_received();
+    server.send(
         "paris@example.com/square",
         "<presence type='subscribe' to='juliet@example.com'/>",
     );
-    let received = world.received("paris@example.com/square");
+    let received = server.received("paris@example.com/square");
     assert!(
         received
             .iter()
@@ -359,18 +359,18 @@ fn too_many_requests_are_refused() {
 
 #[test]
 fn a_request_that_was_lost_on_its_way_is_sent_again_at_the_next_login() {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world.send(
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='nobody@example.com'/>",
     );
-    world.send(
+    server.send(
         ROMEO,
         "<presence type='subscribe' to='juliet@example.com'/>",
     );
-    world.login(JULIET);
-    world.disconnect(ROMEO, vec![]);
-    world.login(ROMEO);
-    assert!(world.received(JULIET).is_empty(), "she has it already");
+    server.login(JULIET);
+    server.disconnect(ROMEO, vec![]);
+    server.login(ROMEO);
+    assert!(server.received(JULIET).is_empty(), "already delivered");
 }

@@ -1,10 +1,10 @@
-//! Clients that read from the archive what they missed (XEP-0386 §"Performing the bind").
+//! Bind 2 clients, which fetch missed messages from the archive (XEP-0386 §"Performing the bind").
 
 use rookery_delivery::BindParams;
 use rookery_stanza::ClientId;
 use rookery_stanza::payload::archive::{Extent, Metadata};
 
-use super::world::{TestServer, jid, write};
+use super::server::{TestServer, jid, write};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com";
@@ -18,14 +18,14 @@ const BIND2: BindParams = BindParams {
     archive: true,
 };
 
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]);
-    world.login(ROMEO);
-    world
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]);
+    server.login(ROMEO);
+    server
 }
 
-fn send(world: &mut TestServer, body: &str, hint: &str) {
-    world.send(
+fn send(server: &mut TestServer, body: &str, hint: &str) {
+    server.send(
         ROMEO,
         &format!(
             "<message to='{JULIET}' type='chat' id='{body}'><body>{body}</body>{hint}</message>"
@@ -33,21 +33,21 @@ fn send(world: &mut TestServer, body: &str, hint: &str) {
     );
 }
 
-/// A message that is owed, and in no archive (XEP-0334 §4.3).
-fn send_for_once(world: &mut TestServer, body: &str) {
-    send(world, body, "<no-permanent-store xmlns='urn:xmpp:hints'/>");
+/// Sends a message that is stored for delivery but not archived (XEP-0334 §4.3).
+fn send_unarchived(server: &mut TestServer, body: &str) {
+    send(server, body, "<no-permanent-store xmlns='urn:xmpp:hints'/>");
 }
 
 /// Binds a resource with XEP-0386, and returns the archive metadata that the client gets.
-fn bind(world: &mut TestServer, resource: &str) -> Option<Metadata> {
-    let session = world.bind_with(JULIET, Some(resource), BIND2);
-    assert!(world.bound[&session].is_ok());
-    world.archives.remove(&session)
+fn bind(server: &mut TestServer, resource: &str) -> Option<Metadata> {
+    let session = server.bind_with(JULIET, Some(resource), BIND2);
+    assert!(server.bound[&session].is_ok());
+    server.archives.remove(&session)
 }
 
 /// The ids of the messages that the client of a resource got.
-fn got(world: &mut TestServer, client: &str) -> Vec<String> {
-    let received = world.deliveries(client).into_iter();
+fn got(server: &mut TestServer, client: &str) -> Vec<String> {
+    let received = server.deliveries(client).into_iter();
     let messages = received.filter(|one| write(&one.stanza).starts_with("<message"));
     messages
         .filter_map(|one| one.stanza.id.as_deref().map(str::to_owned))
@@ -56,15 +56,15 @@ fn got(world: &mut TestServer, client: &str) -> Vec<String> {
 
 #[test]
 fn what_the_archive_has_is_owed_no_longer_and_the_rest_is_sent_by_xep0386() {
-    let mut world = world();
-    send(&mut world, "1", "");
-    send_for_once(&mut world, "2");
-    send(&mut world, "3", "");
-    assert_eq!(world.owed(JULIET).len(), 3);
-    let known = bind(&mut world, "balcony");
-    assert_eq!(world.owed(JULIET).len(), 1);
-    world.send(BALCONY, "<presence/>");
-    assert_eq!(got(&mut world, BALCONY), ["2"]);
+    let mut server = server();
+    send(&mut server, "1", "");
+    send_unarchived(&mut server, "2");
+    send(&mut server, "3", "");
+    assert_eq!(server.owed(JULIET).len(), 3);
+    let known = bind(&mut server, "balcony");
+    assert_eq!(server.owed(JULIET).len(), 1);
+    server.send(BALCONY, "<presence/>");
+    assert_eq!(got(&mut server, BALCONY), ["2"]);
     let Some(Metadata {
         extent: Some(Extent { start, end }),
     }) = known
@@ -76,77 +76,77 @@ fn what_the_archive_has_is_owed_no_longer_and_the_rest_is_sent_by_xep0386() {
 
 #[test]
 fn what_comes_after_the_resource_is_bound_is_sent_by_xep0386() {
-    let mut world = world();
-    send(&mut world, "1", "");
-    bind(&mut world, "balcony");
-    send(&mut world, "2", "");
-    world.send(BALCONY, "<presence/>");
-    assert_eq!(got(&mut world, BALCONY), ["2"]);
+    let mut server = server();
+    send(&mut server, "1", "");
+    bind(&mut server, "balcony");
+    send(&mut server, "2", "");
+    server.send(BALCONY, "<presence/>");
+    assert_eq!(got(&mut server, BALCONY), ["2"]);
 }
 
 #[test]
 fn a_client_that_binds_by_rfc6120_gets_everything() {
-    let mut world = world();
-    send(&mut world, "1", "");
-    world.login_and_keep(BALCONY);
-    assert_eq!(got(&mut world, BALCONY), ["1"]);
+    let mut server = server();
+    send(&mut server, "1", "");
+    server.login_and_keep(BALCONY);
+    assert_eq!(got(&mut server, BALCONY), ["1"]);
 }
 
 #[test]
 fn what_another_session_has_stays_with_it() {
-    let mut world = world();
-    send(&mut world, "1", "");
-    world.login_and_keep(CHAMBER);
-    bind(&mut world, "balcony");
-    world.send(BALCONY, "<presence/>");
-    assert_eq!(got(&mut world, CHAMBER), ["1"]);
-    assert_eq!(world.owed(JULIET).len(), 1, "until its client confirms it");
-    assert!(got(&mut world, BALCONY).is_empty());
+    let mut server = server();
+    send(&mut server, "1", "");
+    server.login_and_keep(CHAMBER);
+    bind(&mut server, "balcony");
+    server.send(BALCONY, "<presence/>");
+    assert_eq!(got(&mut server, CHAMBER), ["1"]);
+    assert_eq!(server.owed(JULIET).len(), 1, "until its client confirms it");
+    assert!(got(&mut server, BALCONY).is_empty());
 }
 
 #[test]
 fn what_an_earlier_session_of_the_same_client_had_is_read_in_the_archive_too() {
-    let mut world = world();
+    let mut server = server();
     let terms = BindParams {
         client: Some(ClientId::new([1; 16])),
         ..BIND2
     };
-    world.bind_with(JULIET, Some("chamber"), terms);
-    world.send(CHAMBER, "<presence/>");
-    send(&mut world, "1", "");
-    send_for_once(&mut world, "2");
-    let unread = world.deliveries(CHAMBER);
-    world.bind_with(JULIET, Some("balcony"), terms);
-    world.disconnect(CHAMBER, unread);
-    world.send(BALCONY, "<presence/>");
-    assert_eq!(got(&mut world, BALCONY), ["2"]);
-    assert_eq!(world.owed(JULIET).len(), 1);
+    server.bind_with(JULIET, Some("chamber"), terms);
+    server.send(CHAMBER, "<presence/>");
+    send(&mut server, "1", "");
+    send_unarchived(&mut server, "2");
+    let unread = server.deliveries(CHAMBER);
+    server.bind_with(JULIET, Some("balcony"), terms);
+    server.disconnect(CHAMBER, unread);
+    server.send(BALCONY, "<presence/>");
+    assert_eq!(got(&mut server, BALCONY), ["2"]);
+    assert_eq!(server.owed(JULIET).len(), 1);
 }
 
 #[test]
 fn an_empty_archive_has_no_ends_by_xep0313_s5() {
-    let mut world = world();
-    assert_eq!(bind(&mut world, "balcony"), Some(Metadata::default()));
+    let mut server = server();
+    assert_eq!(bind(&mut server, "balcony"), Some(Metadata::default()));
 }
 
 #[test]
 fn a_log_that_cannot_be_read_costs_no_login_and_no_message() {
-    let mut world = world();
-    send(&mut world, "1", "");
-    world.fail_store(true);
-    assert_eq!(bind(&mut world, "balcony"), None);
-    world.fail_store(false);
-    world.send(BALCONY, "<presence/>");
-    assert_eq!(got(&mut world, BALCONY), ["1"]);
+    let mut server = server();
+    send(&mut server, "1", "");
+    server.fail_store(true);
+    assert_eq!(bind(&mut server, "balcony"), None);
+    server.fail_store(false);
+    server.send(BALCONY, "<presence/>");
+    assert_eq!(got(&mut server, BALCONY), ["1"]);
 }
 
 #[test]
 fn a_guest_has_no_archive() {
-    let mut world = world();
-    let session = world.bind_with("guest@guests.example.com", Some("here"), BIND2);
+    let mut server = server();
+    let session = server.bind_with("guest@guests.example.com", Some("here"), BIND2);
     let bound = Ok(jid("guest@guests.example.com/here"));
     assert_eq!(
-        (world.bound.get(&session), world.archives.get(&session)),
+        (server.bound.get(&session), server.archives.get(&session)),
         (Some(&bound), None)
     );
 }

@@ -1,4 +1,4 @@
-//! Pending messages, as a push notification feature sees them (XEP-0357).
+//! Pending messages that the home reports to a push notification feature (XEP-0357).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use rookery_extension::{
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{Jid, MessageType, RowId, Stanza, StanzaError};
 
-use super::world::TestServer;
+use super::server::TestServer;
 use crate::config::Config;
 
 const ROMEO: &str = "romeo@example.com/orchard";
@@ -19,9 +19,9 @@ const JULIET: &str = "juliet@example.com/balcony";
 
 /// Records the reported messages, and whether there is no device to notify.
 #[derive(Clone, Debug, Default)]
-struct Listener(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
+struct PushRecorder(Arc<Mutex<Vec<String>>>, Arc<AtomicBool>);
 
-impl WaitingMessageHandler for Listener {
+impl WaitingMessageHandler for PushRecorder {
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         let ids = messages.iter().map(|message| message.stanza.id.as_deref());
         let ids: Vec<_> = ids.map(Option::unwrap).collect();
@@ -49,7 +49,7 @@ impl WaitingMessageHandler for Listener {
     }
 }
 
-impl Feature for Listener {
+impl Feature for PushRecorder {
     fn spec(&self) -> Spec {
         Spec {
             name: "listener",
@@ -62,23 +62,23 @@ impl Feature for Listener {
     }
 }
 
-impl Listener {
-    fn heard(&self) -> Vec<String> {
+impl PushRecorder {
+    fn reported(&self) -> Vec<String> {
         std::mem::take(&mut self.0.lock())
     }
 
     /// Sets whether there is a device to notify.
-    fn calls(&self, calls: bool) {
-        self.1.store(!calls, Ordering::Relaxed);
+    fn set_has_device(&self, has_device: bool) {
+        self.1.store(!has_device, Ordering::Relaxed);
     }
 }
 
-fn listening() -> (TestServer, Listener) {
-    let listener = Listener::default();
-    let world = TestServer::new(&["romeo", "juliet"]);
-    let mut world = world.with_feature(listener.clone());
-    world.login(ROMEO);
-    (world, listener)
+fn recording_server() -> (TestServer, PushRecorder) {
+    let recorder = PushRecorder::default();
+    let server = TestServer::new(&["romeo", "juliet"]);
+    let mut server = server.with_feature(recorder.clone());
+    server.login(ROMEO);
+    (server, recorder)
 }
 
 fn message(id: &str) -> String {
@@ -87,69 +87,69 @@ fn message(id: &str) -> String {
 
 #[test]
 fn a_message_for_nobody_who_is_there_is_told_once_with_how_many_wait() {
-    let (mut world, listener) = listening();
-    world.send(ROMEO, &message("1"));
-    world.send(ROMEO, &message("2"));
-    assert_eq!(listener.heard(), ["1 of 1", "2 of 2"]);
+    let (mut server, recorder) = recording_server();
+    server.send(ROMEO, &message("1"));
+    server.send(ROMEO, &message("2"));
+    assert_eq!(recorder.reported(), ["1 of 1", "2 of 2"]);
 }
 
 #[test]
 fn what_is_nothing_to_read_is_not_counted() {
-    let (mut world, listener) = listening();
+    let (mut server, recorder) = recording_server();
     let receipt = |id: &str| {
         format!(
             "<message to='juliet@example.com' id='{id}'><received xmlns='urn:xmpp:receipts' id='0'/></message>"
         )
     };
-    world.send(ROMEO, &receipt("1"));
-    world.send(ROMEO, &message("2"));
-    world.send(ROMEO, &receipt("3"));
-    assert_eq!(listener.heard(), ["1 of 1", "2 of 1", "3 of 1"]);
-    world.let_go("juliet@example.com");
-    world.send(ROMEO, &message("4"));
-    assert_eq!(listener.heard(), ["4 of 2"]);
-    world.login_and_keep(JULIET);
-    let unread = world.deliveries(JULIET);
-    world.detach(JULIET, unread);
-    assert_eq!(listener.heard(), ["1 2 3 of 2"]);
-    handed_in_vain(&mut world, JULIET, "5");
-    assert_eq!(listener.heard(), ["5 of 3"]);
+    server.send(ROMEO, &receipt("1"));
+    server.send(ROMEO, &message("2"));
+    server.send(ROMEO, &receipt("3"));
+    assert_eq!(recorder.reported(), ["1 of 1", "2 of 1", "3 of 1"]);
+    server.unload("juliet@example.com");
+    server.send(ROMEO, &message("4"));
+    assert_eq!(recorder.reported(), ["4 of 2"]);
+    server.login_and_keep(JULIET);
+    let unread = server.deliveries(JULIET);
+    server.detach(JULIET, unread);
+    assert_eq!(recorder.reported(), ["1 2 3 of 2"]);
+    send_to_detached(&mut server, JULIET, "5");
+    assert_eq!(recorder.reported(), ["5 of 3"]);
 }
 
 #[test]
 fn what_a_client_gets_or_is_about_to_get_is_not_told() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.indicate(JULIET, ClientState::Active);
-    world.send(ROMEO, &message("1"));
-    assert_eq!(world.received(JULIET).len(), 1);
-    assert!(listener.heard().is_empty());
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.indicate(JULIET, ClientState::Active);
+    server.send(ROMEO, &message("1"));
+    assert_eq!(server.received(JULIET).len(), 1);
+    assert!(recorder.reported().is_empty());
 }
 
 #[test]
 fn a_call_is_told_once_although_a_client_has_it() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
     let call = "<message to='juliet@example.com' type='chat' id='1'>\
         <propose xmlns='urn:xmpp:jingle-message:0' id='c'/></message>";
-    world.send(ROMEO, call);
-    assert_eq!(listener.heard(), ["1 of 1"]);
-    let handed = world.deliveries(JULIET);
-    world.detach(JULIET, handed);
-    assert!(listener.heard().is_empty());
-    world.resume(JULIET);
-    world.send(ROMEO, &call.replace("example.com'", "example.com/balcony'"));
-    assert!(listener.heard().is_empty(), "only one client is called");
+    server.send(ROMEO, call);
+    assert_eq!(recorder.reported(), ["1 of 1"]);
+    let handed = server.deliveries(JULIET);
+    server.detach(JULIET, handed);
+    assert!(recorder.reported().is_empty());
+    server.resume(JULIET);
+    server.send(ROMEO, &call.replace("example.com'", "example.com/balcony'"));
+    assert!(recorder.reported().is_empty(), "the call is to a full JID");
 }
 
 #[test]
 fn what_a_client_did_not_get_before_it_went_is_told() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.send(ROMEO, &message("1"));
-    let unread = world.deliveries(JULIET);
-    world.disconnect(JULIET, unread);
-    assert_eq!(listener.heard(), ["1 of 1"]);
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.send(ROMEO, &message("1"));
+    let unread = server.deliveries(JULIET);
+    server.disconnect(JULIET, unread);
+    assert_eq!(recorder.reported(), ["1 of 1"]);
 }
 
 const CHAMBER: &str = "juliet@example.com/chamber";
@@ -157,40 +157,40 @@ const CHAMBER: &str = "juliet@example.com/chamber";
 #[test]
 fn a_message_that_two_sessions_return_in_turn_is_told_once() {
     const GARDEN: &str = "juliet@example.com/garden";
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.send(ROMEO, &message("1"));
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.send(ROMEO, &message("1"));
     for client in [CHAMBER, GARDEN] {
-        world.login(client);
-        world.indicate(client, ClientState::Active);
+        server.login(client);
+        server.indicate(client, ClientState::Active);
     }
-    let unread = world.deliveries(JULIET);
-    world.disconnect(JULIET, unread);
-    let unread = world.deliveries(CHAMBER);
+    let unread = server.deliveries(JULIET);
+    server.disconnect(JULIET, unread);
+    let unread = server.deliveries(CHAMBER);
     assert_eq!(rows(&unread).len(), 1);
     // The last session is about to get it, but the log cannot be read.
-    world.fail_store(true);
-    world.disconnect(CHAMBER, unread);
-    assert_eq!(listener.heard(), [""; 0]);
-    world.disconnect(GARDEN, Vec::new());
-    assert_eq!(listener.heard(), ["1 of 1"]);
+    server.fail_store(true);
+    server.disconnect(CHAMBER, unread);
+    assert_eq!(recorder.reported(), [""; 0]);
+    server.disconnect(GARDEN, Vec::new());
+    assert_eq!(recorder.reported(), ["1 of 1"]);
 }
 
 #[test]
 fn a_session_whose_end_is_queued_is_not_chosen_for_what_is_left() {
-    let (mut world, _) = listening();
-    world.send(ROMEO, &message("1"));
-    let ending = world.connect(JULIET);
-    let home = world
+    let (mut server, _) = recording_server();
+    server.send(ROMEO, &message("1"));
+    let ending = server.connect(JULIET);
+    let home = server
         .accounts
-        .get_mut(&super::world::bare("juliet@example.com"));
+        .get_mut(&super::server::bare("juliet@example.com"));
     home.unwrap()
         .account
         .expect_end(rookery_delivery::SessionId(ending));
-    world.send(JULIET, "<presence/>");
-    world.login_and_keep(CHAMBER);
-    assert_eq!(rows(&world.deliveries(JULIET)), []);
-    assert_eq!(rows(&world.deliveries(CHAMBER)).len(), 1);
+    server.send(JULIET, "<presence/>");
+    server.login_and_keep(CHAMBER);
+    assert_eq!(rows(&server.deliveries(JULIET)), []);
+    assert_eq!(rows(&server.deliveries(CHAMBER)).len(), 1);
 }
 
 fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
@@ -199,332 +199,332 @@ fn rows(deliveries: &[Delivery]) -> Vec<RowId> {
 }
 
 /// Sends a message to a detached session, which then reports it as pending.
-fn handed_in_vain(world: &mut TestServer, client: &str, id: &str) {
-    world.send(ROMEO, &message(id));
-    let handed = world.deliveries(client);
+fn send_to_detached(server: &mut TestServer, client: &str, id: &str) {
+    server.send(ROMEO, &message(id));
+    let handed = server.deliveries(client);
     assert!(!rows(&handed).is_empty(), "{id} is handed to {client}");
-    world.detach(client, handed);
+    server.detach(client, handed);
 }
 
 #[test]
 fn what_is_handed_to_a_client_that_is_away_is_told_at_once() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.detach(JULIET, vec![]);
-    assert!(listener.heard().is_empty(), "nothing waits");
-    handed_in_vain(&mut world, JULIET, "1");
-    handed_in_vain(&mut world, JULIET, "2");
-    assert_eq!(listener.heard(), ["1 of 1", "2 of 2"]);
-    world.resume(JULIET);
-    world.send(ROMEO, &message("3"));
-    assert!(listener.heard().is_empty(), "the client is there");
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.detach(JULIET, vec![]);
+    assert!(recorder.reported().is_empty(), "nothing is pending");
+    send_to_detached(&mut server, JULIET, "1");
+    send_to_detached(&mut server, JULIET, "2");
+    assert_eq!(recorder.reported(), ["1 of 1", "2 of 2"]);
+    server.resume(JULIET);
+    server.send(ROMEO, &message("3"));
+    assert!(recorder.reported().is_empty(), "client is connected");
 }
 
 #[test]
 fn what_a_client_has_not_confirmed_when_it_loses_its_connection_is_told_together_and_once() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.indicate(JULIET, ClientState::Active);
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.indicate(JULIET, ClientState::Active);
     for id in ["1", "2", "3"] {
-        world.send(ROMEO, &message(id));
+        server.send(ROMEO, &message(id));
     }
-    let mut handed = world.deliveries(JULIET);
+    let mut handed = server.deliveries(JULIET);
     let read = handed.remove(0);
-    world.confirm(JULIET, rows(&[read]));
-    world.detach(JULIET, handed.clone());
-    assert_eq!(listener.heard(), ["2 3 of 2"]);
-    world.resume(JULIET);
-    world.detach(JULIET, handed.clone());
-    assert!(listener.heard().is_empty(), "told before");
-    world.disconnect(JULIET, handed);
-    assert!(listener.heard().is_empty(), "also when nobody comes back");
-    world.send(ROMEO, &message("4"));
-    assert_eq!(listener.heard(), ["4 of 3"]);
+    server.confirm(JULIET, rows(&[read]));
+    server.detach(JULIET, handed.clone());
+    assert_eq!(recorder.reported(), ["2 3 of 2"]);
+    server.resume(JULIET);
+    server.detach(JULIET, handed.clone());
+    assert!(recorder.reported().is_empty(), "already reported");
+    server.disconnect(JULIET, handed);
+    assert!(recorder.reported().is_empty(), "nor at disconnect");
+    server.send(ROMEO, &message("4"));
+    assert_eq!(recorder.reported(), ["4 of 3"]);
 }
 
 #[test]
 fn what_a_client_that_is_there_has_is_told_only_when_that_loses_its_connection_too() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.indicate(JULIET, ClientState::Active);
-    world.detach(CHAMBER, vec![]);
-    handed_in_vain(&mut world, CHAMBER, "1");
-    assert!(listener.heard().is_empty(), "the balcony has it");
-    let read = rows(&world.deliveries(JULIET));
-    world.send(ROMEO, &message("2"));
-    world.confirm(JULIET, read);
-    let unread = world.deliveries(JULIET);
-    world.detach(JULIET, unread);
-    assert_eq!(listener.heard(), ["2 of 1"], "the first is confirmed");
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.indicate(JULIET, ClientState::Active);
+    server.detach(CHAMBER, vec![]);
+    send_to_detached(&mut server, CHAMBER, "1");
+    assert!(recorder.reported().is_empty(), "the balcony has it");
+    let read = rows(&server.deliveries(JULIET));
+    server.send(ROMEO, &message("2"));
+    server.confirm(JULIET, read);
+    let unread = server.deliveries(JULIET);
+    server.detach(JULIET, unread);
+    assert_eq!(recorder.reported(), ["2 of 1"], "the first is confirmed");
 }
 
 #[test]
 fn a_client_that_is_away_keeps_no_other_from_being_called() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.detach(JULIET, vec![]);
-    world.detach(CHAMBER, vec![]);
-    handed_in_vain(&mut world, CHAMBER, "1");
-    assert_eq!(listener.heard(), ["1 of 1"]);
-    let waiting = world.deliveries(JULIET);
-    world.detach(JULIET, waiting);
-    assert!(listener.heard().is_empty(), "each device was called");
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.detach(JULIET, vec![]);
+    server.detach(CHAMBER, vec![]);
+    send_to_detached(&mut server, CHAMBER, "1");
+    assert_eq!(recorder.reported(), ["1 of 1"]);
+    let waiting = server.deliveries(JULIET);
+    server.detach(JULIET, waiting);
+    assert!(recorder.reported().is_empty(), "already reported");
 }
 
 #[test]
 fn what_only_a_client_has_that_nobody_looks_at_is_told_xep_0352() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.indicate(JULIET, ClientState::Active);
-    world.indicate(CHAMBER, ClientState::Inactive);
-    world.send(ROMEO, &message("1"));
-    assert!(listener.heard().is_empty(), "somebody looks at the balcony");
-    world.indicate(JULIET, ClientState::Inactive);
-    world.send(ROMEO, &message("2"));
-    assert_eq!(listener.heard(), ["2 of 1"]);
-    let read = rows(&world.deliveries(JULIET));
-    world.confirm(JULIET, read[..1].to_vec());
-    let unread = world.deliveries(CHAMBER);
-    world.detach(CHAMBER, unread);
-    assert_eq!(listener.heard(), ["2 of 1"], "the chamber was there before");
-    world.indicate(JULIET, ClientState::Active);
-    world.send(ROMEO, &message("3"));
-    assert!(listener.heard().is_empty());
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.indicate(JULIET, ClientState::Active);
+    server.indicate(CHAMBER, ClientState::Inactive);
+    server.send(ROMEO, &message("1"));
+    assert!(recorder.reported().is_empty(), "the balcony is active");
+    server.indicate(JULIET, ClientState::Inactive);
+    server.send(ROMEO, &message("2"));
+    assert_eq!(recorder.reported(), ["2 of 1"]);
+    let read = rows(&server.deliveries(JULIET));
+    server.confirm(JULIET, read[..1].to_vec());
+    let unread = server.deliveries(CHAMBER);
+    server.detach(CHAMBER, unread);
+    assert_eq!(recorder.reported(), ["2 of 1"], "first chamber push");
+    server.indicate(JULIET, ClientState::Active);
+    server.send(ROMEO, &message("3"));
+    assert!(recorder.reported().is_empty());
 }
 
 #[test]
 fn a_client_that_is_away_is_called_once_for_what_nobody_sees_on_the_other_xep_0352() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.login(CHAMBER);
-    world.detach(CHAMBER, vec![]);
-    world.indicate(JULIET, ClientState::Inactive);
-    handed_in_vain(&mut world, CHAMBER, "1");
-    assert_eq!(listener.heard(), ["1 of 1"]);
-    let unread = world.deliveries(JULIET);
-    world.disconnect(JULIET, unread);
-    assert_eq!(listener.heard(), ["1 of 1"], "the balcony was not called");
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.login(CHAMBER);
+    server.detach(CHAMBER, vec![]);
+    server.indicate(JULIET, ClientState::Inactive);
+    send_to_detached(&mut server, CHAMBER, "1");
+    assert_eq!(recorder.reported(), ["1 of 1"]);
+    let unread = server.deliveries(JULIET);
+    server.disconnect(JULIET, unread);
+    assert_eq!(recorder.reported(), ["1 of 1"], "first balcony push");
 }
 
 #[test]
 fn what_was_confirmed_before_the_home_heard_of_the_loss_is_not_told() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.indicate(JULIET, ClientState::Active);
-    world.send(ROMEO, &message("1"));
-    let handed = world.deliveries(JULIET);
-    world.confirm(JULIET, rows(&handed));
-    world.detach(JULIET, handed);
-    assert!(listener.heard().is_empty());
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.indicate(JULIET, ClientState::Active);
+    server.send(ROMEO, &message("1"));
+    let handed = server.deliveries(JULIET);
+    server.confirm(JULIET, rows(&handed));
+    server.detach(JULIET, handed);
+    assert!(recorder.reported().is_empty());
 }
 
 #[test]
 fn what_is_left_goes_to_a_client_that_is_there_rather_than_to_one_that_is_away() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.detach(JULIET, vec![]);
-    world.login("juliet@example.com/garden");
-    world.login(CHAMBER);
-    world.indicate(CHAMBER, ClientState::Active);
-    world.indicate("juliet@example.com/garden", ClientState::Active);
-    world.send(
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.detach(JULIET, vec![]);
+    server.login("juliet@example.com/garden");
+    server.login(CHAMBER);
+    server.indicate(CHAMBER, ClientState::Active);
+    server.indicate("juliet@example.com/garden", ClientState::Active);
+    server.send(
         ROMEO,
         &message("1").replace("example.com'", "example.com/chamber'"),
     );
-    let unread = world.deliveries(CHAMBER);
-    world.disconnect(CHAMBER, unread);
-    assert!(rows(&world.deliveries(JULIET)).is_empty());
+    let unread = server.deliveries(CHAMBER);
+    server.disconnect(CHAMBER, unread);
+    assert!(rows(&server.deliveries(JULIET)).is_empty());
     assert_eq!(
-        rows(&world.deliveries("juliet@example.com/garden")).len(),
+        rows(&server.deliveries("juliet@example.com/garden")).len(),
         1
     );
-    assert!(listener.heard().is_empty());
+    assert!(recorder.reported().is_empty());
 }
 
 #[test]
 fn the_rest_of_what_was_left_goes_on_to_a_client_that_is_there() {
-    let (mut world, _) = listening();
+    let (mut server, _) = recording_server();
     for id in 0..100 {
-        world.send(ROMEO, &message(&id.to_string()));
+        server.send(ROMEO, &message(&id.to_string()));
     }
-    world.login_and_keep(JULIET);
-    let page = rows(&world.deliveries(JULIET));
-    world.login_and_keep(CHAMBER);
-    assert!(page.len() < 100 && rows(&world.deliveries(CHAMBER)).is_empty());
-    world.detach(JULIET, vec![]);
+    server.login_and_keep(JULIET);
+    let page = rows(&server.deliveries(JULIET));
+    server.login_and_keep(CHAMBER);
+    assert!(page.len() < 100 && rows(&server.deliveries(CHAMBER)).is_empty());
+    server.detach(JULIET, vec![]);
     let mut rest = Vec::new();
     loop {
-        let more = rows(&world.deliveries(CHAMBER));
+        let more = rows(&server.deliveries(CHAMBER));
         if more.is_empty() {
             break;
         }
-        world.confirm(CHAMBER, more.clone());
+        server.confirm(CHAMBER, more.clone());
         rest.extend(more);
     }
-    assert_eq!(page.len() + rest.len(), 100, "each is with one of them");
+    assert_eq!(page.len() + rest.len(), 100, "each delivered once");
 }
 
 #[test]
 fn without_an_archive_what_is_for_a_client_that_is_away_is_kept_and_told() {
-    let (world, listener) = listening();
-    let mut world = world.without_archives();
-    world.promised = false;
-    world.login(JULIET);
-    world.indicate(JULIET, ClientState::Active);
+    let (server, recorder) = recording_server();
+    let mut server = server.without_archives();
+    server.promised = false;
+    server.login(JULIET);
+    server.indicate(JULIET, ClientState::Active);
     let message = "<message to='juliet@example.com' type='chat' id='1'><body>?</body></message>";
-    world.send(ROMEO, message);
-    assert!(rows(&world.deliveries(JULIET)).is_empty(), "she is there");
-    world.detach(JULIET, vec![]);
-    world.send(ROMEO, message);
-    let handed = world.deliveries(JULIET);
+    server.send(ROMEO, message);
+    assert!(rows(&server.deliveries(JULIET)).is_empty(), "not logged");
+    server.detach(JULIET, vec![]);
+    server.send(ROMEO, message);
+    let handed = server.deliveries(JULIET);
     assert_eq!(rows(&handed).len(), 1);
-    world.detach(JULIET, handed);
-    assert_eq!(listener.heard(), ["1 of 1"]);
+    server.detach(JULIET, handed);
+    assert_eq!(recorder.reported(), ["1 of 1"]);
 }
 
 #[test]
 fn what_is_not_kept_and_only_a_client_has_that_goes_away_is_told() {
-    let (world, listener) = listening();
-    let mut world = world.without_archives();
-    world.promised = false;
-    world.login(CHAMBER);
-    world.login(JULIET);
-    world.indicate(CHAMBER, ClientState::Active);
-    world.indicate(JULIET, ClientState::Active);
-    let send = |world: &mut TestServer, to: &str| {
+    let (server, recorder) = recording_server();
+    let mut server = server.without_archives();
+    server.promised = false;
+    server.login(CHAMBER);
+    server.login(JULIET);
+    server.indicate(CHAMBER, ClientState::Active);
+    server.indicate(JULIET, ClientState::Active);
+    let send = |server: &mut TestServer, to: &str| {
         let not_stored = format!(
             "<message to='{to}' type='chat' id='1'><body>?</body></message>\
              <message to='{to}' type='chat' id='2'>\
              <composing xmlns='http://jabber.org/protocol/chatstates'/></message>"
         );
         for message in not_stored.split_inclusive("</message>") {
-            world.send(ROMEO, message);
+            server.send(ROMEO, message);
         }
     };
-    send(&mut world, "juliet@example.com");
-    let handed = world.deliveries(JULIET);
+    send(&mut server, "juliet@example.com");
+    let handed = server.deliveries(JULIET);
     assert!(handed.len() == 2 && rows(&handed).is_empty());
-    world.detach(JULIET, handed);
-    assert!(listener.heard().is_empty(), "the chamber has it too");
-    world.resume(JULIET);
-    send(&mut world, JULIET);
-    let handed = world.deliveries(JULIET);
-    world.detach(JULIET, handed);
-    assert_eq!(listener.heard(), ["1 of 1"], "the chamber has it not");
-    world.resume(JULIET);
-    world.disconnect(CHAMBER, vec![]);
-    send(&mut world, "juliet@example.com");
-    let handed = world.deliveries(JULIET);
-    world.detach(JULIET, handed);
-    assert_eq!(listener.heard(), ["1 of 1"]);
+    server.detach(JULIET, handed);
+    assert!(recorder.reported().is_empty(), "the chamber has it too");
+    server.resume(JULIET);
+    send(&mut server, JULIET);
+    let handed = server.deliveries(JULIET);
+    server.detach(JULIET, handed);
+    assert_eq!(recorder.reported(), ["1 of 1"], "only the balcony has it");
+    server.resume(JULIET);
+    server.disconnect(CHAMBER, vec![]);
+    send(&mut server, "juliet@example.com");
+    let handed = server.deliveries(JULIET);
+    server.detach(JULIET, handed);
+    assert_eq!(recorder.reported(), ["1 of 1"]);
 }
 
 /// Sends a message to juliet's only client, and returns whether her other devices are notified.
-fn is_called(world: &mut TestServer, listener: &Listener) -> bool {
-    world.send(ROMEO, &message("1"));
-    let handed = rows(&world.deliveries(JULIET));
+fn is_pushed(server: &mut TestServer, recorder: &PushRecorder) -> bool {
+    server.send(ROMEO, &message("1"));
+    let handed = rows(&server.deliveries(JULIET));
     assert_eq!(handed.len(), 1);
-    world.confirm(JULIET, handed);
-    !listener.heard().is_empty()
+    server.confirm(JULIET, handed);
+    !recorder.reported().is_empty()
 }
 
 #[test]
 fn a_client_that_says_nothing_is_looked_at_for_a_while_after_somebody_wrote_on_it() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    assert!(is_called(&mut world, &listener), "nobody may be there");
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    assert!(is_pushed(&mut server, &recorder), "no user activity yet");
     let receipt = "<received xmlns='urn:xmpp:receipts' id='1'/>";
-    world.send(
+    server.send(
         JULIET,
         &format!("<message to='nurse@example.com'>{receipt}</message>"),
     );
-    assert!(is_called(&mut world, &listener), "clients send receipts");
-    world.send(
+    assert!(is_pushed(&mut server, &recorder), "receipts are automatic");
+    server.send(
         JULIET,
         "<message to='nurse@example.com'><body>!</body></message>",
     );
-    assert!(!is_called(&mut world, &listener));
+    assert!(!is_pushed(&mut server, &recorder));
     for (show, is_away) in [("away", true), ("dnd", false), ("xa", true)] {
-        world.send(JULIET, &format!("<presence><show>{show}</show></presence>"));
-        world.forget();
-        assert_eq!(is_called(&mut world, &listener), is_away, "{show}");
+        server.send(JULIET, &format!("<presence><show>{show}</show></presence>"));
+        server.clear_received();
+        assert_eq!(is_pushed(&mut server, &recorder), is_away, "{show}");
     }
-    world.send(JULIET, "<presence/>");
-    world.forget();
-    world.now += 119_000;
-    assert!(!is_called(&mut world, &listener));
-    world.now += 1_000;
-    assert!(is_called(&mut world, &listener));
+    server.send(JULIET, "<presence/>");
+    server.clear_received();
+    server.now += 119_000;
+    assert!(!is_pushed(&mut server, &recorder));
+    server.now += 1_000;
+    assert!(is_pushed(&mut server, &recorder));
 }
 
 #[test]
 fn a_client_that_says_when_nobody_looks_at_it_is_believed_xep_0352() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.indicate(JULIET, ClientState::Inactive);
-    world.indicate(JULIET, ClientState::Active);
-    world.now += 3_600_000;
-    assert!(!is_called(&mut world, &listener));
-    world.rules.config.set(Config {
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.indicate(JULIET, ClientState::Inactive);
+    server.indicate(JULIET, ClientState::Active);
+    server.now += 3_600_000;
+    assert!(!is_pushed(&mut server, &recorder));
+    server.rules.config.set(Config {
         attention_seconds: 0,
         ..Config::default()
     });
-    assert!(is_called(&mut world, &listener), "always");
+    assert!(is_pushed(&mut server, &recorder), "always");
 }
 
 #[test]
 fn a_client_that_was_lost_unnoticed_is_called_for_what_nobody_saw_on_another() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
-    world.login(CHAMBER);
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
+    server.login(CHAMBER);
     for is_seen in [false, true] {
         if is_seen {
-            world.indicate(JULIET, ClientState::Active);
+            server.indicate(JULIET, ClientState::Active);
         }
-        // The only device that could be called seems to be there.
-        listener.calls(false);
-        world.send(ROMEO, &message("1"));
-        listener.calls(true);
-        let read = rows(&world.deliveries(JULIET));
-        world.confirm(JULIET, read);
-        let unread = world.deliveries(CHAMBER);
-        listener.heard();
-        world.detach(CHAMBER, unread);
-        assert_eq!(listener.heard().is_empty(), is_seen);
-        world.resume(CHAMBER);
+        // No push is sent, because the only push device still appears to be connected.
+        recorder.set_has_device(false);
+        server.send(ROMEO, &message("1"));
+        recorder.set_has_device(true);
+        let read = rows(&server.deliveries(JULIET));
+        server.confirm(JULIET, read);
+        let unread = server.deliveries(CHAMBER);
+        recorder.reported();
+        server.detach(CHAMBER, unread);
+        assert_eq!(recorder.reported().is_empty(), is_seen);
+        server.resume(CHAMBER);
     }
 }
 
 #[test]
 fn what_is_not_kept_and_comes_to_a_client_that_nobody_looks_at_is_told() {
-    let (world, listener) = listening();
-    let mut world = world.without_archives();
-    world.promised = false;
-    world.login(JULIET);
-    world.send(ROMEO, &message("1"));
-    assert!(rows(&world.deliveries(JULIET)).is_empty());
-    assert_eq!(listener.heard(), ["1 of 1"]);
-    world.indicate(JULIET, ClientState::Active);
-    world.send(ROMEO, &message("2"));
-    assert!(listener.heard().is_empty());
+    let (server, recorder) = recording_server();
+    let mut server = server.without_archives();
+    server.promised = false;
+    server.login(JULIET);
+    server.send(ROMEO, &message("1"));
+    assert!(rows(&server.deliveries(JULIET)).is_empty());
+    assert_eq!(recorder.reported(), ["1 of 1"]);
+    server.indicate(JULIET, ClientState::Active);
+    server.send(ROMEO, &message("2"));
+    assert!(recorder.reported().is_empty());
 }
 
 #[test]
 fn answers_of_others_are_told_and_those_of_clients_are_not() {
-    let (mut world, listener) = listening();
-    world.login(JULIET);
+    let (mut server, recorder) = recording_server();
+    server.login(JULIET);
     let iq =
         |kind: &str, rest: &str| format!("<iq to='juliet@example.com' type='{kind}' id='1'{rest}");
     let error = "><error type='cancel'><item-not-found \
                  xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></iq>";
-    world.send(ROMEO, &iq("result", "/>"));
-    world.send(ROMEO, &iq("error", error));
-    world.send(JULIET, &iq("result", "/>"));
+    server.send(ROMEO, &iq("result", "/>"));
+    server.send(ROMEO, &iq("error", error));
+    server.send(JULIET, &iq("result", "/>"));
     assert_eq!(
-        listener.heard(),
+        recorder.reported(),
         [
             "romeo@example.com/orchard 1 Ok(())",
             "romeo@example.com/orchard 1 Err(\"item-not-found\")"

@@ -1,4 +1,4 @@
-//! The points that features attach to at an account's home, tried by a feature made for it.
+//! The extension points of an account's home, exercised by a test feature.
 
 use std::sync::Arc;
 
@@ -13,23 +13,23 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataStore, DataUpdate, DataWrite, Datum, StoreError};
 use rookery_xml::Element;
 
-use super::world::{TestServer, bare, jid};
+use super::server::{TestServer, bare, jid};
 
 const ROMEO: &str = "romeo@example.com/orchard";
 const JULIET: &str = "juliet@example.com/balcony";
 pub(super) const NS: &str = "test:points";
 
-/// Filters by what is kept for the account: the localpart of whom it does not want to know.
+/// A test feature that blocks stanzas to and from one localpart, stored per account.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shunning;
+pub(super) struct LocalpartBlocker;
 
 #[derive(Debug)]
-struct Shunned(String);
+struct BlockedLocalpart(String);
 
-/// `<shun name='…'/>`: whom to shun from now on.
-pub(super) struct Shun(String);
+/// `<shun name='…'/>`: sets the localpart to block.
+pub(super) struct BlockRequest(String);
 
-impl AccountData for Shunned {
+impl AccountData for BlockedLocalpart {
     const KIND: &'static str = "shunned";
 
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
@@ -38,15 +38,15 @@ impl AccountData for Shunned {
     }
 }
 
-fn shuns(account: AccountView<'_>, jid: Option<&Jid>) -> bool {
-    let shunned = account.kept.get::<Shunned>();
-    shunned.is_some_and(|shunned| jid.and_then(Jid::local) == Some(&shunned.0))
+fn blocks(account: AccountView<'_>, jid: Option<&Jid>) -> bool {
+    let blocked = account.kept.get::<BlockedLocalpart>();
+    blocked.is_some_and(|blocked| jid.and_then(Jid::local) == Some(&blocked.0))
 }
 
-impl StanzaFilter for Shunning {
+impl StanzaFilter for LocalpartBlocker {
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         assert_ne!(stanza.id.as_deref(), Some("panic"));
-        if shuns(account, stanza.to.as_ref()) {
+        if blocks(account, stanza.to.as_ref()) {
             return Verdict::Refuse(Condition::NotAcceptable.into());
         }
         Verdict::Pass
@@ -54,7 +54,7 @@ impl StanzaFilter for Shunning {
 
     fn inbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         assert!(stanza.is_error() || stanza.id.as_deref() != Some("panic-inbound"));
-        match shuns(account, stanza.from.as_ref()) {
+        match blocks(account, stanza.from.as_ref()) {
             true if stanza.id.as_deref() == Some("quiet") => Verdict::Ignore,
             true => Verdict::Refuse(Condition::ServiceUnavailable.into()),
             false => Verdict::Pass,
@@ -62,11 +62,11 @@ impl StanzaFilter for Shunning {
     }
 
     fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
-        !shuns(account, Some(with))
+        !blocks(account, Some(with))
     }
 }
 
-impl IqRequest for Shun {
+impl IqRequest for BlockRequest {
     const NAME: &'static str = "shun";
     const NAMESPACE: &'static str = NS;
 
@@ -76,20 +76,20 @@ impl IqRequest for Shun {
     }
 }
 
-impl IqHandler for Shunning {
-    type Request = Shun;
+impl IqHandler for LocalpartBlocker {
+    type Request = BlockRequest;
     const SCOPE: Scope = Scope {
         host: false,
         account: Some(Relation::Own),
     };
 
-    fn handle(&self, Shun(name): Shun, context: IqContext<'_>) -> Answer {
+    fn handle(&self, BlockRequest(name): BlockRequest, context: IqContext<'_>) -> Answer {
         let (local, resource) = name.split_once('/').unwrap_or((&name, ""));
         let contact = jid(format!("{local}@example.com/{resource}").trim_end_matches('/'));
         let update = DataUpdate {
             account: context.account.jid.clone(),
             writes: vec![DataWrite::Put {
-                kind: Shunned::KIND,
+                kind: BlockedLocalpart::KIND,
                 name: String::new(),
                 value: name.clone().into_bytes(),
                 terms: Vec::new(),
@@ -106,7 +106,7 @@ impl IqHandler for Shunning {
                     Order::Follow(NS)
                 },
                 Order::Hide(vec![contact]),
-                Order::Keep(StateUpdate::new(Some(Shunned(name)))),
+                Order::Keep(StateUpdate::new(Some(BlockedLocalpart(name)))),
                 Order::Store(update),
             ],
             after: vec![Order::Push {
@@ -118,7 +118,7 @@ impl IqHandler for Shunning {
     }
 }
 
-impl SessionEvents for Shunning {
+impl SessionEvents for LocalpartBlocker {
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         let mut orders = Vec::new();
         if event.initial {
@@ -155,7 +155,7 @@ impl SessionEvents for Shunning {
     }
 }
 
-impl HostHandler for Shunning {
+impl HostHandler for LocalpartBlocker {
     fn handle(
         &self,
         stanza: &Stanza,
@@ -174,7 +174,7 @@ impl HostHandler for Shunning {
     }
 }
 
-impl Feature for Shunning {
+impl Feature for LocalpartBlocker {
     fn spec(&self) -> Spec {
         Spec {
             name: "shunning",
@@ -183,7 +183,7 @@ impl Feature for Shunning {
     }
 
     fn install(self: Box<Self>, registry: &mut Registry) {
-        registry.account_data::<Shunned>();
+        registry.account_data::<BlockedLocalpart>();
         registry.filter(*self);
         registry.iq(*self);
         registry.session_events(*self);
@@ -191,20 +191,20 @@ impl Feature for Shunning {
     }
 }
 
-/// Romeo and Juliet, who know each other.
-fn world() -> TestServer {
-    let mut world = TestServer::new(&["romeo", "juliet"]).with_feature(Shunning);
-    world.login(ROMEO);
-    world.login(JULIET);
-    world.befriend(ROMEO, JULIET);
-    world.forget();
-    world
+/// A server on which Romeo and Juliet are online and subscribed to each other.
+fn server() -> TestServer {
+    let mut server = TestServer::new(&["romeo", "juliet"]).with_feature(LocalpartBlocker);
+    server.login(ROMEO);
+    server.login(JULIET);
+    server.befriend(ROMEO, JULIET);
+    server.clear_received();
+    server
 }
 
-fn shun(world: &mut TestServer, name: &str) -> Vec<String> {
-    let shun = format!("<iq type='set' id='s'><shun xmlns='{NS}' name='{name}'/></iq>");
-    world.send(ROMEO, &shun);
-    world.received(ROMEO)
+fn block(server: &mut TestServer, name: &str) -> Vec<String> {
+    let block = format!("<iq type='set' id='s'><shun xmlns='{NS}' name='{name}'/></iq>");
+    server.send(ROMEO, &block);
+    server.received(ROMEO)
 }
 
 const MESSAGE: &str =
@@ -212,96 +212,96 @@ const MESSAGE: &str =
 
 #[test]
 fn a_stanza_that_a_filter_refuses_returns_and_harms_no_other() {
-    let mut world = world();
-    shun(&mut world, "juliet");
-    world.forget();
-    world.send(ROMEO, MESSAGE);
-    let [returned] = &world.received(ROMEO)[..] else {
+    let mut server = server();
+    block(&mut server, "juliet");
+    server.clear_received();
+    server.send(ROMEO, MESSAGE);
+    let [returned] = &server.received(ROMEO)[..] else {
         panic!("one answer");
     };
     assert!(returned.contains("<not-acceptable "), "{returned}");
-    assert!(world.received(JULIET).is_empty());
+    assert!(server.received(JULIET).is_empty());
 
     let inbound = "<message type='chat' to='romeo@example.com' id='m'><body>x</body></message>";
-    world.send(JULIET, inbound);
-    let [returned] = &world.received(JULIET)[..] else {
+    server.send(JULIET, inbound);
+    let [returned] = &server.received(JULIET)[..] else {
         panic!("one answer");
     };
     assert!(returned.contains("<service-unavailable "), "{returned}");
-    world.send(JULIET, &inbound.replace("'m'", "'quiet'"));
-    assert!(world.received(JULIET).is_empty());
-    assert!(world.received(ROMEO).is_empty());
+    server.send(JULIET, &inbound.replace("'m'", "'quiet'"));
+    assert!(server.received(JULIET).is_empty());
+    assert!(server.received(ROMEO).is_empty());
 }
 
 #[test]
 fn a_filter_that_fails_lets_nothing_through() {
-    let mut world = world();
+    let mut server = server();
     for id in ["panic", "panic-inbound"] {
-        world.send(ROMEO, &MESSAGE.replace("'m'", &format!("'{id}'")));
-        let [returned] = &world.received(ROMEO)[..] else {
+        server.send(ROMEO, &MESSAGE.replace("'m'", &format!("'{id}'")));
+        let [returned] = &server.received(ROMEO)[..] else {
             panic!("one answer");
         };
         assert!(returned.contains("<internal-server-error "), "{returned}");
     }
-    world.send(ROMEO, MESSAGE);
-    assert_eq!(world.received(JULIET).len(), 1);
+    server.send(ROMEO, MESSAGE);
+    assert_eq!(server.received(JULIET).len(), 1);
 }
 
 #[test]
 fn what_is_kept_is_there_again_after_the_account_was_let_go() {
-    let mut world = world();
-    shun(&mut world, "juliet");
-    world.disconnect(ROMEO, Vec::new());
-    world.let_go("romeo@example.com");
-    world.forget();
+    let mut server = server();
+    block(&mut server, "juliet");
+    server.disconnect(ROMEO, Vec::new());
+    server.unload("romeo@example.com");
+    server.clear_received();
     let message = "<message type='chat' to='romeo@example.com' id='m'><body>x</body></message>";
-    world.send(JULIET, message);
-    let [returned] = &world.received(JULIET)[..] else {
+    server.send(JULIET, message);
+    let [returned] = &server.received(JULIET)[..] else {
         panic!("one answer");
     };
     assert!(returned.contains("<service-unavailable "), "{returned}");
     let romeo = bare("romeo@example.com");
-    let kept = world.store.read_data(&romeo, "shunned", None);
+    let kept = server.store.read_data(&romeo, "shunned", None);
     assert_eq!(kept.now_or_never().unwrap().unwrap().len(), 1);
 }
 
 #[test]
 fn presence_ends_for_whom_it_is_hidden_from_and_no_more_of_it_passes() {
-    let mut world = world();
-    let [answer, push] = &shun(&mut world, "juliet")[..] else {
+    let mut server = server();
+    let [answer, push] = &block(&mut server, "juliet")[..] else {
         panic!("an answer, then a push");
     };
     assert!(answer.contains("type='result'"), "{answer}");
     assert!(push.contains("<shunned "), "{push}");
-    let [gone] = &world.received(JULIET)[..] else {
+    let [gone] = &server.received(JULIET)[..] else {
         panic!("one presence");
     };
     assert!(gone.contains("type='unavailable'"), "{gone}");
-    world.send(ROMEO, "<presence><show>away</show></presence>");
-    assert!(world.received(JULIET).is_empty());
-    world.disconnect(JULIET, Vec::new());
-    world.login(JULIET);
-    let seen = world.received(JULIET);
+    server.send(ROMEO, "<presence><show>away</show></presence>");
+    assert!(server.received(JULIET).is_empty());
+    server.disconnect(JULIET, Vec::new());
+    server.login(JULIET);
+    let seen = server.received(JULIET);
     assert!(!seen.iter().any(|it| it.contains(ROMEO)), "{seen:?}");
 }
 
 #[test]
 fn presence_ends_only_for_the_resource_that_is_named() {
-    let mut world = world();
+    let mut server = server();
     let chamber = "juliet@example.com/chamber";
-    world.login(chamber);
-    world.forget();
-    shun(&mut world, "juliet/chamber");
-    assert!(world.received(JULIET).is_empty());
-    assert_eq!(world.received(chamber).len(), 1);
+    server.login(chamber);
+    server.clear_received();
+    block(&mut server, "juliet/chamber");
+    assert!(server.received(JULIET).is_empty());
+    assert_eq!(server.received(chamber).len(), 1);
 }
 
 #[test]
 fn the_answer_of_a_client_reaches_the_feature_that_asked_once() {
-    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
-    world.connect(ROMEO);
-    world.send(ROMEO, "<presence/>");
-    let received = world.received(ROMEO);
+    let mut server = TestServer::new(&["romeo"]).with_feature(LocalpartBlocker);
+    server.connect(ROMEO);
+    server.send(ROMEO, "<presence/>");
+    let received = server.received(ROMEO);
     let asked = received.iter().find(|it| it.contains("<who ")).unwrap();
     let id = asked
         .split("id='")
@@ -311,16 +311,16 @@ fn the_answer_of_a_client_reaches_the_feature_that_asked_once() {
         .next()
         .unwrap();
     assert!(asked.contains("type='get'"), "{asked}");
-    shun(&mut world, "nobody");
-    world.forget();
+    block(&mut server, "nobody");
+    server.clear_received();
     let answer = format!("<iq type='result' id='{id}' to='romeo@example.com'/>");
-    world.send(ROMEO, &answer);
-    let [push] = &world.received(ROMEO)[..] else {
+    server.send(ROMEO, &answer);
+    let [push] = &server.received(ROMEO)[..] else {
         panic!("one push");
     };
     assert!(push.contains("<known "), "{push}");
-    world.send(ROMEO, &answer);
-    assert!(world.received(ROMEO).is_empty());
+    server.send(ROMEO, &answer);
+    assert!(server.received(ROMEO).is_empty());
 }
 
 #[test]
@@ -331,10 +331,10 @@ fn a_session_that_follows_no_more_gets_no_pushes() {
             .filter(|it| it.contains("<shunned "))
             .count()
     };
-    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
-    world.connect(ROMEO);
+    let mut server = TestServer::new(&["romeo"]).with_feature(LocalpartBlocker);
+    server.connect(ROMEO);
     for (name, expected) in [("bye", 0), ("nobody", 1), ("nobody", 1), ("bye", 0)] {
-        assert_eq!(pushes(shun(&mut world, name)), expected, "{name}");
+        assert_eq!(pushes(block(&mut server, name)), expected, "{name}");
     }
 }
 
@@ -342,23 +342,23 @@ fn a_session_that_follows_no_more_gets_no_pushes() {
 fn a_client_that_has_not_answered_is_not_asked_the_same_again() {
     let questions =
         |received: Vec<String>| received.iter().filter(|it| it.contains("<who ")).count();
-    let mut world = TestServer::new(&["romeo"]).with_feature(Shunning);
-    world.connect(ROMEO);
+    let mut server = TestServer::new(&["romeo"]).with_feature(LocalpartBlocker);
+    server.connect(ROMEO);
     for expected in [1, 0, 0] {
-        world.send(ROMEO, "<presence/>");
-        assert_eq!(questions(world.received(ROMEO)), expected);
-        world.send(ROMEO, "<presence type='unavailable'/>");
+        server.send(ROMEO, "<presence/>");
+        assert_eq!(questions(server.received(ROMEO)), expected);
+        server.send(ROMEO, "<presence type='unavailable'/>");
     }
-    world.disconnect(ROMEO, Vec::new());
-    world.connect(ROMEO);
-    world.send(ROMEO, "<presence/>");
-    assert_eq!(questions(world.received(ROMEO)), 1);
+    server.disconnect(ROMEO, Vec::new());
+    server.connect(ROMEO);
+    server.send(ROMEO, "<presence/>");
+    assert_eq!(questions(server.received(ROMEO)), 1);
 }
 
 #[derive(Debug, PartialEq)]
-struct Met;
+struct SessionMarker;
 
-impl Record for Met {
+impl Record for SessionMarker {
     const NAME: &'static str = "met";
     const VERSION: u32 = 1;
 
@@ -371,28 +371,28 @@ impl Record for Met {
     }
 }
 
-impl SessionData for Met {}
+impl SessionData for SessionMarker {}
 
 #[test]
 fn what_is_known_of_sessions_stays_when_the_account_is_read_again() {
-    let mut world = world();
-    shun(&mut world, "juliet");
-    let account = &mut world
+    let mut server = server();
+    block(&mut server, "juliet");
+    let account = &mut server
         .accounts
         .get_mut(&bare("romeo@example.com"))
         .unwrap()
         .account;
-    account.kept.apply(StateUpdate::about_sessions(Some(Met)));
+    account.kept.apply(StateUpdate::about_sessions(Some(SessionMarker)));
     account.load(Some(Default::default()));
-    assert!(account.kept.get::<Shunned>().is_none());
-    assert!(account.kept.get::<Met>().is_some());
+    assert!(account.kept.get::<BlockedLocalpart>().is_none());
+    assert!(account.kept.get::<SessionMarker>().is_some());
 }
 
 #[test]
 fn features_see_the_last_resource_go() {
-    let mut world = world();
-    world.disconnect(ROMEO, Vec::new());
-    let received = world.received(JULIET);
+    let mut server = server();
+    server.disconnect(ROMEO, Vec::new());
+    let received = server.received(JULIET);
     assert!(
         received.iter().any(|it| it.contains("id='last'")),
         "{received:?}"
@@ -401,17 +401,17 @@ fn features_see_the_last_resource_go() {
 
 #[test]
 fn what_a_host_spreads_comes_from_its_sender_and_goes_to_no_host_again() {
-    let mut world = world();
+    let mut server = server();
     let spread = "<message to='example.com' id='spread'><body>x</body></message>";
-    world.send(ROMEO, spread);
-    let [copy] = &world.received(JULIET)[..] else {
+    server.send(ROMEO, spread);
+    let [copy] = &server.received(JULIET)[..] else {
         panic!("one copy");
     };
     assert!(copy.contains(&format!("from='{ROMEO}'")), "{copy}");
-    // The one for nobody, and the one for the host.
-    assert_eq!(world.received(ROMEO).len(), 2);
-    world.send(ROMEO, &spread.replace("spread", "refuse"));
-    assert!(world.received(ROMEO)[0].contains("<not-acceptable "));
-    world.send(ROMEO, &spread.replace("spread", "other"));
-    assert!(world.received(ROMEO)[0].contains("<service-unavailable "));
+    // Two errors: one for the unknown account, one for the host.
+    assert_eq!(server.received(ROMEO).len(), 2);
+    server.send(ROMEO, &spread.replace("spread", "refuse"));
+    assert!(server.received(ROMEO)[0].contains("<not-acceptable "));
+    server.send(ROMEO, &spread.replace("spread", "other"));
+    assert!(server.received(ROMEO)[0].contains("<service-unavailable "));
 }

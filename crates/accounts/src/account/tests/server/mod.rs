@@ -1,7 +1,7 @@
-//! A small server without actors, sockets and time.
+//! A synchronous test server without actors, sockets or a real clock.
 
-mod parts;
-mod serving;
+mod setup;
+mod effects;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use super::super::{
 use crate::config::Config;
 use crate::job::{Job, open_account};
 use crate::labels::Outcome;
-use parts::{credentials, features, hosts};
+use setup::{credentials, features, hosts};
 
 /// Messages accepted, settled, and lost.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(super) struct Ledger {
 struct Client {
     session: u64,
     received: Vec<Delivery>,
-    /// Why it refuses everything.
+    /// If set, the session rejects all deliveries for this reason.
     refuses: Option<RejectReason>,
 }
 
@@ -60,26 +60,26 @@ pub(super) struct TestServer {
     clients: BTreeMap<Jid, Client>,
     /// Sessions that were asked to end.
     pub(super) closed: BTreeSet<u64>,
-    /// Answers to requests to bind.
+    /// The bind result of each session.
     pub(super) bound: BTreeMap<u64, Result<Jid, StanzaError>>,
     /// The archive metadata that each session got.
     pub(super) archives: BTreeMap<u64, Metadata>,
     todo: VecDeque<(BareJid, Input)>,
     failing: bool,
-    /// There is no room for rows of this account alone.
+    /// The account whose log appends fail as if the log were full.
     pub(super) full: Option<BareJid>,
     /// How many messages went out without a copy for their sender.
     pub(super) uncopied: usize,
     sessions: u64,
     homes: u64,
     /// All output to sessions, in order, without row ids.
-    pub(super) told: Vec<String>,
-    /// How often kept messages were asked for.
+    pub(super) transcript: Vec<String>,
+    /// The number of log reads for offline messages.
     pub(super) reads: usize,
     pub(super) now: u64,
     /// Senders may get acknowledgements for their stanzas.
     pub(super) promised: bool,
-    /// There are no other nodes.
+    /// Whether the server is a single node.
     is_only_home: bool,
 }
 
@@ -114,7 +114,7 @@ pub(super) fn split_version(xml: &str) -> (u64, String) {
 }
 
 impl TestServer {
-    /// A world with these accounts of `example.com`.
+    /// Creates a server with these accounts on `example.com`.
     pub(super) fn new(accounts: &[&str]) -> Self {
         Self::with(accounts, Config::default())
     }
@@ -150,7 +150,7 @@ impl TestServer {
             uncopied: 0,
             sessions: 0,
             homes: 0,
-            told: Vec::new(),
+            transcript: Vec::new(),
             reads: 0,
             promised: true,
             is_only_home: true,
@@ -158,25 +158,25 @@ impl TestServer {
         }
     }
 
-    /// Where nothing is archived.
+    /// Disables archiving on all hosts.
     pub(super) fn without_archives(mut self) -> Self {
         self.rules.hosts = hosts(false);
         self
     }
 
-    /// With a feature besides.
+    /// Installs an additional feature.
     pub(super) fn with_feature(mut self, feature: impl Feature + 'static) -> Self {
         let feature: Box<dyn Feature> = Box::new(feature);
         self.rules.features = features([feature]);
         self
     }
 
-    /// Asks for a resource; the number of the session.
+    /// Requests a resource and returns the session number.
     pub(super) fn bind(&mut self, account: &str, resource: Option<&str>) -> u64 {
         self.bind_with(account, resource, BindParams::default())
     }
 
-    /// Asks for a resource by XEP-0386; the number of the session.
+    /// Requests a resource with XEP-0386 parameters and returns the session number.
     pub(super) fn bind_with(
         &mut self,
         account: &str,
@@ -195,7 +195,7 @@ impl TestServer {
         session
     }
 
-    /// Binds `client`, which must work.
+    /// Binds `client` and asserts success.
     pub(super) fn connect(&mut self, client: &str) -> u64 {
         let full = jid(client);
         let session = self.bind(full.bare().as_str(), full.resource());
@@ -207,7 +207,7 @@ impl TestServer {
         session
     }
 
-    /// Binds `client`, asks for the roster and becomes available; forgets what that brought.
+    /// Binds `client`, requests the roster and sends presence, then discards all received stanzas.
     pub(super) fn login(&mut self, client: &str) {
         self.connect(client);
         self.send(
@@ -215,16 +215,16 @@ impl TestServer {
             "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>",
         );
         self.send(client, "<presence/>");
-        self.forget();
+        self.clear_received();
     }
 
-    /// Binds `client` and becomes available.
+    /// Binds `client` and sends presence, keeping the received stanzas.
     pub(super) fn login_and_keep(&mut self, client: &str) {
         self.connect(client);
         self.send(client, "<presence/>");
     }
 
-    /// The client gets what is pushed about a topic.
+    /// Subscribes the client's session to the pushes of a topic.
     pub(super) fn follow(&mut self, client: &str, topic: &'static str) {
         let client = jid(client);
         let account = self.accounts.get_mut(&client.bare()).unwrap();
@@ -232,7 +232,7 @@ impl TestServer {
         session.dialogue().follow(topic);
     }
 
-    /// The home of the account is lost, with all of its sessions.
+    /// Drops the account's home and all its sessions.
     pub(super) fn crash(&mut self, account: &str) {
         self.accounts.remove(&bare(account));
         self.clients
@@ -253,10 +253,10 @@ impl TestServer {
                 &format!("<presence type='subscribed' to='{from_bare}'/>"),
             );
         }
-        self.forget();
+        self.clear_received();
     }
 
-    /// The client sends a stanza.
+    /// Sends a stanza from the client.
     pub(super) fn send(&mut self, client: &str, xml: &str) {
         self.send_at_once(client, &[xml]);
     }
@@ -280,7 +280,7 @@ impl TestServer {
         self.input(&account, last);
     }
 
-    /// The client's session ends and returns this.
+    /// Ends the client's session, which returns `undelivered` to the home.
     pub(super) fn disconnect(&mut self, client: &str, undelivered: Vec<Delivery>) {
         let client = jid(client);
         let Some(gone) = self.clients.remove(&client) else {
@@ -299,14 +299,14 @@ impl TestServer {
         );
     }
 
-    /// The client's session loses its connection, and waits with this.
+    /// Detaches the client's session from its connection, with `waiting` unacknowledged.
     pub(super) fn detach(&mut self, client: &str, waiting: Vec<Delivery>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
         self.input(&client.bare(), Input::Detached { session, waiting });
     }
 
-    /// The client is back.
+    /// Resumes the client's session.
     pub(super) fn resume(&mut self, client: &str) {
         self.indicate(client, ClientState::Active);
     }
@@ -318,7 +318,7 @@ impl TestServer {
         self.input(&client.bare(), Input::Connected(session, state));
     }
 
-    /// The client has these rows.
+    /// Confirms that the client has received these rows.
     pub(super) fn confirm(&mut self, client: &str, rows: Vec<RowId>) {
         let client = jid(client);
         let session = SessionId(self.clients[&client].session);
@@ -358,7 +358,7 @@ impl TestServer {
     }
 
     /// Discards all received stanzas.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn clear_received(&mut self) {
         for client in self.clients.values_mut() {
             client.received.clear();
         }
@@ -368,7 +368,7 @@ impl TestServer {
         self.clients.contains_key(&jid(client))
     }
 
-    /// From now on the store fails, or works again.
+    /// Makes the store and the log fail, or recover.
     pub(super) fn fail_store(&mut self, fails: bool) {
         self.failing = fails;
         let failure = fails.then(|| StoreError::Unavailable("test".to_owned()));
@@ -377,7 +377,7 @@ impl TestServer {
     }
 
     /// Unloads the account, as a shard does with idle ones.
-    pub(super) fn let_go(&mut self, account: &str) {
+    pub(super) fn unload(&mut self, account: &str) {
         self.accounts.remove(&bare(account));
     }
 
@@ -397,8 +397,8 @@ impl TestServer {
         home.sessions.iter().map(registration).collect()
     }
 
-    /// Another node is the home of the account from now on, if it has one and the store works. Its sessions register
-    /// there.
+    /// Moves the account's home to another node and registers its sessions there. Does nothing if the account is not
+    /// loaded or the store is failing.
     pub(super) fn move_home(&mut self, account: &str) {
         self.is_only_home = false;
         let jid = bare(account);
@@ -434,7 +434,7 @@ impl TestServer {
         }
     }
 
-    /// A later home has opened the log of the account, which this one does not know yet.
+    /// Opens the account's log with a later epoch, without notifying the current home.
     pub(super) fn fence(&mut self, account: &str) {
         self.is_only_home = false;
         let account = bare(account);
@@ -453,13 +453,13 @@ impl TestServer {
         self.work(&account, None, PendingSteps::new());
     }
 
-    /// Hands an input to an account and does everything that follows.
+    /// Passes an input to an account and processes all resulting inputs.
     pub(super) fn input(&mut self, account: &BareJid, input: Input) {
         self.todo.push_back((account.clone(), input));
         let mut steps = 0;
         while let Some((account, input)) = self.todo.pop_front() {
             steps += 1;
-            assert!(steps < 100_000, "this never ends");
+            assert!(steps < 100_000, "endless input loop");
             self.handle(&account, input);
         }
         self.check();

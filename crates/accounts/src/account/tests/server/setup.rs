@@ -1,9 +1,9 @@
-//! The features of the test server.
+//! The hosts, features and credentials of the test server.
 
 use super::*;
 
-/// Answers `<ask xmlns='test'/>` with how the sender stands to the addressee.
-struct Ask;
+/// Answers `<ask xmlns='test'/>` with the sender's relation to the addressee.
+struct RelationEcho;
 
 struct AskRequest;
 
@@ -16,7 +16,7 @@ impl IqRequest for AskRequest {
     }
 }
 
-impl IqHandler for Ask {
+impl IqHandler for RelationEcho {
     type Request = AskRequest;
     const SCOPE: Scope = Scope {
         host: true,
@@ -36,7 +36,7 @@ impl IqHandler for Ask {
     }
 }
 
-impl Feature for Ask {
+impl Feature for RelationEcho {
     fn spec(&self) -> Spec {
         Spec::EMPTY
     }
@@ -58,7 +58,7 @@ pub(super) fn hosts(archive: bool) -> Hosts {
 
 pub(super) fn features(more: impl IntoIterator<Item = Box<dyn Feature>>) -> Features {
     let mut registry = Registry::new();
-    registry.install(Box::new(Ask));
+    registry.install(Box::new(RelationEcho));
     for feature in more {
         registry.install(feature);
     }

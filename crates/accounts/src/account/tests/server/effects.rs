@@ -33,7 +33,7 @@ impl TestServer {
         }
     }
 
-    /// Whether the store has what there is of the account.
+    /// Loads the account. Returns `false` if the store fails.
     fn load(&mut self, jid: &BareJid) -> bool {
         let kinds = self.rules.features.data_kinds();
         let entities = self.entities();
@@ -71,14 +71,14 @@ impl TestServer {
             let mut step = Step::default();
             let held = turn.steps.len();
             let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
-            handled.expect("it does not fail");
+            handled.expect("no panic");
             let held = turn.steps[held..].iter();
             let held: i64 = held.map(|(step, _)| step.messages()).sum();
             let again = home.waiting.messages() - waiting;
             assert_eq!(
                 messages,
                 step.messages() + held + again,
-                "none is lost, none is made: {step:?}"
+                "message count changed: {step:?}"
             );
             self.perform_all(jid, step);
         }
@@ -117,7 +117,7 @@ impl TestServer {
         }
     }
 
-    /// The store makes the writes of these steps at once.
+    /// Performs the writes of these steps synchronously.
     fn write(&mut self, jid: &BareJid, mut steps: PendingSteps) {
         let mut job = Job::new(jid.clone(), self.accounts[jid].account.epoch());
         let is_full = self.full.as_ref() == Some(jid);
@@ -134,7 +134,7 @@ impl TestServer {
         let (home, _) = self.home(jid).unwrap();
         home.scheduler.start_job(1, steps, true);
         home.scheduler
-            .answered(1, answers.expect("nothing here has to wait"));
+            .answered(1, answers.expect("the store is synchronous"));
         while let Some((home, cx)) = self.home(jid)
             && let Some(done) = home.scheduler.take_done()
         {
@@ -153,7 +153,7 @@ impl TestServer {
             assert_eq!(
                 messages,
                 count(&steps),
-                "none is lost, none is made: {steps:?}"
+                "message count changed: {steps:?}"
             );
             for (mut step, cause) in steps {
                 let (home, _) = self.home(jid).unwrap();
@@ -161,7 +161,7 @@ impl TestServer {
                 self.perform_all(jid, step);
             }
             if let Some(epoch) = fenced {
-                // It is the next home from now on.
+                // The fenced home continues in the role of its successor.
                 let (home, _) = self.home(jid).unwrap();
                 home.account.begin_epoch(epoch);
                 home.scheduler.is_fenced = false;
@@ -221,16 +221,16 @@ impl TestServer {
                 }
             }
             Effect::Later(..) | Effect::Results(..) | Effect::Again(_) => {
-                panic!("nothing answers later here")
+                panic!("unexpected deferred reply")
             }
             Effect::Accepted => self.ledger.accepted += 1,
             Effect::Settled(kind, outcome) => self.settle(kind, outcome),
             Effect::Unreadable => panic!("everything stored can be read"),
             Effect::Uncopied(_) => self.uncopied += 1,
             Effect::Bound(session, answer) => self.answer_bind(session, answer),
-            Effect::Revoke => self.told.push("revoked".to_owned()),
+            Effect::Revoke => self.transcript.push("revoked".to_owned()),
             Effect::Close(session, why) => {
-                self.told.push(format!("{}: {why:?}", session.0));
+                self.transcript.push(format!("{}: {why:?}", session.0));
                 self.closed.insert(session.0);
             }
             Effect::End(_) => {
@@ -250,7 +250,7 @@ impl TestServer {
     }
 
     fn answer_bind(&mut self, session: SessionId, answer: Result<BoundResource, Box<StanzaError>>) {
-        self.told.push(format!("{}: {answer:?}", session.0));
+        self.transcript.push(format!("{}: {answer:?}", session.0));
         if let Ok(BoundResource { jid, archive }) = &answer {
             (self.archives).extend(archive.clone().map(|archive| (session.0, archive)));
             let client = Client {
@@ -273,8 +273,8 @@ impl TestServer {
     fn deliver(&mut self, account: &BareJid, session: SessionId, delivery: Delivery) {
         let mut stanza = delivery.stanza.clone();
         stanza.retain(|name| !name.is("stanza-id", ns::STANZA_ID));
-        let (_, told) = split_version(&write(&stanza));
-        self.told.push(format!("{}: {told}", session.0));
+        let (_, transcript) = split_version(&write(&stanza));
+        self.transcript.push(format!("{}: {transcript}", session.0));
         let client = self
             .clients
             .values_mut()
@@ -321,7 +321,7 @@ impl TestServer {
         }
     }
 
-    /// Memory is what the store has, and every message is accounted for.
+    /// Asserts that memory matches the store and that every message is accounted for.
     pub(super) fn check(&self) {
         let settled: i64 = self.ledger.settled.values().sum();
         let paused = self.accounts.values();
@@ -351,12 +351,12 @@ impl TestServer {
 
 #[test]
 fn a_panic_of_the_state_machine_is_reported_and_contained() {
-    let mut world = TestServer::new(&["romeo"]);
-    world.login("romeo@example.com/orchard");
+    let mut server = TestServer::new(&["romeo"]);
+    server.login("romeo@example.com/orchard");
     let account = bare("romeo@example.com");
     let message = Stanza::message(rookery_stanza::MessageType::Chat).with_id("mistake");
     let input = Input::Received(message.with_to(account.to_jid()), None);
-    let (home, cx) = world.home(&account).unwrap();
+    let (home, cx) = server.home(&account).unwrap();
     let mut turn = home.scheduler.begin(PendingSteps::new(), false).unwrap();
     let (cause, mut step) = (Cause::default(), Step::default());
     let handled = home.handle(&mut turn, (input, &cause), &cx, &mut step);
