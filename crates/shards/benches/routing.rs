@@ -26,17 +26,17 @@ use rookery_telemetry::Registry;
 use rookery_xml::{Limits, StreamNamespaces};
 use tokio::sync::Notify;
 
-/// Stanzas that one read of a socket brings.
+/// The number of stanzas per simulated socket read.
 const BATCH: usize = 64;
 
-/// Counts its deliveries.
+/// A session port that counts its deliveries.
 #[derive(Debug, Default)]
-struct Port {
+struct CountingPort {
     stanzas: AtomicUsize,
     changed: Notify,
 }
 
-impl SessionPort for Port {
+impl SessionPort for CountingPort {
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.stanzas
             .fetch_add(black_box(batch).len(), Ordering::Relaxed);
@@ -53,13 +53,13 @@ impl SessionPort for Port {
     }
 }
 
-struct Net {
+struct BenchRouter {
     system: SystemRunner,
     router: Router,
     sessions: u64,
 }
 
-impl Net {
+impl BenchRouter {
     fn new(arbiters: usize) -> Self {
         let system = System::new();
         let arbiters: Vec<Arbiter> =
@@ -97,14 +97,14 @@ impl Net {
         }
     }
 
-    /// Binds the first account that lives on an arbiter, from a number on.
-    fn connect(&mut self, arbiter: usize, from: usize) -> (SessionKey, Arc<Port>) {
+    /// Binds the first account on `arbiter` whose number is at least `from`.
+    fn connect(&mut self, arbiter: usize, from: usize) -> (SessionKey, Arc<CountingPort>) {
         let account = (from..16)
             .map(account)
             .find(|jid| self.router.arbiter(jid) == arbiter)
             .unwrap();
         self.sessions += 1;
-        let (id, port) = (SessionId(self.sessions), Arc::new(Port::default()));
+        let (id, port) = (SessionId(self.sessions), Arc::new(CountingPort::default()));
         let request = BindRequest {
             account,
             resource: None,
@@ -117,7 +117,7 @@ impl Net {
     }
 
     /// Sends a batch and waits until all of it has arrived.
-    fn send(&self, from: &SessionKey, batch: Vec<Stanza>, port: &Port, credit: &Arc<Credit>) {
+    fn send(&self, from: &SessionKey, batch: Vec<Stanza>, port: &CountingPort, credit: &Arc<Credit>) {
         let goal = port.stanzas.load(Ordering::Relaxed) + batch.len();
         let permit = credit.take(
             Load {
@@ -167,16 +167,16 @@ fn routing(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("chat message");
     group.throughput(Throughput::Elements(BATCH as u64));
     for (name, arbiter, from) in [("same arbiter", 0, 8), ("another arbiter", 1, 0)] {
-        let mut net = Net::new(2);
-        let (romeo, _) = net.connect(0, 0);
-        let (juliet, port) = net.connect(arbiter, from);
+        let mut bench = BenchRouter::new(2);
+        let (romeo, _) = bench.connect(0, 0);
+        let (juliet, port) = bench.connect(arbiter, from);
         let credit = Credit::new(Load {
             stanzas: BATCH,
             bytes: 1 << 20,
         });
         let stanza = message(&juliet);
         group.bench_function(name, |bencher| {
-            bencher.iter(|| net.send(&romeo, vec![stanza.clone(); BATCH], &port, &credit));
+            bencher.iter(|| bench.send(&romeo, vec![stanza.clone(); BATCH], &port, &credit));
         });
     }
     group.finish();

@@ -7,10 +7,10 @@ use rookery_storage::{
     RosterWrite, Subscription, removal,
 };
 
-use super::net::{Client, Net, run};
+use super::fixture::{Client, TestShards, run};
 
 /// Creates a mutual subscription between an account and a contact.
-pub(super) async fn befriend(net: &Net, account: &BareJid, contact: &BareJid) {
+pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &BareJid) {
     let item = RosterItem {
         jid: contact.clone(),
         name: None,
@@ -29,7 +29,7 @@ pub(super) async fn befriend(net: &Net, account: &BareJid, contact: &BareJid) {
         writes: vec![RosterWrite::Put(item)],
     };
     assert!(
-        net.store
+        shards.store
             .memory
             .update_roster(update, Fence::NONE)
             .await
@@ -37,8 +37,8 @@ pub(super) async fn befriend(net: &Net, account: &BareJid, contact: &BareJid) {
     );
 }
 
-/// The account is removed, as it is where all accounts are managed.
-pub(super) async fn remove(net: &Net, account: &BareJid, contacts: &[&BareJid]) {
+/// Deletes the account and stores a removal record for each contact, as account management does.
+pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&BareJid]) {
     for contact in contacts {
         let note = DataUpdate {
             account: (*contact).clone(),
@@ -50,22 +50,22 @@ pub(super) async fn remove(net: &Net, account: &BareJid, contacts: &[&BareJid]) 
             }],
             limit: u64::MAX,
         };
-        net.store
+        shards.store
             .memory
             .update_data(note, Fence::NONE)
             .await
             .unwrap();
     }
-    assert!(net.store.memory.delete_account(account).await.unwrap());
+    assert!(shards.store.memory.delete_account(account).await.unwrap());
 }
 
-pub(super) async fn subscription(net: &Net, account: &BareJid) -> Subscription {
-    let stored = net.store.memory.load_account(account, &[]).await.unwrap();
+pub(super) async fn subscription(shards: &TestShards, account: &BareJid) -> Subscription {
+    let stored = shards.store.memory.load_account(account, &[]).await.unwrap();
     stored.unwrap().roster.items[0].subscription
 }
 
 /// Whether a client receives both `unsubscribe` and `unsubscribed`.
-pub(super) async fn is_told(client: &mut Client) -> bool {
+pub(super) async fn is_unsubscribed(client: &mut Client) -> bool {
     let told = [client.next().await, client.next().await];
     told[0].contains("type='unsubscribed'") && told[1].contains("type='unsubscribe'")
 }
@@ -75,34 +75,34 @@ pub(super) const ROSTER: &str = "<iq type='get' id='r'><query xmlns='jabber:iq:r
 #[test]
 fn contacts_lose_a_removed_account_whether_they_are_there_or_not() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let [romeo, there, away] = [(0, 0), (1, 0), (1, 1)].map(|(s, n)| net.account(s, n));
+        let shards = TestShards::new(Config::default()).await;
+        let [romeo, there, away] = [(0, 0), (1, 0), (1, 1)].map(|(s, n)| shards.account(s, n));
         for contact in [&there, &away] {
-            befriend(&net, contact, &romeo).await;
+            befriend(&shards, contact, &romeo).await;
         }
-        let mut juliet = net.connect(&there, "balcony").await;
-        net.submit(&juliet, &[ROSTER]);
+        let mut juliet = shards.connect(&there, "balcony").await;
+        shards.submit(&juliet, &[ROSTER]);
         juliet.next().await;
-        remove(&net, &romeo, &[&there, &away]).await;
-        net.router.close_account(&romeo).await;
+        remove(&shards, &romeo, &[&there, &away]).await;
+        shards.router.close_account(&romeo).await;
         for contact in [&there, &away] {
-            assert_eq!(subscription(&net, contact).await, Subscription::None);
+            assert_eq!(subscription(&shards, contact).await, Subscription::None);
         }
-        assert!(is_told(&mut juliet).await);
+        assert!(is_unsubscribed(&mut juliet).await);
     });
 }
 
 #[test]
 fn a_contact_whose_home_heard_nothing_loses_a_removed_account_with_the_next_login() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let (romeo, juliet) = (net.account(0, 0), net.account(1, 0));
-        befriend(&net, &juliet, &romeo).await;
-        remove(&net, &romeo, &[&juliet]).await;
-        // The name has a new owner by now.
-        net.create(&romeo).await;
-        let mut client = net.connect(&juliet, "balcony").await;
-        net.submit(&client, &[ROSTER]);
+        let shards = TestShards::new(Config::default()).await;
+        let (romeo, juliet) = (shards.account(0, 0), shards.account(1, 0));
+        befriend(&shards, &juliet, &romeo).await;
+        remove(&shards, &romeo, &[&juliet]).await;
+        // The JID is registered again before the contact logs in.
+        shards.create(&romeo).await;
+        let mut client = shards.connect(&juliet, "balcony").await;
+        shards.submit(&client, &[ROSTER]);
         assert!(client.next().await.contains("subscription='none'"));
     });
 }
@@ -110,16 +110,16 @@ fn a_contact_whose_home_heard_nothing_loses_a_removed_account_with_the_next_logi
 #[test]
 fn a_component_hears_that_the_contact_of_its_users_is_removed() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let romeo = net.account(0, 0);
+        let shards = TestShards::new(Config::default()).await;
+        let romeo = shards.account(0, 0);
         let gateway = BareJid::parse("verona@irc.example.com").unwrap();
-        befriend(&net, &romeo, &gateway).await;
-        let state = net.store.load_account(&romeo, &[]).await.unwrap().unwrap();
-        remove(&net, &romeo, &[]).await;
+        befriend(&shards, &romeo, &gateway).await;
+        let state = shards.store.load_account(&romeo, &[]).await.unwrap().unwrap();
+        remove(&shards, &romeo, &[]).await;
         let farewells = removal::farewells(&romeo, &state.roster.items[0]);
-        net.router.send_all(farewells.collect()).await;
+        shards.router.send_all(farewells.collect()).await;
         for end in ["unsubscribed", "unsubscribe"] {
-            let told = net.component.reads(&net).await;
+            let told = shards.component.reads(&shards).await;
             assert!(told.contains(&format!("type='{end}'")), "{told}");
         }
     });
@@ -128,11 +128,11 @@ fn a_component_hears_that_the_contact_of_its_users_is_removed() {
 #[test]
 fn a_subscription_to_an_account_that_there_is_not_ends_by_rfc6121_s4_3_2() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let (nobody, account) = (net.account(0, 7), net.account(1, 0));
-        befriend(&net, &account, &nobody).await;
-        let mut juliet = net.connect(&account, "balcony").await;
-        net.submit(&juliet, &[ROSTER, "<presence/>"]);
+        let shards = TestShards::new(Config::default()).await;
+        let (nobody, account) = (shards.account(0, 7), shards.account(1, 0));
+        befriend(&shards, &account, &nobody).await;
+        let mut juliet = shards.connect(&account, "balcony").await;
+        shards.submit(&juliet, &[ROSTER, "<presence/>"]);
         juliet.next().await;
         juliet.next().await;
         assert!(juliet.next().await.contains("type='unsubscribed'"));
@@ -145,17 +145,17 @@ fn a_subscription_to_an_account_that_there_is_not_ends_by_rfc6121_s4_3_2() {
 #[test]
 fn a_contact_that_is_away_stays_one() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let (away, account) = (net.account(0, 0), net.account(1, 0));
-        befriend(&net, &account, &away).await;
-        befriend(&net, &away, &account).await;
+        let shards = TestShards::new(Config::default()).await;
+        let (away, account) = (shards.account(0, 0), shards.account(1, 0));
+        befriend(&shards, &account, &away).await;
+        befriend(&shards, &away, &account).await;
         for resource in ["balcony", "chamber"] {
-            let mut juliet = net.connect(&account, resource).await;
-            net.submit(&juliet, &["<presence/>"]);
+            let mut juliet = shards.connect(&account, resource).await;
+            shards.submit(&juliet, &["<presence/>"]);
             juliet.next().await;
         }
-        // A probe has been answered once the next one has.
-        net.router.close_account(&away).await;
-        assert_eq!(subscription(&net, &account).await, Subscription::Both);
+        // The round trip to the contact's home ensures that the probe has been answered.
+        shards.router.close_account(&away).await;
+        assert_eq!(subscription(&shards, &account).await, Subscription::Both);
     });
 }

@@ -16,10 +16,10 @@ use rookery_xml::Element;
 use tokio::time::{Instant, timeout};
 
 use super::super::results::ResultSender;
-use super::net::{Net, run};
+use super::fixture::{TestShards, run};
 
 /// Answers `<results xmlns='test'/>` with two messages before the answer.
-pub(super) struct Telling;
+pub(super) struct TwoResults;
 
 pub(super) struct ResultsRequest;
 
@@ -32,7 +32,7 @@ impl IqRequest for ResultsRequest {
     }
 }
 
-impl IqHandler for Telling {
+impl IqHandler for TwoResults {
     type Request = ResultsRequest;
     const SCOPE: Scope = Scope {
         host: false,
@@ -49,7 +49,7 @@ impl IqHandler for Telling {
     }
 }
 
-impl Feature for Telling {
+impl Feature for TwoResults {
     fn spec(&self) -> Spec {
         Spec {
             name: "telling",
@@ -69,11 +69,11 @@ fn numbered(id: u8) -> Stanza {
 #[test]
 fn results_come_before_the_answer_and_only_to_the_session_that_asked_by_xep0313_s4() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let account = net.account(0, 0);
-        let mut romeo = net.connect(&account, "orchard").await;
-        let mut other = net.connect(&account, "garden").await;
-        net.submit(
+        let shards = TestShards::new(Config::default()).await;
+        let account = shards.account(0, 0);
+        let mut romeo = shards.connect(&account, "orchard").await;
+        let mut other = shards.connect(&account, "garden").await;
+        shards.submit(
             &romeo,
             &["<iq type='get' id='a'><results xmlns='test'/></iq>"],
         );
@@ -88,13 +88,13 @@ fn results_come_before_the_answer_and_only_to_the_session_that_asked_by_xep0313_
 #[test]
 fn nobody_else_gets_results_of_an_account() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let mut juliet = net.connect(&net.account(1, 0), "balcony").await;
+        let shards = TestShards::new(Config::default()).await;
+        let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
         let asked = format!(
             "<iq type='get' id='a' to='{}'><results xmlns='test'/></iq>",
-            net.account(0, 0)
+            shards.account(0, 0)
         );
-        net.submit(&juliet, &[&asked]);
+        shards.submit(&juliet, &[&asked]);
         let answer = juliet.next().await;
         assert!(answer.contains("<service-unavailable"), "{answer}");
     });
@@ -102,20 +102,20 @@ fn nobody_else_gets_results_of_an_account() {
 
 /// A session whose client reads only on demand.
 #[derive(Debug, Default)]
-struct Slow {
+struct SlowReaderPort {
     queued: AtomicUsize,
     is_away: AtomicBool,
     taken: Mutex<Vec<Delivery>>,
 }
 
-impl Slow {
+impl SlowReaderPort {
     fn reads(&self) -> usize {
         self.queued.store(0, Ordering::Relaxed);
         std::mem::take(&mut *self.taken.lock()).len()
     }
 }
 
-impl SessionPort for Slow {
+impl SessionPort for SlowReaderPort {
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         let bytes = batch.iter().map(|delivery| delivery.stanza.size()).sum();
         assert!(batch.iter().all(|it| it.custody.is_copy()));
@@ -137,7 +137,7 @@ impl SessionPort for Slow {
     }
 }
 
-/// Messages of a kilobyte each.
+/// Generates messages with a body of 1 KiB each.
 fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
     let body = || Element::new("body", "jabber:client").with_text("x".repeat(1024));
     (0..count).map(move |_| Stanza::message(MessageType::Chat).with_payload(body()))
@@ -145,7 +145,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 
 #[tokio::test(start_paused = true)]
 async fn results_wait_while_the_client_has_enough_to_read() {
-    let slow = Arc::new(Slow::default());
+    let slow = Arc::new(SlowReaderPort::default());
     let port: Arc<dyn SessionPort> = slow.clone();
     let mut reader = ResultSender::new(&port);
     let (mut messages, mut taken) = (kilobytes(400), 0);
@@ -162,7 +162,7 @@ async fn results_wait_while_the_client_has_enough_to_read() {
 
 #[tokio::test(start_paused = true)]
 async fn one_result_that_is_larger_than_the_mark_waits_until_little_is_left() {
-    let slow = Arc::new(Slow::default());
+    let slow = Arc::new(SlowReaderPort::default());
     let port: Arc<dyn SessionPort> = slow.clone();
     slow.queued.store(40 * 1024, Ordering::Relaxed);
     let body = Element::new("body", "jabber:client").with_text("x".repeat(200 * 1024));
@@ -178,7 +178,7 @@ async fn one_result_that_is_larger_than_the_mark_waits_until_little_is_left() {
 
 #[tokio::test(start_paused = true)]
 async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_s5() {
-    let slow = Arc::new(Slow::default());
+    let slow = Arc::new(SlowReaderPort::default());
     slow.is_away.store(true, Ordering::Relaxed);
     let port: Arc<dyn SessionPort> = slow.clone();
     let mut reader = ResultSender::new(&port);
@@ -192,7 +192,7 @@ async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_
 
 #[tokio::test(start_paused = true)]
 async fn a_query_whose_client_reads_nothing_or_is_gone_is_given_up() {
-    let slow: Arc<dyn SessionPort> = Arc::new(Slow::default());
+    let slow: Arc<dyn SessionPort> = Arc::new(SlowReaderPort::default());
     let began = Instant::now();
     let mut reader = ResultSender::new(&slow);
     let refused = reader.send(&mut kilobytes(400)).await.unwrap_err();

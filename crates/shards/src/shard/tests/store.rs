@@ -1,4 +1,4 @@
-//! A store that can be made to wait.
+//! A test store that can be paused.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -9,7 +9,7 @@ use rookery_storage::{
 };
 use tokio::sync::watch;
 
-/// A store in memory whose rosters and data wait while it is closed.
+/// An in-memory store whose roster and data operations block while it is closed.
 #[derive(Debug)]
 pub(super) struct SlowStore {
     pub(super) memory: MemoryStore,

@@ -1,24 +1,24 @@
-//! Messages that are taken back.
+//! Message retraction (XEP-0424).
 
 use std::time::Duration;
 
 use rookery_accounts::Config;
 use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
 
-use super::net::{Net, run};
+use super::fixture::{TestShards, run};
 
 #[test]
 fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
     run(async {
-        let net = Net::new(Config::default()).await;
-        let (here, there) = (net.account(0, 0), net.account(1, 0));
-        let romeo = net.connect(&here, "orchard").await;
-        let mut juliet = net.connect(&there, "balcony").await;
-        net.submit(&juliet, &["<presence/>"]);
+        let shards = TestShards::new(Config::default()).await;
+        let (here, there) = (shards.account(0, 0), shards.account(1, 0));
+        let romeo = shards.connect(&here, "orchard").await;
+        let mut juliet = shards.connect(&there, "balcony").await;
+        shards.submit(&juliet, &["<presence/>"]);
         juliet.next().await;
         let correction = "<replace xmlns='urn:xmpp:message-correct:0' id='wrong'/>";
         let retract = "<retract xmlns='urn:xmpp:message-retract:1' id='wrong'/>";
-        net.submit(
+        shards.submit(
             &romeo,
             &[
                 &format!("<message to='{there}' type='chat' id='wrong'><body>1</body></message>"),
@@ -37,7 +37,7 @@ fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
         };
         for account in [&here, &there] {
             let read = async || {
-                let PageResult::Page(page) = net.log.page(account, everything()).await.unwrap()
+                let PageResult::Page(page) = shards.log.page(account, everything()).await.unwrap()
                 else {
                     panic!("no page");
                 };
@@ -45,7 +45,7 @@ fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
                 let texts = texts.map(|row| String::from_utf8(row.payload.to_vec()).unwrap());
                 texts.collect::<Vec<_>>()
             };
-            // The sender's rows may become durable when the messages have arrived.
+            // The sender's rows may become durable after the messages have arrived.
             let mut texts = read().await;
             while texts.len() < 4 || texts[2].contains("<body>") {
                 tokio::time::sleep(Duration::from_millis(5)).await;

@@ -1,4 +1,4 @@
-//! Two arbiters, a router over them, and clients.
+//! Test fixture: a router over two arbiters, and its clients.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -29,33 +29,33 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
-use super::outside::Component;
+use super::outside::FakeComponent;
 use super::store::SlowStore;
 use crate::homes::{Router, RouterDeps};
 
-/// How long anything may take.
+/// The timeout of each wait in a test.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// A resource, when there is one.
+/// The future result of a bind.
 pub(super) type BindStatus = BoxFuture<'static, Result<BoundResource, BindRefused>>;
 
-/// One small stanza in flight, for tests that do not look at it.
-pub(super) const ONE: Load = Load {
+/// The load of one small stanza, for tests in which the load does not matter.
+pub(super) const ONE_STANZA: Load = Load {
     stanzas: 1,
     bytes: 100,
 };
 
-/// Plays a test on an actix system.
+/// Runs a test on an actix system, with a timeout.
 pub(super) fn run(test: impl Future<Output = ()>) {
     System::new().block_on(async {
         timeout(TIMEOUT * 3, test).await.expect("the test ends");
     });
 }
 
-pub(super) struct Net {
+pub(super) struct TestShards {
     pub(super) router: Router,
     pub(super) store: Arc<SlowStore>,
     pub(super) log: Arc<MemoryLog>,
-    pub(super) component: Arc<Component>,
+    pub(super) component: Arc<FakeComponent>,
     arbiters: Vec<Arbiter>,
     sessions: AtomicU64,
     later: Arc<Notify>,
@@ -67,22 +67,22 @@ pub(super) struct Client {
     pub(super) key: SessionKey,
     deliveries: mpsc::Receiver<Vec<Delivery>>,
     closed: mpsc::Receiver<Close>,
-    /// What its home knows of it, when it is handed nothing more.
+    /// Deliveries that were received but not yet consumed by the test.
     read: VecDeque<Delivery>,
 }
 
 #[derive(Debug)]
-struct Port {
+struct ChannelPort {
     deliveries: mpsc::Sender<Vec<Delivery>>,
     closed: mpsc::Sender<Close>,
 }
 
 /// Answers `<later xmlns='test'/>` when notified.
-struct Later(Arc<Notify>);
+struct DeferredReply(Arc<Notify>);
 
-struct LaterRequest;
+struct DeferredRequest;
 
-impl IqRequest for LaterRequest {
+impl IqRequest for DeferredRequest {
     const NAME: &'static str = "later";
     const NAMESPACE: &'static str = "test";
 
@@ -91,14 +91,14 @@ impl IqRequest for LaterRequest {
     }
 }
 
-impl IqHandler for Later {
-    type Request = LaterRequest;
+impl IqHandler for DeferredReply {
+    type Request = DeferredRequest;
     const SCOPE: Scope = Scope {
         host: true,
         account: None,
     };
 
-    fn handle(&self, _: LaterRequest, _: IqContext<'_>) -> Answer {
+    fn handle(&self, _: DeferredRequest, _: IqContext<'_>) -> Answer {
         let notify = Arc::clone(&self.0);
         Answer::Later(
             async move {
@@ -110,7 +110,7 @@ impl IqHandler for Later {
     }
 }
 
-impl Feature for Later {
+impl Feature for DeferredReply {
     fn spec(&self) -> Spec {
         Spec::EMPTY
     }
@@ -121,14 +121,14 @@ impl Feature for Later {
 }
 
 /// A host that archives nothing.
-pub(super) const FORGETFUL: &str = "forgetful.example.com";
+pub(super) const UNARCHIVED_HOST: &str = "forgetful.example.com";
 
-/// Credit for one stanza that was read now.
-pub(super) fn taken(credit: &Arc<Credit>) -> Permit {
-    credit.take(ONE, tokio::time::Instant::now().into_std())
+/// Takes a permit for one stanza, timestamped now.
+pub(super) fn take_permit(credit: &Arc<Credit>) -> Permit {
+    credit.take(ONE_STANZA, tokio::time::Instant::now().into_std())
 }
 
-impl SessionPort for Port {
+impl SessionPort for ChannelPort {
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
         self.deliveries
             .try_send(batch)
@@ -145,7 +145,7 @@ impl SessionPort for Port {
     }
 
     fn close(&self, reason: Close) {
-        // Asking again changes nothing.
+        // Repeated close requests may be dropped.
         self.closed.try_send(reason).unwrap_or_default();
     }
 
@@ -156,7 +156,7 @@ impl SessionPort for Port {
     }
 }
 
-impl Net {
+impl TestShards {
     pub(super) async fn new(config: Config) -> Self {
         Self::with_mailboxes(1024, config).await
     }
@@ -167,18 +167,18 @@ impl Net {
         let handles = [arbiters[0].handle(), arbiters[1].handle()];
         let later = Arc::new(Notify::new());
         let mut registry = Registry::new();
-        registry.install(Box::new(Later(Arc::clone(&later))));
-        registry.install(Box::new(super::results::Telling));
-        let [jid, forgetful] = ["example.com", FORGETFUL].map(|jid| BareJid::parse(jid).unwrap());
+        registry.install(Box::new(DeferredReply(Arc::clone(&later))));
+        registry.install(Box::new(super::results::TwoResults));
+        let [jid, unarchived] = ["example.com", UNARCHIVED_HOST].map(|jid| BareJid::parse(jid).unwrap());
         let host = Host {
             archive: true,
             ..Host::new(jid)
         };
-        let component = Arc::new(Component::default());
+        let component = Arc::new(FakeComponent::default());
         let service: Arc<dyn Service> = component.clone();
         let parts = RouterDeps {
             config,
-            hosts: Hosts::new([host, Host::new(forgetful)])
+            hosts: Hosts::new([host, Host::new(unarchived)])
                 .with_components(["irc.example.com".to_owned()]),
             services: Services::new([service]),
             nodes: None,
@@ -189,7 +189,7 @@ impl Net {
             clock: Clock::system(),
             registry: Metrics::new(),
         };
-        let net = Self {
+        let shards = Self {
             router: Router::with_mailboxes(capacity, parts, &handles),
             store,
             log,
@@ -200,10 +200,10 @@ impl Net {
         };
         for shard in 0..2 {
             for number in 0..2 {
-                net.create(&net.account(shard, number)).await;
+                shards.create(&shards.account(shard, number)).await;
             }
         }
-        net
+        shards
     }
 
     /// Creates an account.
@@ -212,12 +212,12 @@ impl Net {
         self.store.create_accounts(vec![account]).await.unwrap();
     }
 
-    /// An account that lives on a shard.
+    /// The JID of the `number`th account on a shard.
     pub(super) fn account(&self, shard: usize, number: usize) -> BareJid {
         self.account_of("example.com", shard, number)
     }
 
-    /// An account of this host that lives on a shard.
+    /// The JID of the `number`th account of `host` on a shard.
     pub(super) fn account_of(&self, host: &str, shard: usize, number: usize) -> BareJid {
         let named = |n: usize| BareJid::parse(&format!("user{n}@{host}")).unwrap();
         let mut here = (0..)
@@ -258,7 +258,7 @@ impl Net {
     ) -> Result<Client, BindRefused> {
         let (to_client, deliveries) = mpsc::channel(1024);
         let (to_close, closed) = mpsc::channel(8);
-        let port = Port {
+        let port = ChannelPort {
             deliveries: to_client,
             closed: to_close,
         };
@@ -272,7 +272,7 @@ impl Net {
         })
     }
 
-    /// Asks for a resource: the answer, and why the session is asked to end while it waits for one.
+    /// Starts a bind. Returns its future result and a receiver of the session's close requests.
     pub(super) fn begin_to_bind(
         &self,
         account: &BareJid,
@@ -282,7 +282,7 @@ impl Net {
         let (to_close, closed) = mpsc::channel(8);
         let terms = BindParams::default();
         let id = self.next_session();
-        let port = Port {
+        let port = ChannelPort {
             deliveries: to_client,
             closed: to_close,
         };
@@ -299,7 +299,7 @@ impl Net {
         id: SessionId,
         account: &BareJid,
         resource: &str,
-        port: Port,
+        port: ChannelPort,
         terms: BindParams,
     ) -> BindStatus {
         let request = BindRequest {
@@ -313,7 +313,7 @@ impl Net {
     }
 
     pub(super) fn submit(&self, client: &Client, stanzas: &[&str]) {
-        self.submit_with(client, stanzas, taken(&Credit::new(ONE)));
+        self.submit_with(client, stanzas, take_permit(&Credit::new(ONE_STANZA)));
     }
 
     pub(super) fn submit_with(&self, client: &Client, stanzas: &[&str], permit: Permit) {
@@ -337,30 +337,30 @@ impl Net {
     }
 
     /// Waits until an account is owed nothing.
-    pub(super) async fn is_noted(&self, account: &BareJid) {
+    pub(super) async fn wait_confirmed(&self, account: &BareJid) {
         let noted = async {
             while self.owed(account).await > 0 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(TIMEOUT, noted).await.expect("it is noted");
+        timeout(TIMEOUT, noted).await.expect("rows are confirmed");
     }
 
-    /// Lets one request be answered.
+    /// Releases the reply to one `<later/>` request.
     pub(super) fn answer_later(&self) {
         self.later.notify_one();
     }
 
-    /// Waits until no message is in flight; then every one is accounted for.
-    pub(super) async fn is_settled(&self) {
+    /// Waits until no message is in flight and every accepted one is settled.
+    pub(super) async fn wait_settled(&self) {
         let settled = async {
-            // A shard answers after what it was sent before; twice, for what crossed over.
+            // A round trip flushes each shard's mailbox; stanzas between shards need another.
             for _ in 0..1000 {
                 self.router.sessions().await;
                 let (accepted, settled, in_flight, lost) = self.router.ledger();
                 assert_eq!(lost, 0);
                 if in_flight == 0 && accepted > 0 && accepted == settled {
-                    // What was counted is done, too.
+                    // One more round trip completes the effects of the counted messages.
                     self.router.sessions().await;
                     return;
                 }
@@ -372,7 +372,7 @@ impl Net {
 }
 
 impl Client {
-    /// The next stanza, as it would be written.
+    /// The next stanza, serialised.
     pub(super) async fn next(&mut self) -> String {
         written(&self.next_delivery().await)
     }
@@ -387,7 +387,7 @@ impl Client {
         self.read.pop_front().unwrap()
     }
 
-    /// Takes everything that was delivered; how many.
+    /// Discards all deliveries and returns their number.
     pub(super) fn drain(&mut self) -> usize {
         self.take_all().len()
     }
@@ -400,7 +400,7 @@ impl Client {
         std::mem::take(&mut self.read)
     }
 
-    /// Why the session was asked to end.
+    /// Waits for a close request and returns its reason.
     pub(super) async fn closed(&mut self) -> Close {
         timeout(TIMEOUT, self.closed.recv())
             .await
@@ -409,7 +409,7 @@ impl Client {
     }
 }
 
-impl Drop for Net {
+impl Drop for TestShards {
     fn drop(&mut self) {
         for arbiter in &self.arbiters {
             arbiter.stop();
@@ -417,7 +417,7 @@ impl Drop for Net {
     }
 }
 
-/// As it would be written.
+/// Serialises the stanza of a delivery.
 pub(super) fn written(delivery: &Delivery) -> String {
     let mut out = Vec::new();
     delivery.stanza.write(&mut out);
