@@ -1,4 +1,4 @@
-//! The order of effects, whatever the order of the store's answers.
+//! Checks that effects keep their order when store jobs complete in any order.
 
 use std::collections::VecDeque;
 
@@ -7,14 +7,14 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
+enum StoreAccess {
     Nothing,
     Append,
     Update,
     Read,
 }
 
-impl Step for Need {
+impl Step for StoreAccess {
     fn has_writes(&self) -> bool {
         *self != Self::Nothing
     }
@@ -34,29 +34,29 @@ impl Step for Need {
 
 /// A shell whose inputs are numbered steps.
 #[derive(Default)]
-struct Shell {
-    scheduler: Scheduler<(Need, usize), ()>,
-    queue: VecDeque<(Need, usize)>,
+struct FakeShell {
+    scheduler: Scheduler<(StoreAccess, usize), ()>,
+    queue: VecDeque<(StoreAccess, usize)>,
     /// The running jobs, each with whether it only appends.
     jobs: Vec<(u64, bool)>,
     started: u64,
     performed: Vec<usize>,
 }
 
-impl Shell {
+impl FakeShell {
     fn open() -> Self {
         let mut shell = Self::default();
         shell.scheduler.is_stale = false;
         shell
     }
 
-    fn arrive(&mut self, need: Need, number: usize) -> Option<NextAction<(Need, usize)>> {
-        self.queue.push_back((need, number));
+    fn arrive(&mut self, access: StoreAccess, number: usize) -> Option<NextAction<(StoreAccess, usize)>> {
+        self.queue.push_back((access, number));
         self.work(Vec::new())
     }
 
     /// Runs a turn, and returns its result unless that starts a job.
-    fn work(&mut self, steps: Vec<(Need, usize)>) -> Option<NextAction<(Need, usize)>> {
+    fn work(&mut self, steps: Vec<(StoreAccess, usize)>) -> Option<NextAction<(StoreAccess, usize)>> {
         let mut turn = self.scheduler.begin(steps, false)?;
         while self.scheduler.admits(&turn)
             && let Some(step) = self.queue.pop_front()
@@ -74,7 +74,7 @@ impl Shell {
         None
     }
 
-    fn take(&mut self, turn: &mut Turn<(Need, usize)>, step: (Need, usize)) {
+    fn take(&mut self, turn: &mut Turn<(StoreAccess, usize)>, step: (StoreAccess, usize)) {
         if step.has_writes() || turn.is_waiting() {
             turn.hold(step);
         } else {
@@ -82,7 +82,7 @@ impl Shell {
         }
     }
 
-    fn answer(&mut self, nth: usize) -> Option<NextAction<(Need, usize)>> {
+    fn answer(&mut self, nth: usize) -> Option<NextAction<(StoreAccess, usize)>> {
         let (number, _) = self.jobs.remove(nth);
         self.scheduler.answered(number, ());
         let mut then = None;
@@ -103,11 +103,11 @@ proptest! {
     fn effects_keep_the_order_of_inputs_and_only_appends_run_side_by_side(
         events in prop::collection::vec((0..6_usize, any::<usize>()), 0..200)
     ) {
-        let (mut shell, mut count) = (Shell::open(), 0);
-        let needs = [Need::Nothing, Need::Append, Need::Update, Need::Read];
+        let (mut shell, mut count) = (FakeShell::open(), 0);
+        let accesses = [StoreAccess::Nothing, StoreAccess::Append, StoreAccess::Update, StoreAccess::Read];
         for (event, nth) in events {
-            if let Some(need) = needs.get(event) {
-                shell.arrive(*need, count);
+            if let Some(access) = accesses.get(event) {
+                shell.arrive(*access, count);
                 count += 1;
             } else if !shell.jobs.is_empty() {
                 shell.answer(nth % shell.jobs.len());
@@ -124,38 +124,38 @@ proptest! {
 
 #[test]
 fn a_new_home_opens_before_its_first_input() {
-    let mut shell = Shell::default();
-    assert_eq!(shell.arrive(Need::Nothing, 0), Some(NextAction::Open));
+    let mut shell = FakeShell::default();
+    assert_eq!(shell.arrive(StoreAccess::Nothing, 0), Some(NextAction::Open));
     assert_eq!(shell.queue.len(), 1);
 }
 
 #[test]
 fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
-    let mut shell = Shell::open();
-    shell.arrive(Need::Append, 0);
+    let mut shell = FakeShell::open();
+    shell.arrive(StoreAccess::Append, 0);
     shell.scheduler.is_leaving = true;
-    assert_eq!(shell.arrive(Need::Append, 1), None);
+    assert_eq!(shell.arrive(StoreAccess::Append, 1), None);
     assert_eq!(shell.answer(0), Some(NextAction::Leave));
     assert_eq!((shell.performed, shell.queue.len()), (vec![0], 1));
 }
 
 #[test]
 fn nothing_starts_beside_an_exclusive_job() {
-    let mut scheduler = Shell::open().scheduler;
-    scheduler.start_job(1, vec![(Need::Append, 0)], false);
+    let mut scheduler = FakeShell::open().scheduler;
+    scheduler.start_job(1, vec![(StoreAccess::Append, 0)], false);
     assert!(scheduler.takes_more());
-    scheduler.start_job(2, vec![(Need::Append, 1)], true);
+    scheduler.start_job(2, vec![(StoreAccess::Append, 1)], true);
     scheduler.answered(1, ());
     assert!(scheduler.take_done().is_some() && !scheduler.takes_more());
 }
 
 #[test]
 fn a_retry_waits_for_all_running_jobs() {
-    let mut shell = Shell::open();
-    shell.arrive(Need::Append, 0);
-    shell.arrive(Need::Append, 1);
+    let mut shell = FakeShell::open();
+    shell.arrive(StoreAccess::Append, 0);
+    shell.arrive(StoreAccess::Append, 1);
     shell.answer(0);
-    assert_eq!(shell.work(vec![(Need::Read, 0)]), None);
+    assert_eq!(shell.work(vec![(StoreAccess::Read, 0)]), None);
     assert!(shell.jobs.len() == 1 && !shell.scheduler.takes_more());
     shell.answer(0);
     assert_eq!(shell.jobs, [(3, false)]);
