@@ -108,13 +108,13 @@ mod tests {
         assert!(budget.take(80));
         assert!(!budget.take(30));
         budget.give_back(80);
-        assert!(budget.take(500), "into an empty queue everything fits");
+        assert!(budget.take(500), "an empty queue accepts any size");
         assert!(!budget.take(1));
         assert_eq!((budget.queued(), all.get()), (500, 500));
         budget.give_back(600);
         assert_eq!((budget.queued(), all.get()), (0, 0));
         assert!(budget.take(7));
         drop(budget);
-        assert_eq!(all.get(), 0, "what nobody gives back goes with its session");
+        assert_eq!(all.get(), 0, "dropping a budget releases its bytes");
     }
 }

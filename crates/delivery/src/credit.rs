@@ -304,7 +304,7 @@ mod tests {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "any moment will do, and nothing waits"
+        reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn take(credit: &Arc<Credit>, load: Load) -> Permit {
         credit.take(load, Instant::now())

@@ -266,7 +266,7 @@ mod tests {
     #[test]
     #[expect(
         clippy::disallowed_methods,
-        reason = "any moment will do, and nothing waits"
+        reason = "the test needs an arbitrary instant and never sleeps"
     )]
     fn messages_are_timed_from_their_read_and_nothing_else_is() {
         let registry = Registry::new();
