@@ -1,4 +1,4 @@
-//! What stream management adds to one message, in either direction.
+//! Per-message cost of stream management, inbound and outbound.
 
 use bytes::Bytes;
 use criterion::{Criterion, criterion_group, criterion_main};

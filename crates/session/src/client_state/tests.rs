@@ -1,4 +1,4 @@
-//! The gate, with stanzas as clients write them and with random histories.
+//! Tests of the XEP-0352 buffer (`Gate`), with realistic stanzas and random event sequences.
 
 use std::collections::BTreeMap;
 
@@ -145,7 +145,7 @@ fn presence_of_rooms_waits_and_each_counts_xep0045_s7_2() {
     assert_eq!(
         ids(&deliver(&mut gate, &[&oneself]).send),
         ["1", "2", "3"],
-        "a client that joins waits for it"
+        "self-presence completes a join"
     );
 }
 
@@ -232,14 +232,14 @@ fn what_waits_when_the_connection_ends_is_not_lost_and_a_resumed_client_is_activ
 #[derive(Clone, Debug)]
 enum Event {
     /// The home delivers stanzas, each with its sender and kind.
-    Deliver(Vec<(u8, What)>),
+    Deliver(Vec<(u8, StanzaShape)>),
     Indicate(ClientState),
     /// The connection is lost.
     Detach,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum What {
+enum StanzaShape {
     Presence(PresenceType),
     Room,
     ChatState,
@@ -249,28 +249,28 @@ enum What {
     Iq,
 }
 
-fn written(sender: u8, what: What, id: usize) -> Delivery {
-    let (name, kind, payload) = match what {
-        What::Presence(kind) => ("presence", kind.as_str(), ""),
-        What::Room => (
+fn written(sender: u8, shape: StanzaShape, id: usize) -> Delivery {
+    let (name, kind, payload) = match shape {
+        StanzaShape::Presence(kind) => ("presence", kind.as_str(), ""),
+        StanzaShape::Room => (
             "presence",
             None,
             "<x xmlns='http://jabber.org/protocol/muc#user'/>",
         ),
-        What::ChatState | What::Owed => (
+        StanzaShape::ChatState | StanzaShape::Owed => (
             "message",
             Some("chat"),
             "<active xmlns='http://jabber.org/protocol/chatstates'/>",
         ),
-        What::Body => ("message", Some("chat"), "<body>x</body>"),
-        What::Iq => ("iq", Some("get"), "<ping xmlns='urn:xmpp:ping'/>"),
+        StanzaShape::Body => ("message", Some("chat"), "<body>x</body>"),
+        StanzaShape::Iq => ("iq", Some("get"), "<ping xmlns='urn:xmpp:ping'/>"),
     };
     let kind = kind
         .map(|kind| format!(" type='{kind}'"))
         .unwrap_or_default();
     let xml = format!("<{name} from='{sender}@capulet.lit/x' id='{id}'{kind}>{payload}</{name}>");
     let mut delivery = delivery(&xml);
-    if what == What::Owed {
+    if shape == StanzaShape::Owed {
         delivery.custody = Custody::Log(RowId::from_halves(id as u64, 0));
     }
     delivery
@@ -281,17 +281,17 @@ fn number(delivery: &Delivery) -> usize {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    let what = prop_oneof![
-        4 => Just(What::Presence(PresenceType::Available)),
-        2 => Just(What::Presence(PresenceType::Unavailable)),
-        1 => Just(What::Presence(PresenceType::Subscribe)),
-        2 => Just(What::Room),
-        4 => Just(What::ChatState),
-        1 => Just(What::Body),
-        1 => Just(What::Owed),
-        1 => Just(What::Iq),
+    let shape = prop_oneof![
+        4 => Just(StanzaShape::Presence(PresenceType::Available)),
+        2 => Just(StanzaShape::Presence(PresenceType::Unavailable)),
+        1 => Just(StanzaShape::Presence(PresenceType::Subscribe)),
+        2 => Just(StanzaShape::Room),
+        4 => Just(StanzaShape::ChatState),
+        1 => Just(StanzaShape::Body),
+        1 => Just(StanzaShape::Owed),
+        1 => Just(StanzaShape::Iq),
     ];
-    let batch = prop::collection::vec((0..3_u8, what), 0..6);
+    let batch = prop::collection::vec((0..3_u8, shape), 0..6);
     prop_oneof![
         8 => batch.prop_map(Event::Deliver),
         1 => Just(Event::Indicate(ClientState::Active)),
@@ -311,8 +311,8 @@ fn presence(deliveries: &[Delivery]) -> BTreeMap<Jid, usize> {
 }
 
 proptest! {
-    /// All that was delivered arrives, in the order in which it was, without what a later one replaced: so the
-    /// client ends with the presence and the chat states that it would have without the gate.
+    /// Every stanza arrives in order unless a later one replaced it, so the client ends with the same presence and
+    /// chat states as without the gate.
     #[test]
     fn nothing_is_lost_overtaken_or_out_of_date(
         events in prop::collection::vec(event(), 1..30),
@@ -327,7 +327,7 @@ proptest! {
                 Event::Deliver(stanzas) => {
                     let numbered = stanzas.into_iter().enumerate();
                     let batch: Vec<Delivery> = numbered
-                        .map(|(at, (sender, what))| written(sender, what, delivered.len() + at))
+                        .map(|(at, (sender, shape))| written(sender, shape, delivered.len() + at))
                         .collect();
                     delivered.extend(batch.iter().cloned());
                     let passed = gate.deliver(batch, &config);

@@ -177,10 +177,10 @@ mod tests {
         inbound.settle(1);
         assert_eq!(inbound.asked(), None);
         inbound.received();
-        assert!(inbound.settle(2), "what had come when it asked is settled");
-        assert!(!inbound.settle(3), "it did not ask since");
+        assert!(inbound.settle(2), "all before <r/> is settled");
+        assert!(!inbound.settle(3), "no open request");
         assert_eq!(inbound.asked(), Some(3));
-        assert!(!inbound.settle(3), "it has been told");
+        assert!(!inbound.settle(3), "already answered");
         assert_eq!(inbound.overdue(), None);
     }
 
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!(
             inbound.asked(),
             Some(1),
-            "whoever asks again gets an answer"
+            "a repeated request is answered at once"
         );
         assert_eq!(inbound.overdue(), Some(1));
         assert!(inbound.settle(2));
@@ -231,15 +231,15 @@ mod tests {
         assert!(Inbound::restore((5, 3), &[5], (5, 3)).is_some());
         assert!(
             Inbound::restore((3, 5), &[], (0, 0)).is_none(),
-            "more settled than came"
+            "more settled than received"
         );
         assert!(
             Inbound::restore((5, 3), &[4], (0, 0)).is_none(),
-            "the next is no gap"
+            "no gap before a number settled ahead"
         );
         assert!(
             Inbound::restore((5, 3), &[6], (0, 0)).is_none(),
-            "settled and never came"
+            "settled but never received"
         );
         assert!(
             Inbound::restore((5, 0), &[4, 3], (0, 0)).is_none(),

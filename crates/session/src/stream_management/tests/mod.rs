@@ -1,4 +1,4 @@
-//! XEP-0198: the rules, one by one. `model.rs` plays random histories.
+//! XEP-0198: one test per rule. `model.rs` has the random runs.
 
 mod model;
 mod record;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// A message whose id is `number`; the store waits for it if it has a position.
+/// A message whose id is `number`. With a `position`, it is in the custody of the log.
 fn delivery(number: u64, position: Option<u64>) -> Delivery {
     let mut delivery =
         Delivery::from(Stanza::message(MessageType::Chat).with_id(number.to_string()));
@@ -175,11 +175,11 @@ fn client_confirms_in_order_s4() {
     let mut management = with_queue(4);
     let now = Instant::now();
     assert_eq!(shown(&management.answered(2, now)), ["confirmed 1 2"]);
-    assert_eq!(shown(&management.answered(2, now)), [""; 0], "no news");
+    assert_eq!(shown(&management.answered(2, now)), [""; 0], "same count");
     assert_eq!(
         shown(&management.answered(1, now)),
         [""; 0],
-        "older than that"
+        "lower count"
     );
     assert_eq!(shown(&management.answered(4, now)), ["confirmed 3 4"]);
     assert_eq!(management.waiting(), (0, 0));
@@ -202,7 +202,7 @@ fn a_count_that_is_too_high_ends_the_stream_s6() {
         assert_eq!(
             management.into_unacknowledged().len() as u64,
             sent,
-            "nothing is taken for delivered"
+            "nothing counts as delivered"
         );
     }
 }
@@ -222,15 +222,15 @@ fn server_asks_once_behind_what_the_store_waits_for_s8_2() {
     let now = Instant::now();
     let mut management = enabled();
     management.sent(&delivery(1, None), 0);
-    assert_eq!(management.flushed(now), None, "nobody waits for presence");
+    assert_eq!(management.flushed(now), None, "not a logged message");
     management.sent(&delivery(2, Some(1)), 0);
     assert_eq!(management.flushed(now), Some(Reply::Request));
     management.sent(&delivery(3, Some(2)), 0);
-    assert_eq!(management.flushed(now), None, "one question is open");
+    assert_eq!(management.flushed(now), None, "one request is open");
     assert_eq!(
         shown(&management.answered(2, now)),
         ["confirmed 1 2", "<r/>"],
-        "the last one was sent behind the question"
+        "the last stanza was sent after the request"
     );
     assert_eq!(shown(&management.answered(3, now)), ["confirmed 3"]);
     assert_eq!(management.deadline(), None);

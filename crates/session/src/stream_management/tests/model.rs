@@ -19,24 +19,24 @@ use super::{delivery, enabled};
 /// One step of a run.
 #[derive(Clone, Copy, Debug)]
 enum Event {
-    /// The server sends a stanza, for which the store waits or not.
+    /// The server sends a stanza; `awaited` if it is in the custody of the log.
     Send { awaited: bool },
     /// The server ends a batch.
     Flush,
-    /// The client takes the next thing from the wire, and answers if it was asked.
-    Take,
+    /// The client reads the next element, and acknowledges if it is `<r/>`.
+    ClientRead,
     /// The client acknowledges without having been asked.
     Acknowledge,
     /// The client sends a stanza.
     Receive,
-    /// The client asks.
+    /// The client sends `<r/>`.
     Request,
-    /// One of the stanzas that are under way is settled.
+    /// One of the client's in-flight stanzas is settled.
     Settle(prop::sample::Index),
     /// The connection is lost with everything in transit. The session is optionally saved, then resumed.
-    Lose { written: bool },
-    /// Time passes.
-    Pass(u64),
+    Disconnect { written: bool },
+    /// The clock advances by this many seconds.
+    AdvanceClock(u64),
 }
 
 /// An element in transit to the client.
@@ -46,24 +46,24 @@ enum OnWire {
     Request,
 }
 
-struct Play {
+struct StreamSimulation {
     server: StreamManagement,
     now: Instant,
-    /// Counts begin here: near 2^32, so that they wrap around.
+    /// The initial value of both counts: 0, or near 2^32 so that they wrap around.
     start: u64,
     wire: VecDeque<OnWire>,
     /// Stanzas of the server: sent, handled by the client, confirmed by the server.
     sent: u64,
     handled: u64,
     confirmed: u64,
-    /// Stanzas of the client: those under way, all that came, the count it was told.
-    under_way: Vec<u64>,
+    /// Stanzas of the client: the unsettled numbers, the total received, and the last `h` sent to the client.
+    unsettled: Vec<u64>,
     received: u64,
-    told: u32,
-    questions: usize,
+    last_ack: u32,
+    open_requests: usize,
 }
 
-impl Play {
+impl StreamSimulation {
     fn new(start: u64) -> Self {
         let mut server = enabled();
         let Managed {
@@ -79,10 +79,10 @@ impl Play {
             sent: 0,
             handled: 0,
             confirmed: 0,
-            under_way: Vec::new(),
+            unsettled: Vec::new(),
             received: 0,
-            told: wire(start),
-            questions: 0,
+            last_ack: wire(start),
+            open_requests: 0,
         }
     }
 
@@ -98,34 +98,34 @@ impl Play {
                 let reply = self.server.flushed(self.now);
                 self.reply(reply);
             }
-            Event::Take => self.take(),
+            Event::ClientRead => self.take(),
             Event::Acknowledge => self.acknowledge(),
             Event::Receive => {
                 let number = self.server.received().unwrap();
                 self.received += 1;
                 assert_eq!(number, self.start + self.received);
-                self.under_way.push(number);
+                self.unsettled.push(number);
             }
             Event::Request => {
                 let reply = self.server.requested();
                 self.reply(reply);
             }
             Event::Settle(index) => {
-                if !self.under_way.is_empty() {
+                if !self.unsettled.is_empty() {
                     let number = self
-                        .under_way
-                        .swap_remove(index.index(self.under_way.len()));
+                        .unsettled
+                        .swap_remove(index.index(self.unsettled.len()));
                     let reply = self.server.settled(number);
                     self.reply(reply);
                 }
             }
-            Event::Lose { written } => self.lose(written),
-            Event::Pass(seconds) => self.pass(seconds),
+            Event::Disconnect { written } => self.disconnect(written),
+            Event::AdvanceClock(seconds) => self.advance_clock(seconds),
         }
         assert_eq!(self.server.waiting().0 as u64, self.sent - self.confirmed);
     }
 
-    /// The client takes the next thing from the wire.
+    /// Lets the client read the next element.
     fn take(&mut self) {
         match self.wire.pop_front() {
             Some(OnWire::Stanza(number)) => {
@@ -137,9 +137,9 @@ impl Play {
         }
     }
 
-    /// Whether it was asked or not, an acknowledgement answers.
+    /// Sends `<a/>` from the client. Even an unsolicited one answers an open `<r/>`.
     fn acknowledge(&mut self) {
-        self.questions = 0;
+        self.open_requests = 0;
         let handled = wire(self.start + self.handled);
         let effects = self.server.answered(handled, self.now);
         self.effects(effects);
@@ -169,34 +169,34 @@ impl Play {
         match reply {
             None => {}
             Some(Reply::Request) => {
-                self.questions += 1;
-                assert_eq!(self.questions, 1, "one question at a time");
+                self.open_requests += 1;
+                assert_eq!(self.open_requests, 1, "one request at a time");
                 self.wire.push_back(OnWire::Request);
             }
-            Some(Reply::Answer(told)) => self.tell(told),
+            Some(Reply::Answer(last_ack)) => self.check_ack(last_ack),
             Some(reply) => panic!("{reply:?}"),
         }
     }
 
-    /// The client is told a count: all before the first that is under way.
-    fn tell(&mut self, told: u32) {
-        let first = self.under_way.iter().min();
+    /// Checks an `h` sent to the client: it must cover exactly the stanzas before the first unsettled one.
+    fn check_ack(&mut self, last_ack: u32) {
+        let first = self.unsettled.iter().min();
         let settled = first.map_or(self.start + self.received, |first| first - 1);
-        assert_eq!(told, wire(settled));
-        self.told = told;
+        assert_eq!(last_ack, wire(settled));
+        self.last_ack = last_ack;
     }
 
-    fn lose(&mut self, written: bool) {
+    fn disconnect(&mut self, written: bool) {
         self.wire.clear();
-        self.questions = 0;
+        self.open_requests = 0;
         assert!(self.server.detach(0));
         if written {
             self.server = StreamManagement::from_record(&self.server.to_record()).unwrap();
         }
         let handled = wire(self.start + self.handled);
-        if !self.under_way.is_empty() {
-            assert!(self.server.resume(handled).is_err(), "it waits");
-            for number in self.under_way.drain(..) {
+        if !self.unsettled.is_empty() {
+            assert!(self.server.resume(handled).is_err(), "unsettled");
+            for number in self.unsettled.drain(..) {
                 let _told = self.server.settled(number);
             }
         }
@@ -204,7 +204,7 @@ impl Play {
         self.confirm(&resumed.confirmed);
         assert_eq!(self.confirmed, self.handled);
         match resumed.reply {
-            Reply::Resumed { handled, .. } => self.tell(handled),
+            Reply::Resumed { handled, .. } => self.check_ack(handled),
             reply => panic!("{reply:?}"),
         }
         for delivery in resumed.again {
@@ -213,33 +213,33 @@ impl Play {
         }
     }
 
-    fn pass(&mut self, seconds: u64) {
+    fn advance_clock(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         match self.server.due(self.now) {
             TimerAction::Nothing => {}
             TimerAction::Ask => self.reply(Some(Reply::Request)),
             TimerAction::Silent => {
-                assert_eq!(self.questions, 1, "it was asked");
-                self.lose(false);
+                assert_eq!(self.open_requests, 1, "a request is open");
+                self.disconnect(false);
             }
         }
     }
 
-    /// Everything comes to its end while the connection holds: nothing stays unacknowledged that the store
-    /// waits for, and the client that asks is told that all of its stanzas count.
+    /// Drains the connection, then checks that every stanza of the server is confirmed and that the client's `<r/>`
+    /// is answered with its full count.
     fn finish(mut self) {
-        while let Some(number) = self.under_way.pop() {
+        while let Some(number) = self.unsettled.pop() {
             let reply = self.server.settled(number);
             self.reply(reply);
         }
         self.handle(Event::Request);
-        assert_eq!(self.told, wire(self.start + self.received));
+        assert_eq!(self.last_ack, wire(self.start + self.received));
         self.handle(Event::Send { awaited: true });
         self.handle(Event::Flush);
         while !self.wire.is_empty() {
             self.take();
         }
-        self.handle(Event::Pass(10));
+        self.handle(Event::AdvanceClock(10));
         while !self.wire.is_empty() {
             self.take();
         }
@@ -251,13 +251,13 @@ fn event() -> impl Strategy<Value = Event> {
     prop_oneof![
         4 => any::<bool>().prop_map(|awaited| Event::Send { awaited }),
         2 => Just(Event::Flush),
-        6 => Just(Event::Take),
+        6 => Just(Event::ClientRead),
         1 => Just(Event::Acknowledge),
         3 => Just(Event::Receive),
         1 => Just(Event::Request),
         3 => any::<prop::sample::Index>().prop_map(Event::Settle),
-        1 => any::<bool>().prop_map(|written| Event::Lose { written }),
-        1 => (0_u64..100).prop_map(Event::Pass),
+        1 => any::<bool>().prop_map(|written| Event::Disconnect { written }),
+        1 => (0_u64..100).prop_map(Event::AdvanceClock),
     ]
 }
 
@@ -267,10 +267,10 @@ proptest! {
         start in prop_oneof![Just(0_u64), (0_u64..20).prop_map(|before| (1 << 32) - before)],
         events in prop::collection::vec(event(), 0..120),
     ) {
-        let mut play = Play::new(start);
+        let mut simulation = StreamSimulation::new(start);
         for event in events {
-            play.handle(event);
+            simulation.handle(event);
         }
-        play.finish();
+        simulation.finish();
     }
 }

@@ -1,4 +1,4 @@
-//! The record keeps its bytes: what one version of the server wrote, the next one reads.
+//! Record format stability: each version of the server must read the records of earlier ones.
 
 use proptest::prelude::*;
 use rookery_storage::StoreError;
