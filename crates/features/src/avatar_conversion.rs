@@ -103,7 +103,7 @@ mod tests {
     use rookery_extension::Relation;
     use rookery_xml::Element;
 
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     /// `printf image | sha1sum`
     const HASH: &str = "0e76292794888d4f1fa75fb3aff4ca27c58f56a6";
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn an_avatar_is_the_photo_of_the_vcard_for_who_may_see_it() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let data = "<data xmlns='urn:xmpp:avatar:data'>aW1hZ2U=</data>";
         let info = format!(
             "<metadata xmlns='urn:xmpp:avatar:metadata'><info id='{HASH}' type='image/png' bytes='5'/></metadata>"
@@ -130,39 +130,39 @@ mod tests {
             ("urn:xmpp:avatar:data", data),
             ("urn:xmpp:avatar:metadata", &info),
         ] {
-            scene
-                .tell_own_account(&published(node, HASH, payload))
+            fixture
+                .set_on_own(&published(node, HASH, payload))
                 .unwrap()
                 .unwrap();
         }
         let photo = "<vCard xmlns='vcard-temp'><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1hZ2U=</BINVAL></PHOTO></vCard>";
         assert_eq!(
-            scene.account_says(GET, Relation::Own),
+            fixture.account_reply(GET, Relation::Own),
             Element::parse_str(photo).unwrap()
         );
-        assert!(scene.ask_account(GET, Relation::Stranger).unwrap().is_err());
+        assert!(fixture.get_on_account(GET, Relation::Stranger).unwrap().is_err());
     }
 
     #[test]
     fn the_photo_of_a_vcard_is_an_avatar() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let vcard = "<vCard xmlns='vcard-temp'><FN>Juliet</FN><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1h Z2U=</BINVAL></PHOTO></vCard>";
-        scene.tell_own_account(vcard).unwrap().unwrap();
-        let data = scene.account_says(&items("urn:xmpp:avatar:data"), Relation::Stranger);
+        fixture.set_on_own(vcard).unwrap().unwrap();
+        let data = fixture.account_reply(&items("urn:xmpp:avatar:data"), Relation::Stranger);
         let data = String::from_utf8(data.to_bytes("").to_vec()).unwrap();
         assert!(data.contains(HASH) && data.contains(">aW1hZ2U=<"), "{data}");
-        let metadata = scene.account_says(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+        let metadata = fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(
             metadata.contains("bytes='5'") && metadata.contains("type='image/png'"),
             "{metadata}"
         );
         // A vCard without a photo removes the avatar.
-        scene
-            .tell_own_account("<vCard xmlns='vcard-temp'><FN>Juliet</FN></vCard>")
+        fixture
+            .set_on_own("<vCard xmlns='vcard-temp'><FN>Juliet</FN></vCard>")
             .unwrap()
             .unwrap();
-        let metadata = scene.account_says(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+        let metadata = fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(!metadata.contains("<info"), "{metadata}");
     }

@@ -174,7 +174,7 @@ mod tests {
     use rookery_extension::Relation;
     use rookery_xml::Element;
 
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const ITEMS: &str = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><items node='urn:xmpp:bookmarks:1'/></pubsub>";
     const STORAGE: &str =
@@ -195,15 +195,15 @@ mod tests {
 
     #[test]
     fn bookmarks_published_without_options_are_private_and_all_kept() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         for room in ["play", "orchard"] {
-            scene.tell_own_account(&publish(room, "")).unwrap().unwrap();
+            fixture.set_on_own(&publish(room, "")).unwrap().unwrap();
         }
-        let items = text(&scene.account_says(ITEMS, Relation::Own));
+        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
         assert_eq!(items.matches("<item ").count(), 2);
         assert!(
-            scene
-                .ask_account(ITEMS, Relation::Subscriber)
+            fixture
+                .get_on_account(ITEMS, Relation::Subscriber)
                 .unwrap()
                 .is_err()
         );
@@ -211,84 +211,84 @@ mod tests {
 
     #[test]
     fn no_configuration_opens_the_bookmarks_to_contacts() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let create = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><create node='urn:xmpp:bookmarks:1'/></pubsub>";
         let open = "<pubsub xmlns='http://jabber.org/protocol/pubsub#owner'><configure node='urn:xmpp:bookmarks:1'>\
             <x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
             <value>http://jabber.org/protocol/pubsub#node_config</value></field>\
             <field var='pubsub#access_model'><value>open</value></field></x></configure></pubsub>";
         let is_refused = || {
-            scene
-                .ask_account(ITEMS, Relation::Subscriber)
+            fixture
+                .get_on_account(ITEMS, Relation::Subscriber)
                 .unwrap()
                 .is_err()
         };
         for request in [create, LEGACY, open] {
-            scene.tell_own_account(request).unwrap().unwrap();
+            fixture.set_on_own(request).unwrap().unwrap();
             assert!(is_refused(), "{request}");
         }
-        scene.load_again();
+        fixture.reload();
         assert!(is_refused());
     }
 
     #[test]
     fn a_list_longer_than_the_node_allows_loses_no_bookmark() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let one = "<publish-options><x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE' type='hidden'>\
             <value>http://jabber.org/protocol/pubsub#publish-options</value></field>\
             <field var='pubsub#access_model'><value>whitelist</value></field>\
             <field var='pubsub#max_items'><value>1</value></field></x></publish-options>";
-        scene
-            .tell_own_account(&publish("play", one))
+        fixture
+            .set_on_own(&publish("play", one))
             .unwrap()
             .unwrap();
         let two = LEGACY.replace(
             "</storage>",
             "<conference jid='orchard@muc.example'/></storage>",
         );
-        scene.tell_own_account(&two).unwrap().unwrap();
-        let storage = text(&scene.account_says(STORAGE, Relation::Own));
+        fixture.set_on_own(&two).unwrap().unwrap();
+        let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
         assert_eq!(storage.matches("<conference ").count(), 2);
     }
 
     #[test]
     fn unknown_children_of_a_legacy_bookmark_are_kept() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         for value in ["true", "false"] {
             let minimize = format!("<minimize xmlns='xmpp:gajim.org/bookmarks'>{value}</minimize>");
             let request = LEGACY.replace("</nick>", &format!("</nick>{minimize}"));
-            scene.tell_own_account(&request).unwrap().unwrap();
-            let storage = text(&scene.account_says(STORAGE, Relation::Own));
+            fixture.set_on_own(&request).unwrap().unwrap();
+            let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
             assert!(storage.contains(&format!("</nick>{minimize}</conference>")));
-            let items = text(&scene.account_says(ITEMS, Relation::Own));
+            let items = text(&fixture.account_reply(ITEMS, Relation::Own));
             assert!(items.contains(&format!("<extensions>{minimize}</extensions>")));
         }
     }
 
     #[test]
     fn clients_of_either_kind_have_the_same_bookmarks() {
-        let scene = Scene::new();
-        scene.tell_own_account(LEGACY).unwrap().unwrap();
-        let items = text(&scene.account_says(ITEMS, Relation::Own));
+        let fixture = TestHost::new();
+        fixture.set_on_own(LEGACY).unwrap().unwrap();
+        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
         assert!(items.contains("<item id='play@muc.example'><conference xmlns='urn:xmpp:bookmarks:1' name='The Play' autojoin='1'><nick>JC</nick>"), "{items}");
         assert!(
-            scene
-                .ask_account(ITEMS, Relation::Subscriber)
+            fixture
+                .get_on_account(ITEMS, Relation::Subscriber)
                 .unwrap()
                 .is_err()
         );
         let publish = "<pubsub xmlns='http://jabber.org/protocol/pubsub'><publish node='urn:xmpp:bookmarks:1'><item id='orchard@muc.example'>\
             <conference xmlns='urn:xmpp:bookmarks:1'><extensions><x xmlns='urn:example'/></extensions></conference></item></publish></pubsub>";
-        scene.tell_own_account(publish).unwrap().unwrap();
-        let storage = text(&scene.account_says(STORAGE, Relation::Own));
+        fixture.set_on_own(publish).unwrap().unwrap();
+        let storage = text(&fixture.account_reply(STORAGE, Relation::Own));
         assert!(
             storage.contains("jid='orchard@muc.example'") && storage.contains("<url "),
             "{storage}"
         );
         // The older client removes one, and renames the other, whose extensions stay.
         let renamed = "<query xmlns='jabber:iq:private'><storage xmlns='storage:bookmarks'><conference jid='orchard@muc.example' name='O'/></storage></query>";
-        scene.tell_own_account(renamed).unwrap().unwrap();
-        let items = text(&scene.account_says(ITEMS, Relation::Own));
+        fixture.set_on_own(renamed).unwrap().unwrap();
+        let items = text(&fixture.account_reply(ITEMS, Relation::Own));
         assert!(
             items.contains("name='O'><extensions>") && !items.contains("play@"),
             "{items}"

@@ -46,13 +46,13 @@ impl StreamFeature for ClientStateIndication {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     #[test]
     fn it_is_announced_to_who_has_authenticated_by_s4_1() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let announced = |stage| {
-            let features = scene.features.stream_features(stage, &scene.host);
+            let features = fixture.features.stream_features(stage, &fixture.host);
             features.contains(&ClientState::feature())
         };
         assert!(announced(Stage::Binding) && !announced(Stage::Authentication));

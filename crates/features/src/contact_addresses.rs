@@ -67,14 +67,14 @@ mod tests {
     use rookery_extension::Relation;
 
     use super::*;
-    use crate::fixture::{Scene, host_with_contacts};
+    use crate::fixture::{TestHost, host_with_contacts};
 
     const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 
     #[test]
     fn host_tells_its_contacts_in_the_form_of_s3() {
-        let scene = Scene::with_host(host_with_contacts());
-        let info = scene.host_says(INFO);
+        let fixture = TestHost::with_host(host_with_contacts());
+        let info = fixture.host_reply(INFO);
         let form = info.children().find_map(Form::parse).unwrap();
         assert_eq!(form.form_type, FormType::Result);
         assert_eq!(form.kind(), Some("http://jabber.org/network/serverinfo"));
@@ -87,19 +87,19 @@ mod tests {
             form.value("status-addresses"),
             Some("https://status.montague.lit")
         );
-        assert_eq!(form.field("sales-addresses"), None, "nobody sells");
+        assert_eq!(form.field("sales-addresses"), None, "empty list");
     }
 
     #[test]
     fn host_without_contacts_has_no_form() {
-        let info = Scene::new().host_says(INFO);
+        let info = TestHost::new().host_reply(INFO);
         assert_eq!(info.children().find_map(Form::parse), None);
     }
 
     #[test]
     fn accounts_do_not_tell_contacts() {
-        let scene = Scene::with_host(host_with_contacts());
-        let info = scene.account_says(INFO, Relation::Own);
+        let fixture = TestHost::with_host(host_with_contacts());
+        let info = fixture.account_reply(INFO, Relation::Own);
         assert_eq!(info.children().find_map(Form::parse), None);
     }
 }

@@ -77,21 +77,21 @@ mod tests {
     use rookery_stanza::Condition;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const TIME: &str = "<time xmlns='urn:xmpp:time'/>";
 
-    fn told(scene: &Scene) -> (String, String) {
-        let time = scene.host_says(TIME);
+    fn reported(fixture: &TestHost) -> (String, String) {
+        let time = fixture.host_reply(TIME);
         let text = |name| time.child(name, NAMESPACE).unwrap().text().into_owned();
         (text("tzo"), text("utc"))
     }
 
     #[tokio::test(start_paused = true)]
     async fn host_tells_offset_and_utc_by_s2() {
-        let scene = Scene::new();
-        let now = i64::try_from(scene.clock.unix_millis()).unwrap();
-        let (tzo, utc) = told(&scene);
+        let fixture = TestHost::new();
+        let now = i64::try_from(fixture.clock.unix_millis()).unwrap();
+        let (tzo, utc) = reported(&fixture);
         assert_eq!(tzo, "+00:00");
         assert!(
             utc.ends_with('Z') && utc.len() == "2006-12-19T17:58:35Z".len(),
@@ -102,27 +102,27 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_goes_on() {
-        let scene = Scene::new();
-        let before = date::parse(&told(&scene).1).unwrap();
+        let fixture = TestHost::new();
+        let before = date::parse(&reported(&fixture).1).unwrap();
         tokio::time::advance(Duration::from_secs(3600)).await;
-        assert_eq!(date::parse(&told(&scene).1), Some(before + 3_600_000));
+        assert_eq!(date::parse(&reported(&fixture).1), Some(before + 3_600_000));
     }
 
     #[test]
     fn accounts_have_no_time_of_their_own() {
-        assert_eq!(Scene::new().ask_account(TIME, Relation::Own), None);
+        assert_eq!(TestHost::new().get_on_account(TIME, Relation::Own), None);
     }
 
     #[test]
     fn nobody_sets_the_time() {
         let refused = Some(Err(Condition::BadRequest.into()));
-        assert_eq!(Scene::new().tell_host(TIME), refused);
+        assert_eq!(TestHost::new().set_on_host(TIME), refused);
     }
 
     #[test]
     fn host_reports_it_by_s4() {
-        let scene = Scene::new();
-        assert!(scene.host_announces("urn:xmpp:time"));
-        assert!(!scene.account_announces("urn:xmpp:time"));
+        let fixture = TestHost::new();
+        assert!(fixture.host_announces("urn:xmpp:time"));
+        assert!(!fixture.account_announces("urn:xmpp:time"));
     }
 }

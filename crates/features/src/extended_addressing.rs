@@ -286,7 +286,7 @@ impl HostHandler for ExtendedAddressing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     type Copies = Option<Result<Vec<Stanza>, StanzaError>>;
 
@@ -295,7 +295,7 @@ mod tests {
     }
 
     fn sent(kind: &str, attributes: &str, addresses: &str) -> Copies {
-        Scene::new().to_host(&format!(
+        TestHost::new().to_host(&format!(
             "<{kind} from='juliet@montague.lit/balcony' to='montague.lit' {attributes}>\
              <addresses xmlns='{NAMESPACE}'>{addresses}</addresses><body>hi</body></{kind}>"
         ))
@@ -411,7 +411,7 @@ mod tests {
         let address = |n| format!("<address type='bcc' jid='a{n}@montague.lit'/>");
         let addresses: String = (0..50).map(address).collect();
         let text = "x".repeat(25_000);
-        let got = Scene::new().to_host(&format!(
+        let got = TestHost::new().to_host(&format!(
             "<message to='montague.lit'><addresses xmlns='{NAMESPACE}'>{addresses}</addresses>\
              <body>{text}</body></message>"
         ));
@@ -439,12 +439,12 @@ mod tests {
         let to = "<address type='to' jid='romeo@montague.lit'/>";
         assert!(sent("message", "type='error'", to).is_none());
         let plain = "<message to='montague.lit'><body>hi</body></message>";
-        assert!(Scene::new().to_host(plain).is_none());
+        assert!(TestHost::new().to_host(plain).is_none());
     }
 
     #[test]
     fn host_announces_it_by_s2_1() {
-        assert!(Scene::new().host_announces(NAMESPACE));
+        assert!(TestHost::new().host_announces(NAMESPACE));
     }
 
     #[test]

@@ -321,9 +321,9 @@ impl IqRequest for CredentialsRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
-    fn scene() -> Scene {
+    fn fixture() -> TestHost {
         let external_services = Config {
             addresses: [
                 "stun:a.example",
@@ -335,7 +335,7 @@ mod tests {
             secret: "north".to_owned(),
             ..Config::default()
         };
-        Scene::with_config(&crate::Config {
+        TestHost::with_config(&crate::Config {
             external_services,
             ..crate::Config::default()
         })
@@ -343,10 +343,10 @@ mod tests {
 
     #[test]
     fn servers_are_told_with_credentials_that_a_turn_server_can_check() {
-        let scene = scene();
-        assert!(scene.host_announces(NAMESPACE));
-        scene.at(1_000_000);
-        let services = scene.host_says("<services xmlns='urn:xmpp:extdisco:2'/>");
+        let fixture = fixture();
+        assert!(fixture.host_announces(NAMESPACE));
+        fixture.at(1_000_000);
+        let services = fixture.host_reply("<services xmlns='urn:xmpp:extdisco:2'/>");
         let [stun, turn, turns] = &services.children().collect::<Vec<_>>()[..] else {
             panic!("{services:?}")
         };
@@ -366,14 +366,14 @@ mod tests {
 
     #[test]
     fn one_server_can_be_asked_for() {
-        let scene = scene();
+        let fixture = fixture();
         let of = |kind: &str| {
             let request = format!("<services xmlns='urn:xmpp:extdisco:2' type='{kind}'/>");
-            scene.host_says(&request).children().count()
+            fixture.host_reply(&request).children().count()
         };
         assert_eq!((of("turn"), of("ftp")), (1, 0));
         let request = "<credentials xmlns='urn:xmpp:extdisco:2'><service type='turn' host='b.example'/></credentials>";
-        assert_eq!(scene.host_says(request).children().count(), 1);
+        assert_eq!(fixture.host_reply(request).children().count(), 1);
     }
 
     #[test]

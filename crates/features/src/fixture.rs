@@ -27,19 +27,19 @@ use crate::{Config, FeatureContext, archive, catalog};
 pub(crate) type IqReply = Option<Result<Option<Element>, StanzaError>>;
 
 /// A host with all features installed.
-pub(crate) struct Scene {
+pub(crate) struct TestHost {
     pub(crate) host: Arc<Host>,
     pub(crate) features: Features,
     pub(crate) clock: Clock,
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) log: Arc<MemoryLog>,
     pub(crate) metrics: rookery_telemetry::Registry,
-    home: Mutex<Home>,
+    home: Mutex<FakeHome>,
 }
 
 /// Fake home of juliet's account: its state and the orders that it received.
 #[derive(Default)]
-struct Home {
+struct FakeHome {
     kept: FeatureState,
     available: bool,
     now: u64,
@@ -48,10 +48,10 @@ struct Home {
     results: Arc<Mutex<Vec<Stanza>>>,
 }
 
-/// The requesting session.
-struct Reader(Arc<Mutex<Vec<Stanza>>>);
+/// Collects the results sent to the requesting session.
+struct ResultCollector(Arc<Mutex<Vec<Stanza>>>);
 
-impl ResultSink for Reader {
+impl ResultSink for ResultCollector {
     fn send<'a>(
         &'a mut self,
         results: &'a mut (dyn Iterator<Item = Stanza> + Send),
@@ -61,20 +61,20 @@ impl ResultSink for Reader {
     }
 }
 
-impl Scene {
+impl TestHost {
     pub(crate) fn new() -> Self {
-        Self::made(host(Contacts::default()), &Config::default())
+        Self::build(host(Contacts::default()), &Config::default())
     }
 
     pub(crate) fn with_host(host: Host) -> Self {
-        Self::made(host, &Config::default())
+        Self::build(host, &Config::default())
     }
 
     pub(crate) fn with_config(config: &Config) -> Self {
-        Self::made(host(Contacts::default()), config)
+        Self::build(host(Contacts::default()), config)
     }
 
-    fn made(host: Host, config: &Config) -> Self {
+    fn build(host: Host, config: &Config) -> Self {
         let store = store();
         let parts = parts_on(store.clone());
         let log = Arc::new(MemoryLog::new());
@@ -108,9 +108,9 @@ impl Scene {
     }
 
     /// Reloads the account's state from the store.
-    pub(crate) fn load_again(&self) {
+    pub(crate) fn reload(&self) {
         let kinds = self.features.data_kinds();
-        let loaded = soon(self.store.load_account(&juliet(), kinds));
+        let loaded = resolve(self.store.load_account(&juliet(), kinds));
         let data = loaded.unwrap().unwrap().data;
         self.home.lock().kept = self.features.keep(&data).unwrap();
     }
@@ -131,14 +131,14 @@ impl Scene {
         filter: impl Fn(&Features, &mut Stanza, AccountView<'_>) -> Verdict,
     ) -> (Verdict, Stanza) {
         let mut stanza = stanza(xml);
-        let verdict = self.look(|view| filter(&self.features, &mut stanza, view));
+        let verdict = self.with_view(|view| filter(&self.features, &mut stanza, view));
         (verdict, stanza)
     }
 
     /// Runs the host handlers on a stanza from one of juliet's clients.
     pub(crate) fn to_host(&self, xml: &str) -> Option<Result<Vec<Stanza>, StanzaError>> {
         let stanza = stanza(xml);
-        self.look(|view| self.features.to_host(&stanza, &self.host, view))
+        self.with_view(|view| self.features.to_host(&stanza, &self.host, view))
     }
 
     /// Runs the host handlers on a message from another server, and returns the stanzas that they send.
@@ -148,14 +148,14 @@ impl Scene {
 
     /// Simulates one of juliet's clients sending a stanza to another server.
     pub(crate) fn send_to_other_server(&self, xml: &str) {
-        let orders = self.look(|view| self.features.sent_to_other_server(&stanza(xml), view));
-        self.obey(orders);
+        let orders = self.with_view(|view| self.features.sent_to_other_server(&stanza(xml), view));
+        self.apply_orders(orders);
     }
 
     /// Whether presence passes between juliet and this address.
     pub(crate) fn shares_presence(&self, with: &str) -> bool {
         let with = Jid::parse(with).unwrap();
-        self.look(|view| self.features.shares_presence(&with, view))
+        self.with_view(|view| self.features.shares_presence(&with, view))
     }
 
     /// Simulates a presence broadcast by juliet. `available` is the account's state afterwards.
@@ -168,14 +168,14 @@ impl Scene {
             stanza: &presence,
             initial: !before,
         };
-        let orders = self.look(|view| self.features.presence(event, view));
-        self.obey(orders);
+        let orders = self.with_view(|view| self.features.presence(event, view));
+        self.apply_orders(orders);
     }
 
     /// Simulates a subscription request to juliet. `None` if no feature approves it for her.
     pub(crate) fn requested(&self, request: &Stanza) -> Option<Vec<Order>> {
-        let orders = self.look(|view| self.features.requested(request, view))?;
-        self.obey(orders.clone());
+        let orders = self.with_view(|view| self.features.requested(request, view))?;
+        self.apply_orders(orders.clone());
         Some(orders)
     }
 
@@ -186,8 +186,8 @@ impl Scene {
             stanza: &message,
             count,
         };
-        let orders = self.look(|view| self.features.waits(&[waiting], view));
-        self.obey(orders);
+        let orders = self.with_view(|view| self.features.waits(&[waiting], view));
+        self.apply_orders(orders);
     }
 
     /// Simulates a reply to a request that juliet's account sent.
@@ -197,8 +197,8 @@ impl Scene {
         id: &str,
         answer: Result<(), &StanzaError>,
     ) {
-        let orders = self.look(|view| self.features.answered_from_outside(from, id, answer, view));
-        self.obey(orders);
+        let orders = self.with_view(|view| self.features.answered_from_outside(from, id, answer, view));
+        self.apply_orders(orders);
     }
 
     /// Takes the stanzas sent to the requesting session since the last call.
@@ -206,7 +206,7 @@ impl Scene {
         std::mem::take(&mut self.home.lock().results.lock())
     }
 
-    fn look<T>(&self, look: impl FnOnce(AccountView<'_>) -> T) -> T {
+    fn with_view<T>(&self, look: impl FnOnce(AccountView<'_>) -> T) -> T {
         let (kept, available, now) = {
             let home = self.home.lock();
             (home.kept.clone(), home.available, home.now)
@@ -222,70 +222,70 @@ impl Scene {
         })
     }
 
-    fn obey(&self, orders: Vec<Order>) {
+    fn apply_orders(&self, orders: Vec<Order>) {
         for order in orders {
             match order {
                 Order::Keep(keep) => self.home.lock().kept.apply(keep),
                 Order::Store(update) => {
-                    soon(self.store.update_data(update, Fence::NONE)).unwrap();
+                    resolve(self.store.update_data(update, Fence::NONE)).unwrap();
                 }
                 order => self.home.lock().orders.push(order),
             }
         }
     }
 
-    /// An iq of type get to the host.
-    pub(crate) fn ask_host(&self, payload: &str) -> IqReply {
+    /// Sends an IQ get to the host.
+    pub(crate) fn get_on_host(&self, payload: &str) -> IqReply {
         self.request(IqMethod::Get, payload, &Addressee::Host)
     }
 
-    /// An iq of type set to the host.
-    pub(crate) fn tell_host(&self, payload: &str) -> IqReply {
+    /// Sends an IQ set to the host.
+    pub(crate) fn set_on_host(&self, payload: &str) -> IqReply {
         self.request(IqMethod::Set, payload, &Addressee::Host)
     }
 
-    /// An iq of type get to an account.
-    pub(crate) fn ask_account(&self, payload: &str, relation: Relation) -> IqReply {
+    /// Sends an IQ get to juliet's account from a requester with this relation.
+    pub(crate) fn get_on_account(&self, payload: &str, relation: Relation) -> IqReply {
         self.request(IqMethod::Get, payload, &to_juliet(relation))
     }
 
-    /// An iq of type get to one's own account.
-    pub(crate) fn ask_own_account(&self, payload: &str) -> IqReply {
-        self.ask_account(payload, Relation::Own)
+    /// Sends an IQ get from juliet to her own account.
+    pub(crate) fn get_on_own(&self, payload: &str) -> IqReply {
+        self.get_on_account(payload, Relation::Own)
     }
 
-    /// An iq of type set to one's own account.
-    pub(crate) fn tell_own_account(&self, payload: &str) -> IqReply {
-        self.tell_account(payload, Relation::Own)
+    /// Sends an IQ set from juliet to her own account.
+    pub(crate) fn set_on_own(&self, payload: &str) -> IqReply {
+        self.set_on_account(payload, Relation::Own)
     }
 
     /// Whether juliet's conversation with an address is archived.
     pub(crate) fn archives(&self, contact: &str) -> bool {
         let contact = Jid::parse(contact).unwrap();
-        self.look(|view| self.features.archives(&contact, &self.host, view))
+        self.with_view(|view| self.features.archives(&contact, &self.host, view))
     }
 
-    /// An iq of type set to an account.
-    pub(crate) fn tell_account(&self, payload: &str, relation: Relation) -> IqReply {
+    /// Sends an IQ set to juliet's account from a requester with this relation.
+    pub(crate) fn set_on_account(&self, payload: &str, relation: Relation) -> IqReply {
         self.request(IqMethod::Set, payload, &to_juliet(relation))
     }
 
     /// Returns the payload of the host's reply.
-    pub(crate) fn host_says(&self, payload: &str) -> Element {
-        result(self.ask_host(payload))
+    pub(crate) fn host_reply(&self, payload: &str) -> Element {
+        result(self.get_on_host(payload))
     }
 
     /// Returns the payload of the server's reply on behalf of an account.
-    pub(crate) fn account_says(&self, payload: &str, relation: Relation) -> Element {
-        result(self.ask_account(payload, relation))
+    pub(crate) fn account_reply(&self, payload: &str, relation: Relation) -> Element {
+        result(self.get_on_account(payload, relation))
     }
 
     pub(crate) fn host_announces(&self, feature: &str) -> bool {
-        announces(&self.host_says(INFO), feature)
+        announces(&self.host_reply(INFO), feature)
     }
 
     pub(crate) fn account_announces(&self, feature: &str) -> bool {
-        announces(&self.account_says(INFO, Relation::Own), feature)
+        announces(&self.account_reply(INFO, Relation::Own), feature)
     }
 
     fn request(&self, method: IqMethod, payload: &str, addressee: &Addressee) -> IqReply {
@@ -296,7 +296,7 @@ impl Scene {
         let from = Jid::parse(from).unwrap();
         let payload = Element::parse_str(payload).unwrap();
         let (host, features) = (&self.host, &self.features);
-        let answer = self.look(|account| {
+        let answer = self.with_view(|account| {
             let context = IqContext {
                 method,
                 from: &from,
@@ -314,24 +314,24 @@ impl Scene {
     fn finish(&self, answer: Answer) -> Result<Option<Element>, StanzaError> {
         match answer {
             Answer::Now(answer) => answer,
-            Answer::Later(answer) => soon(answer),
+            Answer::Later(answer) => resolve(answer),
             Answer::Ordered(outcome) => {
                 let Outcome {
                     answer,
                     before,
                     after,
-                } = soon(outcome);
-                self.obey(before);
-                self.obey(after);
+                } = resolve(outcome);
+                self.apply_orders(before);
+                self.apply_orders(after);
                 answer
             }
             Answer::Results(results) => {
-                self.obey(results.orders.clone());
-                let reader = Reader(self.home.lock().results.clone());
-                soon(results.answer(Box::new(reader)))
+                self.apply_orders(results.orders.clone());
+                let reader = ResultCollector(self.home.lock().results.clone());
+                resolve(results.answer(Box::new(reader)))
             }
             Answer::Offline(answer) => {
-                let offline = soon(self.log.list_owed(&juliet(), None, usize::MAX));
+                let offline = resolve(self.log.list_owed(&juliet(), None, usize::MAX));
                 self.finish(answer(offline.map_err(|error| refusal(&error))?))
             }
         }
@@ -392,12 +392,12 @@ pub(crate) fn store() -> Arc<MemoryStore> {
         sha512: keys(),
     };
     let store = MemoryStore::new();
-    soon(store.create_accounts(vec![(juliet(), credentials)])).unwrap();
+    resolve(store.create_accounts(vec![(juliet(), credentials)])).unwrap();
     Arc::new(store)
 }
 
 /// Resolves a future that waits only for the in-memory store.
-fn soon<T>(future: impl Future<Output = T>) -> T {
+fn resolve<T>(future: impl Future<Output = T>) -> T {
     future
         .now_or_never()
         .expect("a store in memory answers at once")

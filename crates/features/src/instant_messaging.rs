@@ -59,11 +59,11 @@ impl StreamFeature for PreApproval {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     fn announced(stage: Stage, name: &str, namespace: &str) -> bool {
-        let scene = Scene::new();
-        let features = scene.features.stream_features(stage, &scene.host);
+        let fixture = TestHost::new();
+        let features = fixture.features.stream_features(stage, &fixture.host);
         features.iter().any(|feature| feature.is(name, namespace))
     }
 

@@ -234,100 +234,100 @@ impl AccountData for LastLogout {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{IqReply, Scene};
+    use crate::fixture::{IqReply, TestHost};
 
     const LAST: &str = "<query xmlns='jabber:iq:last'/>";
     const GONE: &str = "<presence type='unavailable'><status>Heading Home</status></presence>";
 
-    /// Seconds and status.
-    fn told(got: IqReply) -> (u64, String) {
+    /// The seconds and status text of a reply.
+    fn reported(got: IqReply) -> (u64, String) {
         let query = got.unwrap().unwrap().unwrap();
         let seconds = query.attribute("seconds").unwrap().parse().unwrap();
         (seconds, query.text().into_owned())
     }
 
-    /// An account that left at second 100.
-    fn left() -> Scene {
-        let scene = Scene::new();
-        scene.broadcast("<presence/>", true);
-        scene.at(100_000);
-        scene.broadcast(GONE, false);
-        scene.at(1_003_999);
-        scene
+    /// A fixture whose account went offline at second 100.
+    fn left() -> TestHost {
+        let fixture = TestHost::new();
+        fixture.broadcast("<presence/>", true);
+        fixture.at(100_000);
+        fixture.broadcast(GONE, false);
+        fixture.at(1_003_999);
+        fixture
     }
 
     #[test]
     fn account_that_left_says_when_and_with_which_status_by_s3() {
-        let got = left().ask_account(LAST, Relation::Subscriber);
-        assert_eq!(told(got), (903, "Heading Home".to_owned()));
+        let got = left().get_on_account(LAST, Relation::Subscriber);
+        assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
     #[test]
     fn it_is_remembered_when_the_account_leaves_memory() {
-        let scene = left();
-        scene.load_again();
-        let got = scene.ask_account(LAST, Relation::Subscriber);
-        assert_eq!(told(got), (903, "Heading Home".to_owned()));
+        let fixture = left();
+        fixture.reload();
+        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
     #[test]
     fn account_that_is_there_says_nothing_but_zero_by_s3() {
-        let scene = left();
-        scene.broadcast("<presence/>", true);
-        let got = scene.ask_account(LAST, Relation::Subscriber);
-        assert_eq!(told(got), (0, String::new()));
-        // One of several resources left.
-        scene.broadcast(GONE, true);
-        let got = scene.ask_account(LAST, Relation::Subscriber);
-        assert_eq!(told(got), (0, String::new()));
+        let fixture = left();
+        fixture.broadcast("<presence/>", true);
+        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        assert_eq!(reported(got), (0, String::new()));
+        // One of several resources goes offline.
+        fixture.broadcast(GONE, true);
+        let got = fixture.get_on_account(LAST, Relation::Subscriber);
+        assert_eq!(reported(got), (0, String::new()));
     }
 
     #[test]
     fn ones_own_account_is_there_by_s3() {
-        assert_eq!(told(left().ask_own_account(LAST)), (0, String::new()));
+        assert_eq!(reported(left().get_on_own(LAST)), (0, String::new()));
     }
 
     #[test]
     fn strangers_learn_nothing_by_s3_and_s8() {
-        for scene in [left(), Scene::new()] {
-            let got = scene.ask_account(LAST, Relation::Stranger);
+        for fixture in [left(), TestHost::new()] {
+            let got = fixture.get_on_account(LAST, Relation::Stranger);
             assert_eq!(got, Some(Err(Condition::Forbidden.into())));
         }
     }
 
     #[test]
     fn account_that_never_was_there_has_no_last_activity() {
-        let got = Scene::new().ask_account(LAST, Relation::Subscriber);
+        let got = TestHost::new().get_on_account(LAST, Relation::Subscriber);
         assert_eq!(got, Some(Err(Condition::ItemNotFound.into())));
     }
 
     #[test]
     fn long_status_is_cut_between_characters() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let long = "é".repeat(2000);
         let gone = format!("<presence type='unavailable'><status>a{long}</status></presence>");
-        scene.broadcast(&gone, false);
-        let (_, status) = told(scene.ask_account(LAST, Relation::Subscriber));
+        fixture.broadcast(&gone, false);
+        let (_, status) = reported(fixture.get_on_account(LAST, Relation::Subscriber));
         assert_eq!(status.len(), MAX_STATUS_BYTES - 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn host_says_how_long_it_runs_by_s5() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         tokio::time::advance(std::time::Duration::from_secs(123)).await;
-        assert_eq!(told(scene.ask_host(LAST)), (123, String::new()));
+        assert_eq!(reported(fixture.get_on_host(LAST)), (123, String::new()));
     }
 
     #[test]
     fn it_is_only_asked_for_by_s2() {
         let bad = Some(Err(Condition::BadRequest.into()));
-        assert_eq!(Scene::new().tell_host(LAST), bad);
+        assert_eq!(TestHost::new().set_on_host(LAST), bad);
     }
 
     #[test]
     fn hosts_and_accounts_announce_it_by_s6() {
-        let scene = Scene::new();
-        assert!(scene.host_announces("jabber:iq:last"));
-        assert!(scene.account_announces("jabber:iq:last"));
+        let fixture = TestHost::new();
+        assert!(fixture.host_announces("jabber:iq:last"));
+        assert!(fixture.account_announces("jabber:iq:last"));
     }
 }

@@ -44,18 +44,18 @@ fn form(host: &Host) -> Option<Form> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{Scene, montague};
+    use crate::fixture::{TestHost, montague};
 
     const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 
     #[test]
     fn host_tells_where_outages_are_told_in_the_form_of_s2_1() {
         let document = "https://status.example.net/montague.json";
-        let scene = Scene::with_host(Host {
+        let fixture = TestHost::with_host(Host {
             outages: vec![document.to_owned()],
             ..montague()
         });
-        let form = scene.host_says(INFO).children().find_map(Form::parse);
+        let form = fixture.host_reply(INFO).children().find_map(Form::parse);
         let form = form.unwrap();
         assert_eq!(form.form_type, FormType::Result);
         assert_eq!(form.kind(), Some("urn:xmpp:sos:0"));

@@ -53,40 +53,40 @@ mod tests {
     use rookery_stanza::Condition;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const PING: &str = "<ping xmlns='urn:xmpp:ping'/>";
 
     #[test]
     fn host_answers_with_an_empty_result_by_s4_2() {
-        assert_eq!(Scene::new().ask_host(PING), Some(Ok(None)));
+        assert_eq!(TestHost::new().get_on_host(PING), Some(Ok(None)));
     }
 
     #[test]
     fn own_account_stands_for_the_server_by_s4_2() {
-        assert_eq!(Scene::new().ask_own_account(PING), Some(Ok(None)));
+        assert_eq!(TestHost::new().get_on_own(PING), Some(Ok(None)));
     }
 
     #[test]
     fn account_answers_only_those_who_may_know_of_it_by_s4_4() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         assert_eq!(
-            scene.ask_account(PING, Relation::Subscriber),
+            fixture.get_on_account(PING, Relation::Subscriber),
             Some(Ok(None))
         );
-        assert_eq!(scene.ask_account(PING, Relation::Stranger), None);
+        assert_eq!(fixture.get_on_account(PING, Relation::Stranger), None);
     }
 
     #[test]
     fn ping_is_a_get_by_s3() {
         let refused = Some(Err(Condition::BadRequest.into()));
-        assert_eq!(Scene::new().tell_host(PING), refused);
+        assert_eq!(TestHost::new().set_on_host(PING), refused);
     }
 
     #[test]
     fn host_and_accounts_report_it_by_s5() {
-        let scene = Scene::new();
-        assert!(scene.host_announces("urn:xmpp:ping"));
-        assert!(scene.account_announces("urn:xmpp:ping"));
+        let fixture = TestHost::new();
+        assert!(fixture.host_announces("urn:xmpp:ping"));
+        assert!(fixture.account_announces("urn:xmpp:ping"));
     }
 }

@@ -303,18 +303,18 @@ impl IqRequest for PrivateRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{IqReply, Scene};
+    use crate::fixture::{IqReply, TestHost};
 
     fn query(children: &str) -> String {
         format!("<query xmlns='jabber:iq:private'>{children}</query>")
     }
 
-    fn set(scene: &Scene, children: &str) -> IqReply {
-        scene.tell_account(&query(children), Relation::Own)
+    fn set(fixture: &TestHost, children: &str) -> IqReply {
+        fixture.set_on_account(&query(children), Relation::Own)
     }
 
-    fn get(scene: &Scene, children: &str) -> Element {
-        scene.account_says(&query(children), Relation::Own)
+    fn get(fixture: &TestHost, children: &str) -> Element {
+        fixture.account_reply(&query(children), Relation::Own)
     }
 
     fn condition(got: IqReply) -> Option<Condition> {
@@ -328,18 +328,18 @@ mod tests {
 
     #[test]
     fn element_is_kept_and_got_back_by_s2_3() {
-        let scene = Scene::new();
-        assert_eq!(set(&scene, EXODUS), Some(Ok(None)));
-        let got = get(&scene, "<exodus xmlns='exodus:prefs'/>");
+        let fixture = TestHost::new();
+        assert_eq!(set(&fixture, EXODUS), Some(Ok(None)));
+        let got = get(&fixture, "<exodus xmlns='exodus:prefs'/>");
         assert_eq!(got, Element::parse_str(&query(EXODUS)).unwrap());
     }
 
     #[test]
     fn bookmarks_of_xep_0048_are_such_an_element() {
-        let scene = Scene::new();
-        set(&scene, EXODUS);
-        assert_eq!(set(&scene, BOOKMARKS), Some(Ok(None)));
-        let got = get(&scene, "<storage xmlns='storage:bookmarks'/>");
+        let fixture = TestHost::new();
+        set(&fixture, EXODUS);
+        assert_eq!(set(&fixture, BOOKMARKS), Some(Ok(None)));
+        let got = get(&fixture, "<storage xmlns='storage:bookmarks'/>");
         assert_eq!(got, Element::parse_str(&query(BOOKMARKS)).unwrap());
     }
 
@@ -347,43 +347,43 @@ mod tests {
     fn element_that_is_not_there_is_empty() {
         let asked = "<exodus xmlns='exodus:prefs'/>";
         assert_eq!(
-            get(&Scene::new(), asked),
+            get(&TestHost::new(), asked),
             Element::parse_str(&query(asked)).unwrap()
         );
     }
 
     #[test]
     fn later_element_takes_the_place_of_the_one_of_its_name() {
-        let scene = Scene::new();
-        set(&scene, EXODUS);
+        let fixture = TestHost::new();
+        set(&fixture, EXODUS);
         let second = "<exodus xmlns='exodus:prefs'><x/></exodus>";
-        set(&scene, second);
-        let got = get(&scene, "<exodus xmlns='exodus:prefs'/>");
+        set(&fixture, second);
+        let got = get(&fixture, "<exodus xmlns='exodus:prefs'/>");
         assert_eq!(got, Element::parse_str(&query(second)).unwrap());
-        set(&scene, "<exodus xmlns='exodus:prefs'/>");
-        let got = get(&scene, "<exodus xmlns='exodus:prefs'/>");
+        set(&fixture, "<exodus xmlns='exodus:prefs'/>");
+        let got = get(&fixture, "<exodus xmlns='exodus:prefs'/>");
         assert_eq!(got.children().next().unwrap().children().count(), 0);
     }
 
     #[test]
     fn request_without_a_child_gets_the_conditions_of_s2_3() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         assert_eq!(
-            condition(scene.ask_own_account(&query(""))),
+            condition(fixture.get_on_own(&query(""))),
             Some(Condition::BadRequest)
         );
-        assert_eq!(condition(set(&scene, "")), Some(Condition::NotAcceptable));
+        assert_eq!(condition(set(&fixture, "")), Some(Condition::NotAcceptable));
     }
 
     #[test]
     fn child_without_a_namespace_of_its_own_is_not_acceptable_by_s2_3() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         for child in ["<exodus/>", "<exodus xmlns=''/>"] {
             assert_eq!(
-                condition(set(&scene, child)),
+                condition(set(&fixture, child)),
                 Some(Condition::NotAcceptable)
             );
-            let got = scene.ask_own_account(&query(child));
+            let got = fixture.get_on_own(&query(child));
             assert_eq!(condition(got), Some(Condition::NotAcceptable));
         }
     }
@@ -392,42 +392,42 @@ mod tests {
     fn one_namespace_is_asked_for_at_a_time_by_s2_3() {
         let two = query("<a xmlns='urn:a'/><a xmlns='urn:b'/>");
         assert_eq!(
-            condition(Scene::new().ask_own_account(&two)),
+            condition(TestHost::new().get_on_own(&two)),
             Some(Condition::BadRequest)
         );
     }
 
     #[test]
     fn elements_of_one_namespace_are_kept_together_by_s2_3() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let both = "<a xmlns='urn:a'>1</a><b xmlns='urn:a'>2</b>";
-        assert_eq!(set(&scene, both), Some(Ok(None)));
-        let got = get(&scene, "<a xmlns='urn:a'/><b xmlns='urn:a'/>");
+        assert_eq!(set(&fixture, both), Some(Ok(None)));
+        let got = get(&fixture, "<a xmlns='urn:a'/><b xmlns='urn:a'/>");
         assert_eq!(got, Element::parse_str(&query(both)).unwrap());
     }
 
     #[test]
     fn element_that_is_asked_for_again_and_again_is_answered_once() {
-        let scene = Scene::new();
-        set(&scene, "<a xmlns='urn:a'>1</a>");
-        let got = get(&scene, &"<a xmlns='urn:a'/><b xmlns='urn:a'/>".repeat(3));
+        let fixture = TestHost::new();
+        set(&fixture, "<a xmlns='urn:a'>1</a>");
+        let got = get(&fixture, &"<a xmlns='urn:a'/><b xmlns='urn:a'/>".repeat(3));
         let once = query("<a xmlns='urn:a'>1</a><b xmlns='urn:a'/>");
         assert_eq!(got, Element::parse_str(&once).unwrap());
     }
 
     #[test]
     fn nobody_reads_or_writes_the_elements_of_others_by_s4() {
-        let scene = Scene::new();
-        set(&scene, EXODUS);
+        let fixture = TestHost::new();
+        set(&fixture, EXODUS);
         for relation in [Relation::Subscriber, Relation::Stranger] {
-            assert_eq!(scene.ask_account(&query(EXODUS), relation), None);
-            assert_eq!(scene.tell_account(&query(EXODUS), relation), None);
+            assert_eq!(fixture.get_on_account(&query(EXODUS), relation), None);
+            assert_eq!(fixture.set_on_account(&query(EXODUS), relation), None);
         }
     }
 
     #[test]
     fn element_has_a_limit() {
-        let scene = Scene::with_config(&crate::Config {
+        let fixture = TestHost::with_config(&crate::Config {
             private_storage: Config {
                 max_element_bytes: 100,
                 max_elements: 2,
@@ -436,30 +436,30 @@ mod tests {
         });
         let large = format!("<a xmlns='urn:a'>{}</a>", "x".repeat(100));
         assert_eq!(
-            condition(set(&scene, &large)),
+            condition(set(&fixture, &large)),
             Some(Condition::NotAcceptable)
         );
-        set(&scene, "<a xmlns='urn:a'>1</a><b xmlns='urn:a'>2</b>");
-        let third = set(&scene, "<c xmlns='urn:a'>3</c>");
+        set(&fixture, "<a xmlns='urn:a'>1</a><b xmlns='urn:a'>2</b>");
+        let third = set(&fixture, "<c xmlns='urn:a'>3</c>");
         assert_eq!(condition(third), Some(Condition::ResourceConstraint));
         assert_eq!(
-            set(&scene, "<a xmlns='urn:a'>4</a>"),
+            set(&fixture, "<a xmlns='urn:a'>4</a>"),
             Some(Ok(None)),
-            "not one more"
+            "a replacement does not count"
         );
     }
 
     #[test]
     fn account_has_a_limit() {
-        let scene = Scene::with_config(&crate::Config {
+        let fixture = TestHost::with_config(&crate::Config {
             bytes_per_account: 200,
             ..crate::Config::default()
         });
         let large = format!("<a xmlns='urn:a'>{}</a>", "x".repeat(200));
         assert_eq!(
-            condition(set(&scene, &large)),
+            condition(set(&fixture, &large)),
             Some(Condition::ResourceConstraint)
         );
-        assert_eq!(set(&scene, "<a xmlns='urn:a'>1</a>"), Some(Ok(None)));
+        assert_eq!(set(&fixture, "<a xmlns='urn:a'>1</a>"), Some(Ok(None)));
     }
 }

@@ -64,15 +64,15 @@ mod tests {
     use rookery_stanza::Condition;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const SESSION: &str = "<session xmlns='urn:ietf:params:xml:ns:xmpp-session'/>";
 
     #[test]
     fn feature_is_announced_after_authentication_by_s3() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         let announced = |stage| {
-            let features = scene.features.stream_features(stage, &scene.host);
+            let features = fixture.features.stream_features(stage, &fixture.host);
             features
                 .into_iter()
                 .find(|feature| feature.is("session", ns::SESSION))
@@ -84,21 +84,21 @@ mod tests {
 
     #[test]
     fn session_is_granted_by_s3() {
-        let scene = Scene::new();
-        assert_eq!(scene.tell_host(SESSION), Some(Ok(None)));
-        assert_eq!(scene.tell_account(SESSION, Relation::Own), Some(Ok(None)));
+        let fixture = TestHost::new();
+        assert_eq!(fixture.set_on_host(SESSION), Some(Ok(None)));
+        assert_eq!(fixture.set_on_account(SESSION, Relation::Own), Some(Ok(None)));
     }
 
     #[test]
     fn session_is_set_not_got_by_s3() {
         let refused = Some(Err(Condition::BadRequest.into()));
-        assert_eq!(Scene::new().ask_host(SESSION), refused);
+        assert_eq!(TestHost::new().get_on_host(SESSION), refused);
     }
 
     #[test]
     fn nobody_establishes_a_session_for_others() {
         assert_eq!(
-            Scene::new().tell_account(SESSION, Relation::Subscriber),
+            TestHost::new().set_on_account(SESSION, Relation::Subscriber),
             None
         );
     }

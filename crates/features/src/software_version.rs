@@ -85,53 +85,53 @@ mod tests {
     use rookery_stanza::Condition;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const VERSION: &str = "<query xmlns='jabber:iq:version'/>";
 
-    fn told(scene: &Scene, name: &str) -> Option<String> {
-        let version = scene.host_says(VERSION);
+    fn reported(fixture: &TestHost, name: &str) -> Option<String> {
+        let version = fixture.host_reply(VERSION);
         version
             .child(name, ns::VERSION)
-            .map(|told| told.text().into_owned())
+            .map(|reported| reported.text().into_owned())
     }
 
     #[test]
     fn host_tells_name_and_version_by_s2() {
-        let scene = Scene::new();
-        assert_eq!(told(&scene, "name").as_deref(), Some("Rookery"));
+        let fixture = TestHost::new();
+        assert_eq!(reported(&fixture, "name").as_deref(), Some("Rookery"));
         assert_eq!(
-            told(&scene, "version").as_deref(),
+            reported(&fixture, "version").as_deref(),
             Some(env!("CARGO_PKG_VERSION"))
         );
     }
 
     #[test]
     fn operating_system_is_told_only_when_allowed_by_s5() {
-        assert_eq!(told(&Scene::new(), "os"), None);
+        assert_eq!(reported(&TestHost::new(), "os"), None);
         let config = Config {
             operating_system: true,
         };
-        let open = Scene::with_config(&crate::Config {
+        let open = TestHost::with_config(&crate::Config {
             software_version: config,
             ..crate::Config::default()
         });
-        assert_eq!(told(&open, "os").as_deref(), Some(std::env::consts::OS));
+        assert_eq!(reported(&open, "os").as_deref(), Some(std::env::consts::OS));
     }
 
     #[test]
     fn accounts_are_no_software() {
-        assert_eq!(Scene::new().ask_account(VERSION, Relation::Own), None);
+        assert_eq!(TestHost::new().get_on_account(VERSION, Relation::Own), None);
     }
 
     #[test]
     fn nobody_sets_the_version() {
         let refused = Some(Err(Condition::BadRequest.into()));
-        assert_eq!(Scene::new().tell_host(VERSION), refused);
+        assert_eq!(TestHost::new().set_on_host(VERSION), refused);
     }
 
     #[test]
     fn host_reports_it_by_s4() {
-        assert!(Scene::new().host_announces("jabber:iq:version"));
+        assert!(TestHost::new().host_announces("jabber:iq:version"));
     }
 }

@@ -183,7 +183,7 @@ impl StanzaFilter for Strangers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     #[test]
     fn messages_of_strangers_are_refused_where_the_operator_wants_that() {
@@ -193,13 +193,13 @@ mod tests {
             )
         };
         let mut config = crate::Config::default();
-        let scene = Scene::with_config(&config);
+        let fixture = TestHost::with_config(&config);
         let stranger = message("tybalt@capulet.lit/x", "chat");
-        assert_eq!(scene.inbound(&stranger).0, Verdict::Pass);
+        assert_eq!(fixture.inbound(&stranger).0, Verdict::Pass);
         config.strangers.messages = Messages::Refuse;
-        let scene = Scene::with_config(&config);
-        let Verdict::Refuse(error) = scene.inbound(&stranger).0 else {
-            panic!("it arrives");
+        let fixture = TestHost::with_config(&config);
+        let Verdict::Refuse(error) = fixture.inbound(&stranger).0 else {
+            panic!("the message was not refused");
         };
         assert_eq!(error.condition, Condition::PolicyViolation);
         for known in [
@@ -207,55 +207,55 @@ mod tests {
             message("orchard@conference.capulet.lit/tybalt", "groupchat"),
             message("tybalt@capulet.lit/x", "error"),
         ] {
-            assert_eq!(scene.inbound(&known).0, Verdict::Pass, "{known}");
+            assert_eq!(fixture.inbound(&known).0, Verdict::Pass, "{known}");
         }
     }
 
-    fn refusing() -> Scene {
+    fn refusing() -> TestHost {
         let mut config = crate::Config::default();
         config.strangers.messages = Messages::Refuse;
-        Scene::with_config(&config)
+        TestHost::with_config(&config)
     }
 
-    fn allows_push(scene: &Scene, from: &str) -> bool {
+    fn is_accepted(fixture: &TestHost, from: &str) -> bool {
         let message = format!("<message from='{from}' to='juliet@montague.lit'/>");
-        scene.inbound(&message).0 == Verdict::Pass
+        fixture.inbound(&message).0 == Verdict::Pass
     }
 
     #[test]
     fn who_was_written_to_may_answer_also_after_a_restart() {
-        let scene = refusing();
-        scene.send_to_other_server(
+        let fixture = refusing();
+        fixture.send_to_other_server(
             "<message to='tybalt@capulet.lit/a' type='chat'><body>x</body></message>",
         );
-        scene.send_to_other_server("<message to='sampson@capulet.lit'><received xmlns='urn:xmpp:receipts' id='1'/></message>");
-        scene.send_to_other_server(
+        fixture.send_to_other_server("<message to='sampson@capulet.lit'><received xmlns='urn:xmpp:receipts' id='1'/></message>");
+        fixture.send_to_other_server(
             "<iq to='news.capulet.lit' type='set' id='1'><a xmlns='b'/></iq>",
         );
-        scene.send_to_other_server(
+        fixture.send_to_other_server(
             "<iq to='sampson@capulet.lit' type='get' id='2'><a xmlns='b'/></iq>",
         );
         for _ in 0..2 {
             assert!(
-                allows_push(&scene, "tybalt@capulet.lit/b")
-                    && allows_push(&scene, "news.capulet.lit")
+                is_accepted(&fixture, "tybalt@capulet.lit/b")
+                    && is_accepted(&fixture, "news.capulet.lit")
             );
-            assert!(!allows_push(&scene, "sampson@capulet.lit"));
-            scene.load_again();
+            assert!(!is_accepted(&fixture, "sampson@capulet.lit"));
+            fixture.reload();
         }
     }
 
     #[test]
     fn of_too_many_who_were_written_to_the_earliest_is_a_stranger_again() {
-        let scene = refusing();
+        let fixture = refusing();
         for number in (0..=MAX_CORRESPONDENTS).rev() {
-            scene.at((MAX_CORRESPONDENTS - number) as u64);
-            scene.send_to_other_server(&format!(
+            fixture.at((MAX_CORRESPONDENTS - number) as u64);
+            fixture.send_to_other_server(&format!(
                 "<message to='{number}@capulet.lit'><body>x</body></message>"
             ));
         }
-        scene.load_again();
-        let is_known = |number: &usize| allows_push(&scene, &format!("{number}@capulet.lit"));
+        fixture.reload();
+        let is_known = |number: &usize| is_accepted(&fixture, &format!("{number}@capulet.lit"));
         assert!(
             (0..=MAX_CORRESPONDENTS)
                 .filter(is_known)

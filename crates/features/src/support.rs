@@ -149,7 +149,7 @@ mod tests {
     use rookery_xml::Element;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     const DOAP: &str = "http://usefulinc.com/ns/doap#";
     const XMPP: &str = "https://linkmauve.fr/ns/xmpp-doap#";
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn documents_do_not_depend_on_the_order_of_features() {
-        let mut specs = Scene::new().features.specs().to_vec();
+        let mut specs = TestHost::new().features.specs().to_vec();
         let (table, doap_file) = (support_table(&specs), doap(&specs));
         specs.reverse();
         assert_eq!(support_table(&specs), table);

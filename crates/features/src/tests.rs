@@ -8,10 +8,10 @@ use rookery_lifecycle::Settings;
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-use crate::fixture::Scene;
+use crate::fixture::TestHost;
 use crate::{Config, catalog, disco, ping};
 
-/// Features of hosts that are not the namespace of a request to them, with the feature that declares them.
+/// Disco features of hosts that are not the namespace of an IQ get, each with the feature that declares it.
 const WITHOUT_REQUEST: [(&str, &str); 11] = [
     (ns::COMMANDS, "commands"),
     (
@@ -29,8 +29,8 @@ const WITHOUT_REQUEST: [(&str, &str); 11] = [
     ("http://jabber.org/protocol/address", "extended_addressing"),
 ];
 
-/// Standards whose features have names of their own.
-const PARTS: [&str; 3] = [
+/// Prefixes of disco features that name a sub-feature of a standard.
+const SUB_FEATURE_PREFIXES: [&str; 3] = [
     "http://jabber.org/protocol/pubsub",
     "urn:xmpp:bookmarks:1#",
     "urn:xmpp:pep-vcard-conversion:0",
@@ -41,9 +41,9 @@ fn standards(specs: &[Spec]) -> impl Iterator<Item = &'static Standard> {
 }
 
 /// Handles the same requests as [`ping::Ping`].
-struct Twin;
+struct DuplicatePing;
 
-impl Feature for Twin {
+impl Feature for DuplicatePing {
     fn spec(&self) -> Spec {
         Spec {
             name: "twin",
@@ -56,7 +56,7 @@ impl Feature for Twin {
     }
 }
 
-/// Whether a request in this namespace is answered, by whichever name.
+/// Whether a request in this namespace is answered under any of the usual element names.
 fn is_answered(namespace: &str, ask: impl Fn(&str) -> bool) -> bool {
     ["query", "ping", "time", "vCard"]
         .iter()
@@ -65,11 +65,11 @@ fn is_answered(namespace: &str, ask: impl Fn(&str) -> bool) -> bool {
 
 #[test]
 fn every_feature_announced_for_hosts_is_there() {
-    let scene = Scene::new();
-    for spec in scene.features.specs() {
+    let fixture = TestHost::new();
+    for spec in fixture.features.specs() {
         for feature in spec.host_features {
             let by_request = is_answered(feature, |request| {
-                matches!(scene.ask_host(request), Some(Ok(_)))
+                matches!(fixture.get_on_host(request), Some(Ok(_)))
             });
             let otherwise = WITHOUT_REQUEST.contains(&(feature, spec.name));
             assert!(by_request != otherwise, "{feature} of {}", spec.name);
@@ -79,19 +79,19 @@ fn every_feature_announced_for_hosts_is_there() {
 
 #[test]
 fn every_feature_announced_for_accounts_is_there() {
-    let scene = Scene::new();
-    for feature in scene
+    let fixture = TestHost::new();
+    for feature in fixture
         .features
         .specs()
         .iter()
         .flat_map(|spec| spec.account_features)
     {
-        let answered = |request: &str| matches!(scene.ask_own_account(request), Some(Ok(_)));
+        let answered = |request: &str| matches!(fixture.get_on_own(request), Some(Ok(_)));
         // Some requests exist only as a set.
         let set = "<disable xmlns='urn:xmpp:push:0' jid='push.example.net'/>";
-        let is_set = *feature == "urn:xmpp:push:0" && scene.tell_own_account(set).is_some();
-        // Conformance scenes cover the sub-features of a standard.
-        let is_part = PARTS.iter().any(|whole| feature.starts_with(whole));
+        let is_set = *feature == "urn:xmpp:push:0" && fixture.set_on_own(set).is_some();
+        // The conformance suite covers the sub-features of a standard.
+        let is_part = SUB_FEATURE_PREFIXES.iter().any(|whole| feature.starts_with(whole));
         assert!(
             is_answered(feature, answered) || is_set || is_part,
             "{feature}"
@@ -103,7 +103,7 @@ fn every_feature_announced_for_accounts_is_there() {
 fn two_handlers_for_the_same_request_are_refused() {
     let mut registry = Registry::new();
     registry.install(Box::new(ping::Ping));
-    registry.install(Box::new(Twin));
+    registry.install(Box::new(DuplicatePing));
     let taken = RegistryError::Taken {
         namespace: "urn:xmpp:ping",
         name: "ping",
@@ -125,9 +125,9 @@ fn a_feature_that_is_installed_twice_is_refused() {
 
 #[test]
 fn every_standard_is_declared_once_and_says_what_is_left_out() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let mut seen = BTreeSet::new();
-    for standard in standards(scene.features.specs()) {
+    for standard in standards(fixture.features.specs()) {
         assert!(
             seen.insert(standard.document),
             "{} twice",
@@ -151,7 +151,7 @@ fn every_standard_is_declared_once_and_says_what_is_left_out() {
 #[test]
 fn every_feature_lives_where_it_says() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    for spec in Scene::new().features.specs() {
+    for spec in TestHost::new().features.specs() {
         assert!(
             root.join(spec.source).exists(),
             "{} in {}",
@@ -192,7 +192,7 @@ fn every_feature_file_begins_with_its_standard() {
 
 #[test]
 fn unknown_requests_are_left_to_others() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let rpc = Element::new("query", ns::RPC).to_bytes("");
-    assert_eq!(scene.ask_host(std::str::from_utf8(&rpc).unwrap()), None);
+    assert_eq!(fixture.get_on_host(std::str::from_utf8(&rpc).unwrap()), None);
 }

@@ -333,25 +333,25 @@ mod tests {
     use rookery_extension::Relation;
 
     use super::*;
-    use crate::fixture::{Scene, montague};
+    use crate::fixture::{TestHost, montague};
 
     const JULIET: &str = "<vCard xmlns='vcard-temp'>\
         <N><FAMILY>Capulet</FAMILY><GIVEN>Juliet</GIVEN></N><NICKNAME>JuliC</NICKNAME>\
         <EMAIL><USERID>juliet@shakespeare.lit</USERID></EMAIL>\
         <EMAIL><USERID>other@shakespeare.lit</USERID></EMAIL></vCard>";
 
-    fn with_juliet() -> Scene {
-        let scene = Scene::with_host(Host {
+    fn with_juliet() -> TestHost {
+        let fixture = TestHost::with_host(Host {
             user_search: true,
             ..montague()
         });
-        assert_eq!(scene.tell_account(JULIET, Relation::Own), Some(Ok(None)));
-        scene
+        assert_eq!(fixture.set_on_account(JULIET, Relation::Own), Some(Ok(None)));
+        fixture
     }
 
     fn search(fields: &str) -> Result<Option<Element>, StanzaError> {
         let search = format!("<query xmlns='jabber:iq:search'>{fields}</query>");
-        with_juliet().tell_host(&search).unwrap()
+        with_juliet().set_on_host(&search).unwrap()
     }
 
     fn found(fields: &str) -> Element {
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn fields_are_told_in_both_ways_s2_s3() {
-        let query = with_juliet().host_says("<query xmlns='jabber:iq:search'/>");
+        let query = with_juliet().host_reply("<query xmlns='jabber:iq:search'/>");
         let form = query.children().find_map(Form::parse).unwrap();
         assert_eq!(form.kind(), Some(NAMESPACE));
         for field in ["first", "last", "nick", "email"] {
@@ -423,9 +423,9 @@ mod tests {
 
     #[test]
     fn host_that_does_not_allow_it_neither_announces_nor_answers_it() {
-        let scene = Scene::new();
-        assert!(!scene.host_announces(NAMESPACE));
-        let answer = scene.ask_host("<query xmlns='jabber:iq:search'/>").unwrap();
+        let fixture = TestHost::new();
+        assert!(!fixture.host_announces(NAMESPACE));
+        let answer = fixture.get_on_host("<query xmlns='jabber:iq:search'/>").unwrap();
         assert_eq!(answer.unwrap_err().condition, Condition::ServiceUnavailable);
         assert!(with_juliet().host_announces(NAMESPACE));
     }

@@ -307,7 +307,7 @@ impl IqRequest for VCardRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{IqReply, Scene, host_with_contacts};
+    use crate::fixture::{IqReply, TestHost, host_with_contacts};
 
     const GET: &str = "<vCard xmlns='vcard-temp'/>";
     const JULIET: &str =
@@ -321,78 +321,78 @@ mod tests {
         Some(got?.err()?.condition)
     }
 
-    fn with_vcard() -> Scene {
-        let scene = Scene::new();
-        assert_eq!(scene.tell_account(JULIET, Relation::Own), Some(Ok(None)));
-        scene
+    fn with_vcard() -> TestHost {
+        let fixture = TestHost::new();
+        assert_eq!(fixture.set_on_account(JULIET, Relation::Own), Some(Ok(None)));
+        fixture
     }
 
     #[test]
     fn own_vcard_is_kept_and_got_back_by_s3_1() {
         assert_eq!(
-            with_vcard().account_says(GET, Relation::Own),
+            with_vcard().account_reply(GET, Relation::Own),
             parsed(JULIET)
         );
     }
 
     #[test]
     fn without_a_vcard_ones_own_is_empty_by_s3_1() {
-        assert_eq!(Scene::new().account_says(GET, Relation::Own), parsed(GET));
+        assert_eq!(TestHost::new().account_reply(GET, Relation::Own), parsed(GET));
     }
 
     #[test]
     fn update_takes_the_place_of_the_whole_vcard_by_s3_2() {
-        let scene = with_vcard();
+        let fixture = with_vcard();
         let update = "<vCard xmlns='vcard-temp'><DESC>new</DESC></vCard>";
-        scene.tell_account(update, Relation::Own);
-        assert_eq!(scene.account_says(GET, Relation::Own), parsed(update));
-        scene.tell_account(GET, Relation::Own);
-        assert_eq!(scene.account_says(GET, Relation::Own), parsed(GET));
+        fixture.set_on_account(update, Relation::Own);
+        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(update));
+        fixture.set_on_account(GET, Relation::Own);
+        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(GET));
     }
 
     #[test]
     fn nobody_sets_the_vcard_of_another_by_s3_2() {
-        let scene = with_vcard();
+        let fixture = with_vcard();
         for relation in [Relation::Subscriber, Relation::Stranger] {
-            let answer = scene.tell_account(GET, relation);
+            let answer = fixture.set_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::Forbidden));
         }
         assert_eq!(
-            condition(scene.tell_host(JULIET)),
+            condition(fixture.set_on_host(JULIET)),
             Some(Condition::Forbidden)
         );
-        assert_eq!(scene.account_says(GET, Relation::Own), parsed(JULIET));
+        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(JULIET));
     }
 
     #[test]
     fn anybody_sees_it_by_s3_3_and_s5() {
-        let scene = with_vcard();
+        let fixture = with_vcard();
         for relation in [Relation::Subscriber, Relation::Stranger] {
-            assert_eq!(scene.account_says(GET, relation), parsed(JULIET));
+            assert_eq!(fixture.account_reply(GET, relation), parsed(JULIET));
         }
     }
 
     #[test]
     fn one_that_was_emptied_is_an_empty_one_to_everybody_by_s3_3() {
-        let scene = with_vcard();
-        assert_eq!(scene.tell_account(GET, Relation::Own), Some(Ok(None)));
-        scene.load_again();
+        let fixture = with_vcard();
+        assert_eq!(fixture.set_on_account(GET, Relation::Own), Some(Ok(None)));
+        fixture.reload();
         for relation in [Relation::Own, Relation::Subscriber, Relation::Stranger] {
-            assert_eq!(scene.account_says(GET, relation), parsed(GET));
+            assert_eq!(fixture.account_reply(GET, relation), parsed(GET));
         }
     }
 
     #[test]
     fn account_without_one_answers_as_if_it_did_not_exist_by_s3_3() {
         for relation in [Relation::Subscriber, Relation::Stranger] {
-            let answer = Scene::new().ask_account(GET, relation);
+            let answer = TestHost::new().get_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::ServiceUnavailable));
         }
     }
 
     #[test]
     fn host_has_one_by_s3_3() {
-        let vcard = Scene::new().host_says(GET);
+        let vcard = TestHost::new().host_reply(GET);
         assert_eq!(vcard.child("FN", NAMESPACE).unwrap().text(), "montague.lit");
         let mut host = host_with_contacts();
         let admin = vec![
@@ -400,7 +400,7 @@ mod tests {
             "mailto:prince@montague.lit".to_owned(),
         ];
         host.contacts.addresses.insert(ContactKind::Admin, admin);
-        let vcard = Scene::with_host(host).host_says(GET);
+        let vcard = TestHost::with_host(host).host_reply(GET);
         let email = vcard.child("EMAIL", NAMESPACE).unwrap();
         let address = email.child("USERID", NAMESPACE).unwrap();
         assert_eq!(address.text(), "prince@montague.lit");
@@ -408,7 +408,7 @@ mod tests {
 
     #[test]
     fn vcard_has_a_limit() {
-        let scene = Scene::with_config(&crate::Config {
+        let fixture = TestHost::with_config(&crate::Config {
             vcard: Config { max_bytes: 100 },
             ..crate::Config::default()
         });
@@ -416,18 +416,18 @@ mod tests {
             "<vCard xmlns='vcard-temp'><DESC>{}</DESC></vCard>",
             "x".repeat(100)
         );
-        let answer = scene.tell_account(&large, Relation::Own);
+        let answer = fixture.set_on_account(&large, Relation::Own);
         assert_eq!(
             answer.unwrap().unwrap_err().condition,
             Condition::NotAcceptable
         );
-        assert_eq!(scene.account_says(GET, Relation::Own), parsed(GET));
+        assert_eq!(fixture.account_reply(GET, Relation::Own), parsed(GET));
     }
 
     #[test]
     fn hosts_and_accounts_announce_it_by_s4() {
-        let scene = Scene::new();
-        assert!(scene.host_announces("vcard-temp"));
-        assert!(scene.account_announces("vcard-temp"));
+        let fixture = TestHost::new();
+        assert!(fixture.host_announces("vcard-temp"));
+        assert!(fixture.account_announces("vcard-temp"));
     }
 }

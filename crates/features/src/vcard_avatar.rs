@@ -178,26 +178,26 @@ mod tests {
     use rookery_extension::Relation;
 
     use super::*;
-    use crate::fixture::Scene;
+    use crate::fixture::TestHost;
 
     /// `printf image | sha1sum`
     const HASH: &str = "0e76292794888d4f1fa75fb3aff4ca27c58f56a6";
     const WITH_PHOTO: &str = "<vCard xmlns='vcard-temp'><PHOTO><TYPE>image/png</TYPE>\
         <BINVAL>\n aW1h\n Z2U=\n</BINVAL></PHOTO></vCard>";
 
-    fn with_photo() -> Scene {
-        let scene = Scene::new();
+    fn with_photo() -> TestHost {
+        let fixture = TestHost::new();
         assert_eq!(
-            scene.tell_account(WITH_PHOTO, Relation::Own),
+            fixture.set_on_account(WITH_PHOTO, Relation::Own),
             Some(Ok(None))
         );
-        scene
+        fixture
     }
 
     /// The photo hash in presence with this payload, after the outbound filters.
-    fn sent(scene: &Scene, to: &str, inside: &str) -> Vec<AdvertisedAvatar> {
+    fn sent(fixture: &TestHost, to: &str, inside: &str) -> Vec<AdvertisedAvatar> {
         let xml = format!("<presence{to} from='juliet@montague.lit/balcony'>{inside}</presence>");
-        let (verdict, presence) = scene.outbound(&xml);
+        let (verdict, presence) = fixture.outbound(&xml);
         assert_eq!(verdict, Verdict::Pass);
         let updates = presence.names().iter().filter(|name| name.is("x", UPDATE));
         updates.map(|_| advertised_avatar(&presence)).collect()
@@ -214,10 +214,10 @@ mod tests {
 
     #[test]
     fn presence_without_or_with_an_empty_update_gets_the_hash_by_s4_1() {
-        let scene = with_photo();
-        assert_eq!(sent(&scene, "", "<x xmlns='vcard-temp:x:update'/>"), hash());
-        assert_eq!(sent(&scene, "", "<show>away</show>"), hash());
-        assert_eq!(sent(&scene, " to='room@chat.lit/juliet'", ""), hash());
+        let fixture = with_photo();
+        assert_eq!(sent(&fixture, "", "<x xmlns='vcard-temp:x:update'/>"), hash());
+        assert_eq!(sent(&fixture, "", "<show>away</show>"), hash());
+        assert_eq!(sent(&fixture, " to='room@chat.lit/juliet'", ""), hash());
     }
 
     #[test]
@@ -244,31 +244,31 @@ mod tests {
 
     #[test]
     fn without_a_photo_presence_is_what_the_client_sent() {
-        let scene = Scene::new();
+        let fixture = TestHost::new();
         for vcard in [
             "<vCard xmlns='vcard-temp'/>",
             "<vCard xmlns='vcard-temp'><PHOTO><BINVAL/></PHOTO></vCard>",
             "<vCard xmlns='vcard-temp'><PHOTO><BINVAL>!</BINVAL></PHOTO></vCard>",
             "<vCard xmlns='vcard-temp'><PHOTO><EXTVAL>http://a.lit/b</EXTVAL></PHOTO></vCard>",
         ] {
-            scene.tell_account(WITH_PHOTO, Relation::Own);
-            scene.tell_account(vcard, Relation::Own);
-            assert_eq!(sent(&scene, "", ""), [], "{vcard}");
+            fixture.set_on_account(WITH_PHOTO, Relation::Own);
+            fixture.set_on_account(vcard, Relation::Own);
+            assert_eq!(sent(&fixture, "", ""), [], "{vcard}");
         }
     }
 
     #[test]
     fn other_presence_has_no_photo() {
-        let scene = with_photo();
+        let fixture = with_photo();
         for kind in [" type='unavailable'", " type='subscribe' to='a@b'"] {
-            assert_eq!(sent(&scene, kind, ""), [], "{kind}");
+            assert_eq!(sent(&fixture, kind, ""), [], "{kind}");
         }
     }
 
     #[test]
     fn hash_is_known_when_the_account_comes_back() {
-        let scene = with_photo();
-        scene.load_again();
-        assert_eq!(sent(&scene, "", ""), hash());
+        let fixture = with_photo();
+        fixture.reload();
+        assert_eq!(sent(&fixture, "", ""), hash());
     }
 }

@@ -16,13 +16,13 @@ use rookery_xml::Element;
 
 use super::Config;
 use super::retention::{RetentionContext, RoundStats, Trimmer};
-use crate::fixture::{IqReply, Scene, juliet, montague};
+use crate::fixture::{IqReply, TestHost, juliet, montague};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 const START: u64 = 1_700_000_000_000;
 
-fn scene() -> Scene {
-    Scene::with_host(Host {
+fn fixture() -> TestHost {
+    TestHost::with_host(Host {
         archive: true,
         ..montague()
     })
@@ -55,8 +55,8 @@ fn append(log: &MemoryLog, count: u64, received: u64, purpose: Purpose) -> Strin
     }
 }
 
-fn fill(scene: &Scene, messages: u64) -> Vec<String> {
-    let append = |count| append(&scene.log, count, START + count * 1000, Purpose::Archive);
+fn fill(fixture: &TestHost, messages: u64) -> Vec<String> {
+    let append = |count| append(&fixture.log, count, START + count * 1000, Purpose::Archive);
     (0..messages).map(append).collect()
 }
 
@@ -84,11 +84,11 @@ fn ids(results: &[Stanza]) -> Vec<String> {
 
 #[test]
 fn a_page_comes_as_messages_and_then_the_end_of_it_s4_2_s4_3() {
-    let scene = scene();
-    let all = fill(&scene, 5);
+    let fixture = fixture();
+    let all = fill(&fixture, 5);
     let page = "<set xmlns='http://jabber.org/protocol/rsm'><max>2</max><before/></set>";
-    let end = Finish::parse(&element(scene.tell_own_account(&query(page)))).unwrap();
-    let results = scene.results();
+    let end = Finish::parse(&element(fixture.set_on_own(&query(page)))).unwrap();
+    let results = fixture.results();
     assert_eq!(ids(&results), all[3..]);
     assert!(!end.complete);
     let ends = end.page.ends.unwrap();
@@ -110,25 +110,25 @@ fn a_page_comes_as_messages_and_then_the_end_of_it_s4_2_s4_3() {
 
 #[test]
 fn nobody_learns_from_the_answer_who_has_an_archive_s8_1() {
-    let scene = scene();
-    fill(&scene, 1);
+    let fixture = fixture();
+    fill(&fixture, 1);
     for payload in [
         &query(""),
         "<prefs xmlns='urn:xmpp:mam:2' default='never'/>",
     ] {
         for relation in [Relation::Subscriber, Relation::Stranger] {
-            let got = scene.tell_account(payload, relation);
+            let got = fixture.set_on_account(payload, relation);
             assert_eq!(condition(got), Condition::Forbidden, "{payload}");
         }
-        assert_eq!(scene.tell_host(payload), None);
+        assert_eq!(fixture.set_on_host(payload), None);
     }
-    assert!(scene.results().is_empty());
+    assert!(fixture.results().is_empty());
 }
 
 #[test]
 fn what_makes_no_sense_is_refused_with_the_condition_of_the_standard() {
-    let scene = scene();
-    fill(&scene, 1);
+    let fixture = fixture();
+    fill(&fixture, 1);
     let form = |field: &str| {
         query(&format!(
             "<x xmlns='jabber:x:data' type='submit'><field var='FORM_TYPE'><value>urn:xmpp:mam:2</value></field>\
@@ -146,30 +146,30 @@ fn what_makes_no_sense_is_refused_with_the_condition_of_the_standard() {
         (query(after), Condition::ItemNotFound),
     ] {
         assert_eq!(
-            condition(scene.tell_own_account(&asked)),
+            condition(fixture.set_on_own(&asked)),
             expected,
             "{asked}"
         );
     }
     let set = "<metadata xmlns='urn:xmpp:mam:2'/>";
     assert_eq!(
-        condition(scene.tell_own_account(set)),
+        condition(fixture.set_on_own(set)),
         Condition::BadRequest
     );
-    assert!(scene.results().is_empty());
+    assert!(fixture.results().is_empty());
 }
 
 #[test]
 fn a_log_that_fails_is_told_to_whoever_asks() {
-    let scene = scene();
-    scene
+    let fixture = fixture();
+    fixture
         .log
         .fail(Some(StoreError::Unavailable("the test says so".into())));
-    let got = scene.tell_own_account(&query(""));
+    let got = fixture.set_on_own(&query(""));
     assert_eq!(condition(got), Condition::ResourceConstraint);
-    let got = scene.ask_own_account("<metadata xmlns='urn:xmpp:mam:2'/>");
+    let got = fixture.get_on_own("<metadata xmlns='urn:xmpp:mam:2'/>");
     assert_eq!(condition(got), Condition::ResourceConstraint);
-    let metrics = scene.metrics.render();
+    let metrics = fixture.metrics.render();
     assert!(
         metrics.contains("rookery_archive_queries_total{result=\"refused\"} 1"),
         "{metrics}"
@@ -178,15 +178,15 @@ fn a_log_that_fails_is_told_to_whoever_asks() {
 
 #[test]
 fn form_and_metadata_are_told_s4_1_5_s5() {
-    let scene = scene();
-    let form = element(scene.ask_own_account("<query xmlns='urn:xmpp:mam:2'/>"));
+    let fixture = fixture();
+    let form = element(fixture.get_on_own("<query xmlns='urn:xmpp:mam:2'/>"));
     assert!(form.child("x", ns::DATA_FORMS).is_some());
     let metadata = || {
-        let got = scene.ask_own_account("<metadata xmlns='urn:xmpp:mam:2'/>");
+        let got = fixture.get_on_own("<metadata xmlns='urn:xmpp:mam:2'/>");
         Metadata::parse(&element(got)).unwrap().extent
     };
     assert_eq!(metadata(), None);
-    let all = fill(&scene, 3);
+    let all = fill(&fixture, 3);
     let extent = metadata().unwrap();
     assert_eq!((&*extent.start.id, &*extent.end.id), (&*all[0], &*all[2]));
     assert_eq!(extent.start.timestamp, i64::try_from(START).unwrap());
@@ -201,33 +201,33 @@ fn accounts_announce_it_where_messages_are_archived_s7() {
         "urn:xmpp:message-retract:1",
         "urn:xmpp:message-retract:1#tombstone",
     ] {
-        assert!(scene().account_announces(feature));
+        assert!(fixture().account_announces(feature));
         let is_of_the_host = feature == "urn:xmpp:message-retract:1";
-        assert_eq!(scene().host_announces(feature), is_of_the_host);
-        assert!(!Scene::new().account_announces(feature));
+        assert_eq!(fixture().host_announces(feature), is_of_the_host);
+        assert!(!TestHost::new().account_announces(feature));
     }
-    let without = Scene::new();
-    for scene in [&without, &scene()] {
-        assert!(scene.account_announces("urn:xmpp:sid:0"), "XEP-0359 §3");
+    let without = TestHost::new();
+    for fixture in [&without, &fixture()] {
+        assert!(fixture.account_announces("urn:xmpp:sid:0"), "XEP-0359 §3");
     }
-    let got = without.tell_own_account(&query(""));
+    let got = without.set_on_own(&query(""));
     assert_eq!(condition(got), Condition::ServiceUnavailable);
     assert!(!without.archives("romeo@montague.lit"));
 }
 
-fn preferences(scene: &Scene) -> Preferences {
-    let got = scene.ask_own_account("<prefs xmlns='urn:xmpp:mam:2'/>");
+fn preferences(fixture: &TestHost) -> Preferences {
+    let got = fixture.get_on_own("<prefs xmlns='urn:xmpp:mam:2'/>");
     Preferences::parse(&element(got)).unwrap()
 }
 
 #[test]
 fn preferences_are_told_kept_and_followed_xep0441_s2_1() {
-    let scene = scene();
-    assert_eq!(preferences(&scene), Preferences::new(Policy::Always));
-    assert!(scene.archives("romeo@montague.lit/orchard"));
+    let fixture = fixture();
+    assert_eq!(preferences(&fixture), Preferences::new(Policy::Always));
+    assert!(fixture.archives("romeo@montague.lit/orchard"));
     let wanted = "<prefs xmlns='urn:xmpp:mam:2' default='never'><always><jid>romeo@montague.lit</jid></always>\
         <never><jid>nurse@capulet.lit</jid></never></prefs>";
-    let applied = element(scene.tell_own_account(wanted));
+    let applied = element(fixture.set_on_own(wanted));
     assert_eq!(applied.to_bytes(""), wanted.as_bytes());
     let follows = || {
         [
@@ -235,43 +235,43 @@ fn preferences_are_told_kept_and_followed_xep0441_s2_1() {
             "nurse@capulet.lit",
             "tybalt@capulet.lit",
         ]
-        .map(|contact| scene.archives(contact))
+        .map(|contact| fixture.archives(contact))
     };
     assert_eq!(follows(), [true, false, false]);
-    scene.load_again();
+    fixture.reload();
     assert_eq!(follows(), [true, false, false]);
     assert_eq!(
-        preferences(&scene).to_element().to_bytes(""),
+        preferences(&fixture).to_element().to_bytes(""),
         wanted.as_bytes()
     );
 }
 
 #[test]
 fn with_roster_only_contacts_are_archived_xep0441_s2_1_1() {
-    let scene = scene();
-    scene
-        .tell_own_account("<prefs xmlns='urn:xmpp:mam:2' default='roster'/>")
+    let fixture = fixture();
+    fixture
+        .set_on_own("<prefs xmlns='urn:xmpp:mam:2' default='roster'/>")
         .unwrap()
         .unwrap();
-    assert_eq!(preferences(&scene), Preferences::new(Policy::Roster));
+    assert_eq!(preferences(&fixture), Preferences::new(Policy::Roster));
     assert!(
-        !scene.archives("romeo@montague.lit"),
-        "nobody is in the roster of the scene"
+        !fixture.archives("romeo@montague.lit"),
+        "the fixture's roster is empty"
     );
-    scene
-        .tell_own_account("<prefs xmlns='urn:xmpp:mam:2' default='always'/>")
+    fixture
+        .set_on_own("<prefs xmlns='urn:xmpp:mam:2' default='always'/>")
         .unwrap()
         .unwrap();
-    scene.load_again();
+    fixture.reload();
     assert!(
-        scene.archives("romeo@montague.lit"),
-        "nothing is left of it"
+        fixture.archives("romeo@montague.lit"),
+        "the roster policy is cleared"
     );
 }
 
 #[test]
 fn preferences_that_make_no_sense_or_are_too_many_are_refused_xep0441_s2_1() {
-    let scene = scene();
+    let fixture = fixture();
     let jids = "<jid>romeo@montague.lit</jid>".repeat(201);
     for (list, expected) in [
         (jids.as_str(), Condition::ResourceConstraint),
@@ -279,9 +279,9 @@ fn preferences_that_make_no_sense_or_are_too_many_are_refused_xep0441_s2_1() {
     ] {
         let asked =
             format!("<prefs xmlns='urn:xmpp:mam:2' default='never'><never>{list}</never></prefs>");
-        assert_eq!(condition(scene.tell_own_account(&asked)), expected);
+        assert_eq!(condition(fixture.set_on_own(&asked)), expected);
     }
-    assert_eq!(preferences(&scene), Preferences::new(Policy::Always));
+    assert_eq!(preferences(&fixture), Preferences::new(Policy::Always));
 }
 
 fn trimmer(config: &Config, log: &Arc<MemoryLog>, metrics: &Registry) -> Trimmer {

@@ -160,7 +160,7 @@ mod tests {
         }
     }
 
-    /// Some are larger than others.
+    /// Test capabilities whose size varies with `name`.
     fn capabilities(name: u8) -> Capabilities {
         let feature = name.to_string().repeat(1 + usize::from(name % 4) * 50);
         [feature.as_str()].into_iter().collect()

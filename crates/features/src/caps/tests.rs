@@ -13,7 +13,7 @@ use super::own::{SOFTWARE, verification_string};
 use super::verification::{Algorithm, Info, VerificationError};
 use super::{Config, node};
 use crate::disco::info;
-use crate::fixture::{Scene, host_with_contacts};
+use crate::fixture::{TestHost, host_with_contacts};
 
 const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 const CLIENT: &str = "<identity category='client' type='pc' name='Orchard'/>";
@@ -205,7 +205,7 @@ fn answers_that_are_too_large_are_not_looked_at() {
     );
 }
 
-/// Each of these has the hash of a client that has the features e, f and g.
+/// Each forged answer has the same hash as a client with the features e, f and g.
 #[test]
 fn answers_that_hide_features_are_not_believed_of_others_by_s9_3() {
     let named = |name: &str| CLIENT.replace("Orchard", name);
@@ -231,7 +231,7 @@ fn answers_that_hide_features_are_not_believed_of_others_by_s9_3() {
     assert!(!is_unambiguous(&hidden), "{hidden}");
 }
 
-/// An answer with these texts: some are identities, some features, the rest a form. One feature may be two.
+/// Splits `texts` into the identities, features and form of an answer. Joins feature `glued` to the next one.
 fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -> Option<Element> {
     let (identities, rest) = texts.split_at(identities);
     let (features, rest) = rest.split_at_checked(features)?;
@@ -303,9 +303,9 @@ proptest! {
 
 #[test]
 fn server_announces_its_capabilities_after_authentication_by_s6_3() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let announced = |stage| {
-        let features = scene.features.stream_features(stage, &scene.host);
+        let features = fixture.features.stream_features(stage, &fixture.host);
         features
             .into_iter()
             .find(|feature| feature.is("c", ns::CAPS))
@@ -318,31 +318,31 @@ fn server_announces_its_capabilities_after_authentication_by_s6_3() {
 
 #[test]
 fn announced_string_is_that_of_the_answer_to_disco_info_by_s5_4() {
-    for scene in [Scene::new(), Scene::with_host(host_with_contacts())] {
-        let features = scene.features.stream_features(Stage::Binding, &scene.host);
+    for fixture in [TestHost::new(), TestHost::with_host(host_with_contacts())] {
+        let features = fixture.features.stream_features(Stage::Binding, &fixture.host);
         let caps = features
             .iter()
             .find(|feature| feature.is("c", ns::CAPS))
             .unwrap();
         let ver = caps.attribute("ver").unwrap();
-        let answer = scene.host_says(INFO);
+        let answer = fixture.host_reply(INFO);
         assert_eq!(Info::read(&answer).verify(Algorithm::Sha1, ver), Ok(()));
     }
 }
 
 #[test]
 fn hosts_with_other_contacts_have_another_string() {
-    let of = |host: &Host| verification_string(&info::of_host(host, &Scene::new().features));
-    assert_ne!(of(&host_with_contacts()), of(&Scene::new().host));
+    let of = |host: &Host| verification_string(&info::of_host(host, &TestHost::new().features));
+    assert_ne!(of(&host_with_contacts()), of(&TestHost::new().host));
 }
 
 #[test]
 fn capabilities_can_be_asked_for_by_their_node_by_s6_2() {
-    let scene = Scene::new();
-    let plain = scene.host_says(INFO);
+    let fixture = TestHost::new();
+    let plain = fixture.host_reply(INFO);
     let node = node(&plain);
     let request = format!("<query xmlns='http://jabber.org/protocol/disco#info' node='{node}'/>");
-    let answer = scene.host_says(&request);
+    let answer = fixture.host_reply(&request);
     assert_eq!(answer, plain.with_attribute("node", node));
 }
 

@@ -5,7 +5,7 @@ use rookery_extension::Relation;
 use rookery_stanza::{ClientId, Condition};
 
 use super::{ConnectedClients, NAMESPACE};
-use crate::fixture::Scene;
+use crate::fixture::TestHost;
 
 const LIST: &str = "<list xmlns='urn:xmpp:cam:0'/>";
 
@@ -52,23 +52,23 @@ fn who_was_seen_last_comes_first() {
         .collect();
     assert!(ids[0].starts_with("0202") && ids[1].starts_with("0101"));
     let auth = |client: &rookery_xml::Element| client.child("auth", NAMESPACE).is_some();
-    assert!(list.children().all(auth), "it must be included");
+    assert!(list.children().all(auth), "auth is required");
 }
 
 #[test]
 fn nobody_else_is_told_by_s_security_considerations() {
-    let scene = Scene::new();
-    assert!(scene.ask_account(LIST, Relation::Subscriber).is_none());
-    assert!(scene.ask_host(LIST).is_none());
-    assert!(scene.ask_own_account(LIST).is_some());
+    let fixture = TestHost::new();
+    assert!(fixture.get_on_account(LIST, Relation::Subscriber).is_none());
+    assert!(fixture.get_on_host(LIST).is_none());
+    assert!(fixture.get_on_own(LIST).is_some());
 }
 
 #[test]
 fn a_client_that_is_not_known_cannot_be_revoked_by_s_revoking_access() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     for id in ["", "HjEEr45_LQr", &"0".repeat(32)] {
         let revoke = format!("<revoke xmlns='{NAMESPACE}' id='{id}'/>");
-        let refused = scene.tell_own_account(&revoke).unwrap().unwrap_err();
+        let refused = fixture.set_on_own(&revoke).unwrap().unwrap_err();
         assert_eq!(refused.condition, Condition::ItemNotFound, "{id}");
     }
 }

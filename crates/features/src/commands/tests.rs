@@ -2,7 +2,7 @@
 
 use rookery_xml::Element;
 
-use crate::fixture::Scene;
+use crate::fixture::TestHost;
 
 fn text(element: &Element) -> String {
     String::from_utf8(element.to_bytes("").to_vec()).unwrap()
@@ -10,10 +10,10 @@ fn text(element: &Element) -> String {
 
 #[test]
 fn the_host_lists_its_commands_and_says_what_they_are_s2_2() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let node = "http://jabber.org/protocol/commands";
     let list = format!("<query xmlns='http://jabber.org/protocol/disco#items' node='{node}'/>");
-    let list = text(&scene.host_says(&list));
+    let list = text(&fixture.host_reply(&list));
     for command in [
         "urn:rookery:command:sessions",
         "urn:rookery:command:password",
@@ -21,7 +21,7 @@ fn the_host_lists_its_commands_and_says_what_they_are_s2_2() {
         assert!(list.contains(command), "{list}");
         let info =
             format!("<query xmlns='http://jabber.org/protocol/disco#info' node='{command}'/>");
-        let info = text(&scene.host_says(&info));
+        let info = text(&fixture.host_reply(&info));
         assert!(info.contains("type='command-node'"), "{info}");
     }
 }
@@ -29,6 +29,6 @@ fn the_host_lists_its_commands_and_says_what_they_are_s2_2() {
 #[test]
 fn a_command_that_there_is_not_is_not_found_s3_4() {
     let command = "<command xmlns='http://jabber.org/protocol/commands' node='fly'/>";
-    let error = Scene::new().tell_host(command).unwrap().unwrap_err();
+    let error = TestHost::new().set_on_host(command).unwrap().unwrap_err();
     assert_eq!(error.condition, rookery_stanza::Condition::ItemNotFound);
 }

@@ -6,7 +6,7 @@ use rookery_extension::{Host, Relation};
 use rookery_stanza::{Condition, StanzaError, ns};
 use rookery_xml::Element;
 
-use crate::fixture::{Scene, montague};
+use crate::fixture::{TestHost, montague};
 
 const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items'/>";
@@ -39,7 +39,7 @@ fn not_found() -> StanzaError {
 
 #[test]
 fn host_is_a_server_with_at_least_disco_info_by_s3_1() {
-    let info = Scene::new().host_says(INFO);
+    let info = TestHost::new().host_reply(INFO);
     assert!(info.is("query", ns::DISCO_INFO));
     assert!(identities(&info).contains(&("server".to_owned(), "im".to_owned())));
     assert!(features(&info).contains(&"http://jabber.org/protocol/disco#info"));
@@ -49,7 +49,7 @@ fn host_is_a_server_with_at_least_disco_info_by_s3_1() {
 #[test]
 fn account_is_registered_by_s3_1() {
     for relation in [Relation::Own, Relation::Subscriber] {
-        let info = Scene::new().account_says(INFO, relation);
+        let info = TestHost::new().account_reply(INFO, relation);
         assert_eq!(
             identities(&info),
             [("account", "registered"), ("pubsub", "pep")]
@@ -61,9 +61,9 @@ fn account_is_registered_by_s3_1() {
 
 #[test]
 fn features_come_from_the_specs_and_each_once() {
-    let scene = Scene::new();
-    let info = scene.host_says(INFO);
-    let declared: BTreeSet<&str> = scene
+    let fixture = TestHost::new();
+    let info = fixture.host_reply(INFO);
+    let declared: BTreeSet<&str> = fixture
         .features
         .specs()
         .iter()
@@ -74,59 +74,59 @@ fn features_come_from_the_specs_and_each_once() {
 
 #[test]
 fn host_without_items_gives_an_empty_answer_by_s4_1() {
-    let items = Scene::new().host_says(ITEMS);
+    let items = TestHost::new().host_reply(ITEMS);
     assert_eq!(items, Element::new("query", ns::DISCO_ITEMS));
 }
 
 #[test]
 fn host_lists_its_components_by_s4_1() {
-    let scene = Scene::with_host(Host {
+    let fixture = TestHost::with_host(Host {
         components: vec!["irc.montague.example".to_owned()],
         ..montague()
     });
-    let items = scene.host_says(ITEMS);
+    let items = fixture.host_reply(ITEMS);
     let listed = items.children().filter_map(|item| item.attribute("jid"));
     assert_eq!(listed.collect::<Vec<_>>(), ["irc.montague.example"]);
-    let own = scene.account_says(ITEMS, Relation::Own);
+    let own = fixture.account_reply(ITEMS, Relation::Own);
     assert_eq!(own, Element::new("query", ns::DISCO_ITEMS));
 }
 
 #[test]
 fn account_without_items_gives_an_empty_answer_by_s4_1() {
     for relation in [Relation::Own, Relation::Subscriber] {
-        let items = Scene::new().account_says(ITEMS, relation);
+        let items = TestHost::new().account_reply(ITEMS, relation);
         assert_eq!(items, Element::new("query", ns::DISCO_ITEMS));
     }
 }
 
 #[test]
 fn unknown_nodes_are_not_found_by_s7() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     for request in [INFO_NODE, ITEMS_NODE] {
-        assert_eq!(scene.ask_host(request), Some(Err(not_found())));
-        assert_eq!(scene.ask_own_account(request), Some(Err(not_found())));
+        assert_eq!(fixture.get_on_host(request), Some(Err(not_found())));
+        assert_eq!(fixture.get_on_own(request), Some(Err(not_found())));
     }
 }
 
 #[test]
 fn empty_node_is_none() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let empty = "<query xmlns='http://jabber.org/protocol/disco#info' node=''/>";
-    assert_eq!(scene.ask_host(empty), scene.ask_host(INFO));
+    assert_eq!(fixture.get_on_host(empty), fixture.get_on_host(INFO));
 }
 
 /// The answers are those for an account that does not exist.
 #[test]
 fn strangers_learn_nothing_of_accounts_by_s8() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     for request in [INFO, INFO_NODE] {
         let refused = Some(Err(Condition::ServiceUnavailable.into()));
-        assert_eq!(scene.ask_account(request, Relation::Stranger), refused);
+        assert_eq!(fixture.get_on_account(request, Relation::Stranger), refused);
     }
     let nothing = Element::new("query", ns::DISCO_ITEMS);
-    assert_eq!(scene.account_says(ITEMS, Relation::Stranger), nothing);
+    assert_eq!(fixture.account_reply(ITEMS, Relation::Stranger), nothing);
     let nothing = nothing.with_attribute("node", "nowhere");
-    assert_eq!(scene.account_says(ITEMS_NODE, Relation::Stranger), nothing);
+    assert_eq!(fixture.account_reply(ITEMS_NODE, Relation::Stranger), nothing);
 }
 
 #[test]
@@ -134,13 +134,13 @@ fn what_only_the_owner_may_ask_about_is_forbidden_by_xep0013_s2_3() {
     let offline = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
     for relation in [Relation::Subscriber, Relation::Stranger] {
         let refused = Some(Err(Condition::Forbidden.into()));
-        assert_eq!(Scene::new().ask_account(offline, relation), refused);
+        assert_eq!(TestHost::new().get_on_account(offline, relation), refused);
     }
 }
 
 #[test]
 fn discovery_is_a_get_by_s3_1_and_s4_1() {
     let refused = Some(Err(Condition::BadRequest.into()));
-    assert_eq!(Scene::new().tell_host(INFO), refused);
-    assert_eq!(Scene::new().tell_host(ITEMS), refused);
+    assert_eq!(TestHost::new().set_on_host(INFO), refused);
+    assert_eq!(TestHost::new().set_on_host(ITEMS), refused);
 }

@@ -1,4 +1,4 @@
-//! Offline messages as a client of juliet's sees them.
+//! XEP-0013: flexible offline message retrieval by one of juliet's clients.
 
 use futures_util::FutureExt;
 use rookery_extension::{Order, Relation};
@@ -9,15 +9,15 @@ use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
 
 use super::request::OfflineRequest;
-use crate::fixture::{IqReply, Scene, juliet};
+use crate::fixture::{IqReply, TestHost, juliet};
 use rookery_extension::{IqMethod, IqRequest};
 
 const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info' node='http://jabber.org/protocol/offline'/>";
 const ITEMS: &str = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
 
-/// Stores this many offline messages for juliet, with one other message between them.
-fn scene(messages: u64) -> (Scene, Vec<RowId>) {
-    let scene = Scene::new();
+/// Stores this many offline messages for juliet, after one message that is only archived.
+fn fixture(messages: u64) -> (TestHost, Vec<RowId>) {
+    let fixture = TestHost::new();
     let append = |count: u64, purpose| {
         let message = Draft {
             ingress: IngressId { session: 1, count },
@@ -32,7 +32,7 @@ fn scene(messages: u64) -> (Scene, Vec<RowId>) {
                 with: "mercutio@shakespeare.lit/pda".parse().unwrap(),
                 purpose,
         };
-        match scene
+        match fixture
             .log
             .append_drafts(vec![message])
             .now_or_never()
@@ -46,7 +46,7 @@ fn scene(messages: u64) -> (Scene, Vec<RowId>) {
     append(0, Purpose::Archive);
     let owed = |count| append(count, Purpose::Both(Vec::new()));
     let ids = (1..=messages).map(owed).collect();
-    (scene, ids)
+    (fixture, ids)
 }
 
 fn offline(content: &str) -> String {
@@ -85,9 +85,9 @@ fn texts(ids: &[RowId]) -> Vec<String> {
     ids.iter().map(ToString::to_string).collect()
 }
 
-fn owed(scene: &Scene) -> Vec<Row> {
+fn owed(fixture: &TestHost) -> Vec<Row> {
     let account = juliet();
-    let owed = scene.log.read_owed(&account, None, 1000);
+    let owed = fixture.log.read_owed(&account, None, 1000);
     owed.now_or_never().unwrap().unwrap()
 }
 
@@ -97,9 +97,9 @@ fn withholds(order: &Order) -> bool {
 
 #[test]
 fn messages_are_counted_and_nothing_comes_by_itself_then_s2_2() {
-    let (scene, _) = scene(3);
-    assert!(scene.host_announces("http://jabber.org/protocol/offline"));
-    let info = element(scene.ask_own_account(INFO));
+    let (fixture, _) = fixture(3);
+    assert!(fixture.host_announces("http://jabber.org/protocol/offline"));
+    let info = element(fixture.get_on_own(INFO));
     assert_eq!(
         String::from_utf8(info.to_bytes("").to_vec()).unwrap(),
         "<query xmlns='http://jabber.org/protocol/disco#info' node='http://jabber.org/protocol/offline'>\
@@ -108,13 +108,13 @@ fn messages_are_counted_and_nothing_comes_by_itself_then_s2_2() {
          <value>http://jabber.org/protocol/offline</value></field>\
          <field var='number_of_messages'><value>3</value></field></x></query>"
     );
-    assert!(scene.orders().iter().all(withholds));
+    assert!(fixture.orders().iter().all(withholds));
 }
 
 #[test]
 fn headers_name_the_sender_and_the_node_of_each_message_s2_3() {
-    let (scene, ids) = scene(150);
-    let items = element(scene.ask_own_account(ITEMS));
+    let (fixture, ids) = fixture(150);
+    let items = element(fixture.get_on_own(ITEMS));
     let nodes: Vec<&str> = items
         .children()
         .filter_map(|item| item.attribute("node"))
@@ -127,17 +127,17 @@ fn headers_name_the_sender_and_the_node_of_each_message_s2_3() {
         first.attribute("name"),
         Some("mercutio@shakespeare.lit/pda")
     );
-    assert!(scene.orders().iter().any(withholds));
-    let (empty, _) = self::scene(0);
-    assert_eq!(element(empty.ask_own_account(ITEMS)).children().count(), 0);
+    assert!(fixture.orders().iter().any(withholds));
+    let (empty, _) = self::fixture(0);
+    assert_eq!(element(empty.get_on_own(ITEMS)).children().count(), 0);
 }
 
 #[test]
 fn messages_are_viewed_with_their_node_and_stay_s2_4() {
-    let (scene, ids) = scene(5);
+    let (fixture, ids) = fixture(5);
     let asked = items("view", &[ids[3], ids[1], ids[3]]);
-    assert_eq!(scene.ask_own_account(&asked), Some(Ok(None)));
-    let results = scene.results();
+    assert_eq!(fixture.get_on_own(&asked), Some(Ok(None)));
+    let results = fixture.results();
     assert_eq!(nodes(&results), texts(&[ids[1], ids[3]]));
     let mut written = Vec::new();
     results[0].write(&mut written);
@@ -151,22 +151,22 @@ fn messages_are_viewed_with_their_node_and_stay_s2_4() {
             id = ids[1]
         )
     );
-    assert_eq!(owed(&scene).len(), 5);
-    assert!(scene.orders().iter().any(withholds));
+    assert_eq!(owed(&fixture).len(), 5);
+    assert!(fixture.orders().iter().any(withholds));
 }
 
 #[test]
 fn all_messages_are_fetched_and_stay_s2_6() {
-    let (scene, ids) = scene(250);
-    assert_eq!(scene.ask_own_account(&offline("<fetch/>")), Some(Ok(None)));
-    assert_eq!(nodes(&scene.results()), texts(&ids));
-    assert_eq!(owed(&scene).len(), 250);
-    assert!(scene.orders().iter().any(withholds));
+    let (fixture, ids) = fixture(250);
+    assert_eq!(fixture.get_on_own(&offline("<fetch/>")), Some(Ok(None)));
+    assert_eq!(nodes(&fixture.results()), texts(&ids));
+    assert_eq!(owed(&fixture).len(), 250);
+    assert!(fixture.orders().iter().any(withholds));
 }
 
 /// The removed rows that were reported to the home.
-fn removed(scene: &Scene) -> Vec<RowId> {
-    let removed = scene.orders().into_iter().filter_map(|order| match order {
+fn removed(fixture: &TestHost) -> Vec<RowId> {
+    let removed = fixture.orders().into_iter().filter_map(|order| match order {
         Order::Removed(rows, _) => Some(rows),
         _ => None,
     });
@@ -175,22 +175,22 @@ fn removed(scene: &Scene) -> Vec<RowId> {
 
 #[test]
 fn messages_are_removed_one_by_one_or_all_s2_5_s2_7() {
-    let (scene, ids) = scene(130);
+    let (fixture, ids) = fixture(130);
     let some = [ids[0], ids[1], ids[77]];
     assert_eq!(
-        scene.tell_own_account(&items("remove", &some)),
+        fixture.set_on_own(&items("remove", &some)),
         Some(Ok(None))
     );
-    assert_eq!(removed(&scene), some);
-    assert_eq!(owed(&scene).len(), 127);
-    assert_eq!(scene.tell_own_account(&offline("<purge/>")), Some(Ok(None)));
-    assert_eq!(removed(&scene).len(), 127);
-    assert!(owed(&scene).is_empty());
+    assert_eq!(removed(&fixture), some);
+    assert_eq!(owed(&fixture).len(), 127);
+    assert_eq!(fixture.set_on_own(&offline("<purge/>")), Some(Ok(None)));
+    assert_eq!(removed(&fixture).len(), 127);
+    assert!(owed(&fixture).is_empty());
 }
 
 #[test]
 fn a_node_that_is_not_there_is_item_not_found_and_nothing_is_done_s2_4_s2_5() {
-    let (scene, ids) = scene(2);
+    let (fixture, ids) = fixture(2);
     let archived = RowId::from_halves(RowId::order_at(1_700_000_000_000), 0);
     for unknown in [archived.to_string(), "2003-02-27T22:49:17.008Z".to_owned()] {
         let item = |action: &str| {
@@ -200,30 +200,30 @@ fn a_node_that_is_not_there_is_item_not_found_and_nothing_is_done_s2_4_s2_5() {
             ))
         };
         assert_eq!(
-            condition(scene.ask_own_account(&item("view"))),
+            condition(fixture.get_on_own(&item("view"))),
             Condition::ItemNotFound
         );
         assert_eq!(
-            condition(scene.tell_own_account(&item("remove"))),
+            condition(fixture.set_on_own(&item("remove"))),
             Condition::ItemNotFound
         );
     }
-    assert!(scene.results().is_empty());
-    assert!(removed(&scene).is_empty());
-    assert_eq!(owed(&scene).len(), 2);
+    assert!(fixture.results().is_empty());
+    assert!(removed(&fixture).is_empty());
+    assert_eq!(owed(&fixture).len(), 2);
 }
 
 #[test]
 fn nobody_else_is_answered_s2_4() {
-    let (scene, ids) = scene(1);
+    let (fixture, ids) = fixture(1);
     for relation in [Relation::Subscriber, Relation::Stranger] {
-        let view = scene.ask_account(&items("view", &ids), relation);
+        let view = fixture.get_on_account(&items("view", &ids), relation);
         assert_eq!(condition(view), Condition::Forbidden);
-        let purge = scene.tell_account(&offline("<purge/>"), relation);
+        let purge = fixture.set_on_account(&offline("<purge/>"), relation);
         assert_eq!(condition(purge), Condition::Forbidden);
     }
     for node in [INFO, ITEMS] {
-        let refused = scene.ask_account(node, Relation::Stranger);
+        let refused = fixture.get_on_account(node, Relation::Stranger);
         assert_eq!(condition(refused), Condition::Forbidden);
     }
 }
@@ -233,7 +233,7 @@ fn requests_that_make_no_sense_are_refused() {
     let parse = |method, content: &str| {
         OfflineRequest::parse(method, &Element::parse_str(&offline(content)).unwrap())
     };
-    let (_, ids) = scene(1);
+    let (_, ids) = fixture(1);
     let node = format!("<item node='{}'/>", ids[0]);
     assert_eq!(
         parse(IqMethod::Get, &node),
@@ -277,13 +277,13 @@ fn requests_that_make_no_sense_are_refused() {
 
 #[test]
 fn a_log_that_fails_is_told_to_whoever_asks() {
-    let (scene, ids) = scene(1);
-    scene
+    let (fixture, ids) = fixture(1);
+    fixture
         .log
         .fail(Some(StoreError::Unavailable("the test says so".into())));
     for asked in [INFO, ITEMS, &items("view", &ids), &offline("<fetch/>")] {
         assert_eq!(
-            condition(scene.ask_own_account(asked)),
+            condition(fixture.get_on_own(asked)),
             Condition::ResourceConstraint
         );
     }

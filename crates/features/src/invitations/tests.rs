@@ -4,14 +4,14 @@ use rookery_extension::Order;
 use rookery_stanza::Condition;
 use rookery_stanza::payload::data_form::Form;
 
-use crate::fixture::{Scene, montague, stanza};
+use crate::fixture::{TestHost, montague, stanza};
 
 const INVITE: &str =
     "<command xmlns='http://jabber.org/protocol/commands' node='urn:xmpp:invite#invite'/>";
 
 /// The link and its expiry time.
-fn invite(scene: &Scene) -> (String, String) {
-    let answer = scene.tell_host(INVITE).unwrap().unwrap().unwrap();
+fn invite(fixture: &TestHost) -> (String, String) {
+    let answer = fixture.set_on_host(INVITE).unwrap().unwrap().unwrap();
     let form = answer.children().find_map(Form::parse).unwrap();
     let text = |name| form.value(name).unwrap().to_owned();
     (text("uri"), text("expire"))
@@ -22,57 +22,57 @@ fn token(link: &str) -> &str {
     token.split(';').next().unwrap()
 }
 
-fn request(scene: &Scene, token: &str) -> Option<Vec<Order>> {
+fn request(fixture: &TestHost, token: &str) -> Option<Vec<Order>> {
     let request = format!(
         "<presence type='subscribe' from='romeo@montague.lit' to='juliet@montague.lit'>\
          <preauth xmlns='urn:xmpp:pars:0' token='{token}'/></presence>"
     );
-    scene.requested(&stanza(&request))
+    fixture.requested(&stanza(&request))
 }
 
 #[test]
 fn a_link_names_the_user_and_whether_accounts_are_made_with_it_s5_1() {
-    let scene = Scene::new();
-    scene.at(0);
-    let (link, until) = invite(&scene);
+    let fixture = TestHost::new();
+    fixture.at(0);
+    let (link, until) = invite(&fixture);
     assert!(
         link.starts_with("xmpp:juliet@montague.lit?roster;preauth="),
         "{link}"
     );
     assert!(!link.contains("ibr"), "{link}");
     assert_eq!(until, "1970-01-08T00:00:00Z");
-    let scene = Scene::with_host(rookery_extension::Host {
+    let fixture = TestHost::with_host(rookery_extension::Host {
         invitations: true,
         ..montague()
     });
-    assert!(invite(&scene).0.ends_with(";ibr=y"));
+    assert!(invite(&fixture).0.ends_with(";ibr=y"));
 }
 
 #[test]
 fn a_token_approves_one_contact_until_it_expires_xep0379_s5_2() {
-    let scene = Scene::new();
-    scene.at(0);
-    let (link, _) = invite(&scene);
-    scene.load_again();
-    assert!(request(&scene, "ABC").is_none());
-    scene.at(7 * 24 * 60 * 60 * 1000);
-    assert!(request(&scene, token(&link)).is_none());
-    scene.at(1);
-    assert!(request(&scene, token(&link)).is_some());
-    assert!(request(&scene, token(&link)).is_none());
-    scene.load_again();
-    assert!(request(&scene, token(&link)).is_none());
+    let fixture = TestHost::new();
+    fixture.at(0);
+    let (link, _) = invite(&fixture);
+    fixture.reload();
+    assert!(request(&fixture, "ABC").is_none());
+    fixture.at(7 * 24 * 60 * 60 * 1000);
+    assert!(request(&fixture, token(&link)).is_none());
+    fixture.at(1);
+    assert!(request(&fixture, token(&link)).is_some());
+    assert!(request(&fixture, token(&link)).is_none());
+    fixture.reload();
+    assert!(request(&fixture, token(&link)).is_none());
 }
 
 #[test]
 fn an_account_has_so_many_open_invitations() {
     let mut config = crate::Config::default();
     config.invitations.per_account = 1;
-    let scene = Scene::with_config(&config);
-    scene.at(0);
-    invite(&scene);
-    let refused = scene.tell_host(INVITE).unwrap().unwrap_err();
+    let fixture = TestHost::with_config(&config);
+    fixture.at(0);
+    invite(&fixture);
+    let refused = fixture.set_on_host(INVITE).unwrap().unwrap_err();
     assert_eq!(refused.condition, Condition::ResourceConstraint);
-    scene.at(u64::from(u32::MAX));
-    invite(&scene);
+    fixture.at(u64::from(u32::MAX));
+    invite(&fixture);
 }

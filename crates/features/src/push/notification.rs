@@ -248,7 +248,7 @@ mod tests {
         let record = pending.to_record();
         let mut pending = PendingNotifications::from_record(&record).unwrap();
         assert!(missed(&mut pending, MAX_FAILING_MS));
-        assert!(!missed(&mut pending, 2 * MAX_FAILING_MS), "it begins anew");
+        assert!(!missed(&mut pending, 2 * MAX_FAILING_MS), "count restarts");
         pending.reached(&target());
         assert!(pending.or_none().is_none());
     }

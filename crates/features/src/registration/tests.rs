@@ -16,7 +16,7 @@ use rookery_storage::{
 use rookery_xml::Element;
 
 use super::*;
-use crate::fixture::{Scene, juliet, montague, parts_on, store};
+use crate::fixture::{TestHost, juliet, montague, parts_on, store};
 use rookery_stanza::PresenceType;
 use rookery_storage::{RosterItem, Subscription};
 
@@ -25,13 +25,13 @@ const GET: &str = "<query xmlns='jabber:iq:register'/>";
 type IqReply = Result<Option<Element>, StanzaError>;
 
 /// A host that allows new accounts.
-struct Office {
+struct RegistrationHost {
     registration: Registration,
     store: Arc<MemoryStore>,
     host: Arc<Host>,
 }
 
-impl Office {
+impl RegistrationHost {
     fn new() -> Self {
         Self::with(&Config::default())
     }
@@ -129,7 +129,7 @@ fn refused(got: IqReply) -> Condition {
 
 #[tokio::test]
 async fn newcomers_are_told_what_to_fill_in_by_s3_1_in_both_ways() {
-    let got = Office::new().newcomer(IqMethod::Get, GET, 1).await;
+    let got = RegistrationHost::new().newcomer(IqMethod::Get, GET, 1).await;
     let query = got.unwrap().unwrap();
     let form = query.children().find_map(Form::parse).unwrap();
     assert_eq!(form.kind(), Some(NAMESPACE));
@@ -142,25 +142,25 @@ async fn newcomers_are_told_what_to_fill_in_by_s3_1_in_both_ways() {
 
 #[tokio::test]
 async fn fields_and_form_make_an_account_by_s3_1_and_s4() {
-    let office = Office::new();
-    assert_eq!(office.register("Romeo", "pencil").await, Ok(None));
+    let fixture = RegistrationHost::new();
+    assert_eq!(fixture.register("Romeo", "pencil").await, Ok(None));
     let form = submitted(NAMESPACE, "nurse", "pencil");
-    assert_eq!(office.newcomer(IqMethod::Set, &form, 1).await, Ok(None));
+    assert_eq!(fixture.newcomer(IqMethod::Set, &form, 1).await, Ok(None));
     for account in ["romeo@montague.lit", "nurse@montague.lit"] {
         let account = BareJid::parse(account).unwrap();
-        assert!(office.store.account_exists(&account).await.unwrap());
+        assert!(fixture.store.account_exists(&account).await.unwrap());
     }
 }
 
 #[tokio::test]
 async fn name_that_is_taken_is_a_conflict_by_s3_1() {
-    let got = Office::new().register("Juliet", "pencil").await;
+    let got = RegistrationHost::new().register("Juliet", "pencil").await;
     assert_eq!(refused(got), Condition::Conflict);
 }
 
 #[tokio::test]
 async fn what_is_missing_empty_or_not_allowed_is_not_acceptable_by_s3_1() {
-    let office = Office::new();
+    let fixture = RegistrationHost::new();
     for (name, password) in [
         ("romeo", ""),
         ("", "pencil"),
@@ -169,89 +169,89 @@ async fn what_is_missing_empty_or_not_allowed_is_not_acceptable_by_s3_1() {
         ("Postmaster", "pencil"),
         ("romeo", "\u{200E}\u{627}1"),
     ] {
-        let got = office.register(name, password).await;
+        let got = fixture.register(name, password).await;
         assert_eq!(refused(got), Condition::NotAcceptable, "{name} {password}");
     }
     let without = "<query xmlns='jabber:iq:register'><username>romeo</username></query>";
-    let got = office.newcomer(IqMethod::Set, without, 1).await;
+    let got = fixture.newcomer(IqMethod::Set, without, 1).await;
     assert_eq!(refused(got), Condition::NotAcceptable);
 }
 
 #[tokio::test]
 async fn who_is_not_invited_does_not_learn_which_names_there_are() {
-    let mut office = Office::new();
-    office.host = Arc::new(Host {
+    let mut fixture = RegistrationHost::new();
+    fixture.host = Arc::new(Host {
         invitations: true,
         ..montague()
     });
     for name in ["juliet", "romeo"] {
-        let got = office.register(name, "pencil").await;
+        let got = fixture.register(name, "pencil").await;
         assert_eq!(refused(got), Condition::NotAllowed, "{name}");
     }
 }
 
 #[tokio::test]
 async fn an_address_makes_no_more_accounts_than_it_may_in_a_while_s3_1_1() {
-    let office = Office::with(&Config {
+    let fixture = RegistrationHost::with(&Config {
         accounts_per_address: 1,
         ..Config::default()
     });
-    assert_eq!(office.register("a", "pencil").await, Ok(None));
-    let error = office.register("b", "pencil").await.unwrap_err();
+    assert_eq!(fixture.register("a", "pencil").await, Ok(None));
+    let error = fixture.register("b", "pencil").await.unwrap_err();
     assert_eq!(error.condition, Condition::ResourceConstraint);
     assert_eq!(error.error_type, rookery_stanza::ErrorType::Wait);
     let query = fields("b", "pencil");
-    let other = office.newcomer(IqMethod::Set, &query, 2).await;
-    assert_eq!(other, Ok(None), "others are not concerned");
+    let other = fixture.newcomer(IqMethod::Set, &query, 2).await;
+    assert_eq!(other, Ok(None), "other addresses are unaffected");
 }
 
 #[tokio::test]
 async fn an_address_tries_no_more_names_than_it_may_in_a_while_s3_1_1() {
-    let office = Office::with(&Config {
+    let fixture = RegistrationHost::with(&Config {
         accounts_per_address: 1,
         ..Config::default()
     });
     for _ in 0..10 {
-        let got = office.register("juliet", "pencil").await;
+        let got = fixture.register("juliet", "pencil").await;
         assert_eq!(refused(got), Condition::Conflict);
     }
-    let got = office.register("juliet", "pencil").await;
+    let got = fixture.register("juliet", "pencil").await;
     assert_eq!(refused(got), Condition::ResourceConstraint);
 }
 
 #[tokio::test]
 async fn newcomers_have_nothing_to_remove_by_s3_2() {
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
-    let got = Office::new().newcomer(IqMethod::Set, remove, 1).await;
+    let got = RegistrationHost::new().newcomer(IqMethod::Set, remove, 1).await;
     assert_eq!(refused(got), Condition::UnexpectedRequest);
 }
 
 #[tokio::test]
 async fn newcomers_are_let_in_only_where_the_host_allows_it_and_over_tls_by_s11() {
-    let office = Office::new();
-    let newcomers = &office.registration.newcomers;
-    assert!(newcomers.is_open(&office.host, true));
-    assert!(!newcomers.is_open(&office.host, false));
+    let fixture = RegistrationHost::new();
+    let newcomers = &fixture.registration.newcomers;
+    assert!(newcomers.is_open(&fixture.host, true));
+    assert!(!newcomers.is_open(&fixture.host, false));
     assert!(!newcomers.is_open(&montague(), true), "off by default");
-    let scene = Scene::new();
+    let closed = TestHost::new();
     assert_eq!(
-        scene
+        closed
             .features
-            .announced_before_login(&office.host, true)
+            .announced_before_login(&fixture.host, true)
             .len(),
         1
     );
     assert!(
-        scene
+        closed
             .features
-            .announced_before_login(&scene.host, true)
+            .announced_before_login(&closed.host, true)
             .is_empty()
     );
 }
 
 #[tokio::test]
 async fn users_are_told_that_they_are_registered_by_s3_1() {
-    let Outcome { answer, .. } = Office::new().user(IqMethod::Get, GET).await;
+    let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
     let query = answer.unwrap().unwrap();
     assert!(query.child("registered", NAMESPACE).is_some());
     assert_eq!(query.child("username", NAMESPACE).unwrap().text(), "juliet");
@@ -265,46 +265,46 @@ async fn users_change_their_password_by_s3_3_and_others_go() {
         submitted("jabber:iq:register:changepassword", "juliet", "new"),
         submitted(NAMESPACE, "juliet", "new"),
     ] {
-        let office = Office::new();
-        let before = office.credentials().await;
+        let fixture = RegistrationHost::new();
+        let before = fixture.credentials().await;
         let Outcome {
             answer,
             before: _,
             after,
-        } = office.user(IqMethod::Set, &query).await;
+        } = fixture.user(IqMethod::Set, &query).await;
         assert_eq!(answer, Ok(None), "{query}");
         assert!(matches!(
             after[..],
             [Order::EndOthers(Close::NotAuthorized)]
         ));
-        assert_ne!(office.credentials().await, before);
+        assert_ne!(fixture.credentials().await, before);
     }
 }
 
 #[tokio::test]
 async fn a_password_is_never_changed_to_nothing_by_s3_3() {
-    let office = Office::new();
-    let before = office.credentials().await;
+    let fixture = RegistrationHost::new();
+    let before = fixture.credentials().await;
     for query in [
         fields("juliet", ""),
         "<query xmlns='jabber:iq:register'><password>new</password></query>".to_owned(),
         submitted("jabber:iq:register:cancel", "juliet", "new"),
     ] {
-        let Outcome { answer, .. } = office.user(IqMethod::Set, &query).await;
+        let Outcome { answer, .. } = fixture.user(IqMethod::Set, &query).await;
         assert_eq!(refused(answer), Condition::BadRequest, "{query}");
     }
-    let Outcome { answer, .. } = office.user(IqMethod::Set, &fields("romeo", "new")).await;
+    let Outcome { answer, .. } = fixture.user(IqMethod::Set, &fields("romeo", "new")).await;
     assert_eq!(
         refused(answer),
         Condition::NotAcceptable,
         "a second account"
     );
-    assert_eq!(office.credentials().await, before);
+    assert_eq!(fixture.credentials().await, before);
 }
 
 #[tokio::test]
 async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_2() {
-    let office = Office::new();
+    let fixture = RegistrationHost::new();
     let romeo = BareJid::parse("romeo@montague.lit").unwrap();
     let item = RosterItem {
         jid: romeo.clone(),
@@ -323,13 +323,13 @@ async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_
         floor: 0,
         writes: vec![RosterWrite::Put(item)],
     };
-    office
+    fixture
         .store
         .update_roster(update, Fence::NONE)
         .await
         .unwrap();
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
-    let outcome = office.user(IqMethod::Set, remove).await;
+    let outcome = fixture.user(IqMethod::Set, remove).await;
     assert_eq!(outcome.answer, Ok(None));
     assert!(outcome.before.is_empty());
     let [
@@ -348,28 +348,28 @@ async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_
         assert_eq!(farewell.to, Some(romeo.to_jid()));
         assert_eq!(farewell.from, Some(juliet().to_jid()));
     }
-    assert!(!office.store.account_exists(&juliet()).await.unwrap());
-    let again = office.user(IqMethod::Set, remove).await;
+    assert!(!fixture.store.account_exists(&juliet()).await.unwrap());
+    let again = fixture.user(IqMethod::Set, remove).await;
     assert_eq!(refused(again.answer), Condition::RegistrationRequired);
 }
 
 #[tokio::test]
 async fn remove_stands_alone_by_s3_2() {
     let query = "<query xmlns='jabber:iq:register'><remove/><username>juliet</username></query>";
-    let Outcome { answer, .. } = Office::new().user(IqMethod::Set, query).await;
+    let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Set, query).await;
     assert_eq!(refused(answer), Condition::BadRequest);
 }
 
 #[tokio::test]
 async fn what_the_operator_does_not_allow_is_not_allowed_by_s3_2_and_s3_3() {
-    let office = Office::with(&Config {
+    let fixture = RegistrationHost::with(&Config {
         change_password: false,
         remove_account: false,
         ..Config::default()
     });
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
     for query in [&fields("juliet", "new"), remove] {
-        let Outcome { answer, .. } = office.user(IqMethod::Set, query).await;
+        let Outcome { answer, .. } = fixture.user(IqMethod::Set, query).await;
         assert_eq!(refused(answer), Condition::NotAllowed);
     }
 }

@@ -4,7 +4,7 @@ use rookery_extension::Relation;
 use rookery_stanza::{Condition, StanzaError};
 
 use super::*;
-use crate::fixture::Scene;
+use crate::fixture::TestHost;
 
 fn block(report: &str) -> String {
     format!(
@@ -13,8 +13,8 @@ fn block(report: &str) -> String {
     )
 }
 
-fn scene(config: Config) -> Scene {
-    Scene::with_config(&crate::Config {
+fn fixture(config: Config) -> TestHost {
+    TestHost::with_config(&crate::Config {
         reports: config,
         ..crate::Config::default()
     })
@@ -27,19 +27,19 @@ fn forwarding() -> Config {
     }
 }
 
-/// The messages that are sent about a request to block.
-fn messages(scene: &Scene, block: &str) -> Vec<Stanza> {
-    assert_eq!(scene.tell_account(block, Relation::Own), Some(Ok(None)));
-    let sent = scene.orders().into_iter().filter_map(|order| match order {
+/// Sends a block request and returns the report messages that it triggers.
+fn messages(fixture: &TestHost, block: &str) -> Vec<Stanza> {
+    assert_eq!(fixture.set_on_account(block, Relation::Own), Some(Ok(None)));
+    let sent = fixture.orders().into_iter().filter_map(|order| match order {
         Order::Send(stanza) => Some(stanza),
         _ => None,
     });
     sent.collect()
 }
 
-fn counted(scene: &Scene, reason: &str) -> bool {
+fn counted(fixture: &TestHost, reason: &str) -> bool {
     let series = format!("rookery_abuse_reports_total{{reason=\"{reason}\"}} 1\n");
-    scene.metrics.render().contains(&series)
+    fixture.metrics.render().contains(&series)
 }
 
 fn reported(message: &Stanza) -> Element {
@@ -51,14 +51,14 @@ fn reported(message: &Stanza) -> Element {
 
 #[test]
 fn host_announces_it_by_s3() {
-    assert!(Scene::new().host_announces("urn:xmpp:reporting:1"));
+    assert!(TestHost::new().host_announces("urn:xmpp:reporting:1"));
 }
 
 #[test]
 fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5() {
-    let scene = scene(forwarding());
+    let fixture = fixture(forwarding());
     let receive = |payload: &str| {
-        scene.received_at_host(&format!(
+        fixture.received_at_host(&format!(
             "<message from='example.net' to='montague.lit'>{payload}</message>"
         ))
     };
@@ -81,7 +81,7 @@ fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5
         );
     }
     let counted = "rookery_abuse_reports_received_total{reason=\"spam\"} 2\n";
-    assert!(scene.metrics.render().contains(counted));
+    assert!(fixture.metrics.render().contains(counted));
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn nobody_floods_the_operators_with_reports() {
     let report = block("reason='urn:xmpp:reporting:spam'>").replace("example.net", "montague.lit");
     let of_person =
         format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
-    assert!(scene(forwarding()).received_at_host(&of_person).is_none());
+    assert!(fixture(forwarding()).received_at_host(&of_person).is_none());
     let mut forwarded = ForwardLimiter::default();
     assert_eq!((0..100).filter(|now| forwarded.take(*now)).count(), 20);
     assert!(forwarded.take(60_000));
@@ -103,16 +103,16 @@ fn reports_are_counted_by_reason_by_s4() {
         ("reason='urn:example:noise'>", "other"),
         (">", "missing"),
     ] {
-        let scene = Scene::new();
-        assert!(messages(&scene, &block(report)).is_empty(), "to nobody");
-        assert!(counted(&scene, reason), "{reason}");
+        let fixture = TestHost::new();
+        assert!(messages(&fixture, &block(report)).is_empty(), "not forwarded");
+        assert!(counted(&fixture, reason), "{reason}");
     }
 }
 
 #[test]
 fn a_report_goes_to_the_server_of_the_reported_address_if_the_reporter_allows_that_by_s5() {
     let allowed = block("reason='urn:xmpp:reporting:spam'><report-origin/>");
-    let sent = messages(&Scene::new(), &allowed);
+    let sent = messages(&TestHost::new(), &allowed);
     let [message] = &sent[..] else {
         panic!("{sent:?}")
     };
@@ -120,22 +120,22 @@ fn a_report_goes_to_the_server_of_the_reported_address_if_the_reporter_allows_th
     assert_eq!(
         message.from,
         Jid::parse("montague.lit").ok(),
-        "not who reports"
+        "the reporter stays anonymous"
     );
     let config = Config {
         forward_to_origin: false,
         ..Config::default()
     };
-    assert!(messages(&scene(config), &allowed).is_empty());
+    assert!(messages(&fixture(config), &allowed).is_empty());
 }
 
 #[test]
 fn reports_go_to_the_people_of_the_server() {
-    let scene = scene(forwarding());
+    let fixture = fixture(forwarding());
     let report = "reason='urn:xmpp:reporting:spam'>\
         <text xml:lang='en'>Never came trouble to my house like this.</text>\
         <stanza-id xmlns='urn:xmpp:sid:0' by='romeo@example.net' id='28482'/>";
-    let sent = messages(&scene, &block(report));
+    let sent = messages(&fixture, &block(report));
     let [message] = &sent[..] else {
         panic!("{sent:?}")
     };
@@ -160,11 +160,11 @@ fn report_blocks_as_if_it_were_none_by_s6() {
         "reason='urn:xmpp:reporting:spam'>",
         "reason=''><text/><odd/>",
     ] {
-        let scene = Scene::new();
-        messages(&scene, &block(report));
+        let fixture = TestHost::new();
+        messages(&fixture, &block(report));
         let list = "<blocklist xmlns='urn:xmpp:blocking'/>";
         assert_eq!(
-            scene.account_says(list, Relation::Own).children().count(),
+            fixture.account_reply(list, Relation::Own).children().count(),
             1
         );
     }
@@ -172,24 +172,24 @@ fn report_blocks_as_if_it_were_none_by_s6() {
 
 #[test]
 fn request_that_is_refused_reports_nothing_by_s6() {
-    let scene = scene(forwarding());
+    let fixture = fixture(forwarding());
     let bad = block("reason='urn:xmpp:reporting:spam'>").replace("romeo@example.net", "@");
     let refused: StanzaError = Condition::JidMalformed.into();
-    assert_eq!(scene.tell_account(&bad, Relation::Own), Some(Err(refused)));
-    assert!(scene.orders().is_empty());
-    assert!(!counted(&scene, "spam"));
+    assert_eq!(fixture.set_on_account(&bad, Relation::Own), Some(Err(refused)));
+    assert!(fixture.orders().is_empty());
+    assert!(!counted(&fixture, "spam"));
 }
 
 #[test]
 fn what_is_sent_on_is_bounded() {
-    let scene = scene(Config {
+    let fixture = fixture(Config {
         max_text_bytes: 5,
         max_stanza_ids: 2,
         ..forwarding()
     });
     let ids = "<stanza-id xmlns='urn:xmpp:sid:0' by='romeo@example.net' id='1'/>".repeat(3);
     let report = format!("reason='urn:xmpp:reporting:abuse'>{ids}<text>dépêche</text>");
-    let report = reported(&messages(&scene, &block(&report))[0]);
+    let report = reported(&messages(&fixture, &block(&report))[0]);
     assert_eq!(report.child("text", NAMESPACE).unwrap().text(), "dép");
     let ids = report
         .children()
@@ -199,7 +199,7 @@ fn what_is_sent_on_is_bounded() {
 
 #[test]
 fn one_request_does_not_flood_the_people_of_the_server() {
-    let scene = scene(Config {
+    let fixture = fixture(Config {
         max_reports: 2,
         ..forwarding()
     });
@@ -211,7 +211,7 @@ fn one_request_does_not_flood_the_people_of_the_server() {
     };
     let items: String = (0..5).map(item).collect();
     let block = format!("<block xmlns='urn:xmpp:blocking'>{items}</block>");
-    assert_eq!(messages(&scene, &block).len(), 2);
+    assert_eq!(messages(&fixture, &block).len(), 2);
 }
 
 #[test]

@@ -8,22 +8,22 @@ use super::super::of_session;
 use super::super::own::verification_string;
 use super::*;
 use crate::Config;
-use crate::fixture::{Scene, stanza};
+use crate::fixture::{TestHost, stanza};
 use rookery_extension::{EmptyRoster, FeatureState, NoSessions};
 
 const NODE: &str = "https://example.org/orchard";
 
-/// An account at its home.
-struct Home<'a> {
-    scene: &'a Scene,
+/// An account with its feature state, as its home holds it.
+struct CapsAccount<'a> {
+    fixture: &'a TestHost,
     jid: BareJid,
     kept: FeatureState,
 }
 
-impl<'a> Home<'a> {
-    fn new(scene: &'a Scene, name: &str) -> Self {
+impl<'a> CapsAccount<'a> {
+    fn new(fixture: &'a TestHost, name: &str) -> Self {
         Self {
-            scene,
+            fixture,
             jid: BareJid::parse(&format!("{name}@montague.lit")).unwrap(),
             kept: FeatureState::default(),
         }
@@ -41,7 +41,7 @@ impl<'a> Home<'a> {
         }
     }
 
-    fn obey(&mut self, orders: Vec<Order>) -> Vec<ClientQuery> {
+    fn apply_orders(&mut self, orders: Vec<Order>) -> Vec<ClientQuery> {
         let mut questions = Vec::new();
         for order in orders {
             match order {
@@ -61,8 +61,8 @@ impl<'a> Home<'a> {
             stanza: &stanza(xml),
             initial: true,
         };
-        let orders = self.scene.features.presence(event, self.view());
-        self.obey(orders)
+        let orders = self.fixture.features.presence(event, self.view());
+        self.apply_orders(orders)
     }
 
     fn announce(&mut self, resource: &str, ver: &str) -> Vec<ClientQuery> {
@@ -90,13 +90,13 @@ impl<'a> Home<'a> {
     ) {
         let ClientQuery { session, tag, .. } = question;
         let orders = self
-            .scene
+            .fixture
             .features
             .answered(session, tag, answer, self.view());
-        assert!(self.obey(orders).is_empty());
+        assert!(self.apply_orders(orders).is_empty());
     }
 
-    fn can(&self, resource: &str) -> Option<Vec<&str>> {
+    fn features_of(&self, resource: &str) -> Option<Vec<&str>> {
         let session = self.jid.with_resource(resource).unwrap();
         of_session(self.view(), &session).map(|capabilities| capabilities.features().collect())
     }
@@ -123,47 +123,47 @@ fn info(features: &[&str]) -> Element {
     query
 }
 
-fn count(scene: &Scene, series: &str) -> usize {
-    let rendered = scene.metrics.render();
+fn count(fixture: &TestHost, series: &str) -> usize {
+    let rendered = fixture.metrics.render();
     let line = rendered
         .lines()
         .find(|line| line.starts_with(&format!("rookery_{series} ")));
     line.unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-fn outcomes(scene: &Scene, outcome: &str) -> usize {
+fn outcomes(fixture: &TestHost, outcome: &str) -> usize {
     count(
-        scene,
+        fixture,
         &format!("capabilities_answers_total{{outcome=\"{outcome}\"}}"),
     )
 }
 
 #[test]
 fn client_is_asked_about_the_node_that_it_announces_by_s6_2() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", "abc=");
     assert_eq!(question.session.as_str(), "juliet@montague.lit/balcony");
     let expected =
         Element::new("query", ns::DISCO_INFO).with_attribute("node", format!("{NODE}#abc="));
     assert_eq!(question.payload, expected);
-    assert_eq!(juliet.can("balcony"), None);
+    assert_eq!(juliet.features_of("balcony"), None);
 }
 
 #[test]
 fn answer_with_the_right_hash_holds_for_everybody_by_s5_4() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:tune+notify", "urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
     let known = Some(vec!["urn:example:a", "urn:example:tune+notify"]);
-    assert_eq!(juliet.can("balcony"), known);
+    assert_eq!(juliet.features_of("balcony"), known);
     for number in 0..1000 {
-        let mut other = Home::new(&scene, &format!("user{number}"));
+        let mut other = CapsAccount::new(&fixture, &format!("user{number}"));
         assert!(other.announce("phone", &ver).is_empty());
-        assert_eq!(other.can("phone"), known);
+        assert_eq!(other.features_of("phone"), known);
         let session = other.jid.with_resource("phone").unwrap();
         let capabilities = of_session(other.view(), &session).unwrap();
         assert!(capabilities.has("urn:example:a"));
@@ -171,38 +171,38 @@ fn answer_with_the_right_hash_holds_for_everybody_by_s5_4() {
         assert!(capabilities.wants_notifications("urn:example:tune"));
         assert!(!capabilities.wants_notifications("urn:example:a"));
     }
-    assert_eq!(outcomes(&scene, "verified"), 1);
+    assert_eq!(outcomes(&fixture, "verified"), 1);
     assert_eq!(
-        count(&scene, "capabilities_lookups_total{result=\"hit\"}"),
+        count(&fixture, "capabilities_lookups_total{result=\"hit\"}"),
         1000
     );
     assert_eq!(
-        count(&scene, "capabilities_lookups_total{result=\"miss\"}"),
+        count(&fixture, "capabilities_lookups_total{result=\"miss\"}"),
         1
     );
-    assert_eq!(count(&scene, "capabilities_cached"), 1);
+    assert_eq!(count(&fixture, "capabilities_cached"), 1);
 }
 
 #[test]
 fn clients_that_log_in_at_the_same_time_share_what_the_first_answers() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let mut homes: Vec<_> = ["juliet", "romeo"]
-        .map(|name| Home::new(&scene, name))
+        .map(|name| CapsAccount::new(&fixture, name))
         .into();
     let questions: Vec<_> = homes.iter_mut().map(|home| home.asked("x", &ver)).collect();
     for (home, question) in homes.iter_mut().zip(&questions) {
         home.answer(question, &truth);
-        assert_eq!(home.can("x"), Some(vec!["urn:example:a"]));
+        assert_eq!(home.features_of("x"), Some(vec!["urn:example:a"]));
     }
-    assert_eq!(count(&scene, "capabilities_cached"), 1);
+    assert_eq!(count(&fixture, "capabilities_cached"), 1);
 }
 
 #[test]
 fn client_that_announces_the_same_again_is_not_asked_again_by_s8_2() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
@@ -210,76 +210,76 @@ fn client_that_announces_the_same_again_is_not_asked_again_by_s8_2() {
     juliet.answer(&question, &truth);
     assert!(juliet.announce("balcony", &ver).is_empty());
     assert!(juliet.presence("balcony", "<presence/>").is_empty());
-    assert_eq!(juliet.can("balcony"), Some(vec!["urn:example:a"]));
+    assert_eq!(juliet.features_of("balcony"), Some(vec!["urn:example:a"]));
     // Another resource.
-    assert_eq!(juliet.can("orchard"), None);
+    assert_eq!(juliet.features_of("orchard"), None);
 }
 
 #[test]
 fn client_that_changes_is_asked_again_and_late_answers_do_not_count_by_s6_1() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let [before, after] = [info(&["urn:example:a"]), info(&["urn:example:b"])];
     let first = juliet.asked("balcony", &verification_string(&before));
     let second = juliet.asked("balcony", &verification_string(&after));
     juliet.answer(&first, &before);
-    assert_eq!(juliet.can("balcony"), None);
+    assert_eq!(juliet.features_of("balcony"), None);
     juliet.answer(&second, &after);
-    assert_eq!(juliet.can("balcony"), Some(vec!["urn:example:b"]));
+    assert_eq!(juliet.features_of("balcony"), Some(vec!["urn:example:b"]));
 }
 
 #[test]
 fn nothing_is_known_any_more_of_a_session_that_has_gone() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
     let question = juliet.asked("balcony", &ver);
     juliet.asked("chamber", "never answered");
     juliet.presence("balcony", "<presence type='unavailable'/>");
     juliet.answer(&question, &truth);
-    assert_eq!(juliet.can("balcony"), None);
+    assert_eq!(juliet.features_of("balcony"), None);
     juliet.presence("chamber", "<presence type='unavailable'/>");
     assert!(juliet.kept.get::<CapsBySession>().is_none());
 }
 
 #[test]
 fn answer_with_another_hash_is_believed_of_nobody_by_s5_4() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
-    let mut liar = Home::new(&scene, "liar");
+    let mut liar = CapsAccount::new(&fixture, "liar");
     let question = liar.asked("x", &ver);
     liar.answer(&question, &info(&["urn:example:b"]));
-    assert_eq!(liar.can("x"), None);
-    assert_eq!(outcomes(&scene, "mismatched"), 1);
+    assert_eq!(liar.features_of("x"), None);
+    assert_eq!(outcomes(&fixture, "mismatched"), 1);
     // The next client is queried too.
-    let mut juliet = Home::new(&scene, "juliet");
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
-    assert_eq!(juliet.can("balcony"), Some(vec!["urn:example:a"]));
+    assert_eq!(juliet.features_of("balcony"), Some(vec!["urn:example:a"]));
 }
 
 #[test]
 fn answer_that_hides_features_is_believed_of_nobody_else_by_s9_3() {
-    let scene = Scene::new();
+    let fixture = TestHost::new();
     let truth = info(&["urn:example:a", "urn:example:b+notify"]);
     let ver = verification_string(&truth);
-    let mut liar = Home::new(&scene, "liar");
+    let mut liar = CapsAccount::new(&fixture, "liar");
     let question = liar.asked("x", &ver);
     liar.answer(&question, &info(&["urn:example:a<urn:example:b+notify"]));
-    assert_eq!(liar.can("x").unwrap().len(), 1);
-    assert_eq!(outcomes(&scene, "ambiguous"), 1);
-    let mut juliet = Home::new(&scene, "juliet");
+    assert_eq!(liar.features_of("x").unwrap().len(), 1);
+    assert_eq!(outcomes(&fixture, "ambiguous"), 1);
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let question = juliet.asked("balcony", &ver);
     juliet.answer(&question, &truth);
-    assert_eq!(juliet.can("balcony").unwrap().len(), 2);
+    assert_eq!(juliet.features_of("balcony").unwrap().len(), 2);
 }
 
 #[test]
 fn ill_formed_and_large_answers_and_refusals_tell_nothing() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let twice = info(&["urn:example:a", "urn:example:a"]);
     let ver = verification_string(&twice);
     let large = info(&vec!["urn:example:a"; 1000]);
@@ -291,21 +291,21 @@ fn ill_formed_and_large_answers_and_refusals_tell_nothing() {
         (Ok(None), "refused"),
         (Err(Condition::ServiceUnavailable.into()), "refused"),
     ] {
-        let before = outcomes(&scene, outcome);
+        let before = outcomes(&fixture, outcome);
         let question = juliet.asked("balcony", &ver);
         juliet.answer_with(&question, &answer);
-        assert_eq!(juliet.can("balcony"), None, "{answer:?}");
-        assert_eq!(outcomes(&scene, outcome), before + 1, "{answer:?}");
+        assert_eq!(juliet.features_of("balcony"), None, "{answer:?}");
+        assert_eq!(outcomes(&fixture, outcome), before + 1, "{answer:?}");
         assert!(juliet.announce("balcony", &ver).is_empty(), "{answer:?}");
         juliet.presence("balcony", "<presence type='unavailable'/>");
     }
-    assert_eq!(count(&scene, "capabilities_cached"), 0);
+    assert_eq!(count(&fixture, "capabilities_cached"), 0);
 }
 
 #[test]
 fn what_cannot_be_verified_holds_for_one_session_by_s5_4() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let sha3 = format!("<presence>{}</presence>", hashed("sha3-256", "x"));
     // §13.
     let legacy = format!(
@@ -317,7 +317,7 @@ fn what_cannot_be_verified_holds_for_one_session_by_s5_4() {
             let questions = juliet.presence(resource, presence);
             assert_eq!(questions[0].payload.attribute("node"), node.as_deref());
             juliet.answer(&questions[0], &info(&["b", "a", "a"]));
-            assert_eq!(juliet.can(resource), Some(vec!["a", "b"]));
+            assert_eq!(juliet.features_of(resource), Some(vec!["a", "b"]));
             assert!(juliet.presence(resource, presence).is_empty());
         }
     }
@@ -327,18 +327,18 @@ fn what_cannot_be_verified_holds_for_one_session_by_s5_4() {
             .len(),
         1
     );
-    assert_eq!(outcomes(&scene, "unverifiable"), 4);
-    assert_eq!(count(&scene, "capabilities_cached"), 0);
+    assert_eq!(outcomes(&fixture, "unverifiable"), 4);
+    assert_eq!(count(&fixture, "capabilities_cached"), 0);
     assert_eq!(
-        count(&scene, "capabilities_lookups_total{result=\"miss\"}"),
+        count(&fixture, "capabilities_lookups_total{result=\"miss\"}"),
         0
     );
 }
 
 #[test]
 fn announcements_that_say_nothing_bring_about_no_question() {
-    let scene = Scene::new();
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::new();
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let long = "x".repeat(1025);
     for caps in [
         hashed("sha-1", ""),
@@ -358,8 +358,8 @@ fn announcements_that_say_nothing_bring_about_no_question() {
 fn what_was_forgotten_is_asked_for_again() {
     let mut config = Config::default();
     config.caps.cache_bytes = 64 * 1024;
-    let scene = Scene::with_config(&config);
-    let mut juliet = Home::new(&scene, "juliet");
+    let fixture = TestHost::with_config(&config);
+    let mut juliet = CapsAccount::new(&fixture, "juliet");
     let kinds: Vec<Element> = (0..5)
         .map(|number| info(&[&format!("urn:{number}:{}", "x".repeat(14_000))]))
         .collect();
@@ -367,22 +367,22 @@ fn what_was_forgotten_is_asked_for_again() {
         let question = juliet.asked("balcony", &verification_string(kind));
         juliet.answer(&question, kind);
     }
-    assert_eq!(count(&scene, "capabilities_cached"), 4);
-    assert_eq!(count(&scene, "capabilities_evicted_total"), 1);
-    assert!(count(&scene, "capabilities_cached_bytes") <= 64 * 1024);
+    assert_eq!(count(&fixture, "capabilities_cached"), 4);
+    assert_eq!(count(&fixture, "capabilities_evicted_total"), 1);
+    assert!(count(&fixture, "capabilities_cached_bytes") <= 64 * 1024);
     assert!(
         juliet
             .announce("balcony", &verification_string(&kinds[1]))
             .is_empty()
     );
     juliet.asked("balcony", &verification_string(&kinds[0]));
-    // The session that has it does not lose it.
+    // An entry that is still cached needs no query.
     assert!(
         juliet
             .announce("chamber", &verification_string(&kinds[4]))
             .is_empty()
     );
-    assert_eq!(juliet.can("chamber").unwrap().len(), 1);
+    assert_eq!(juliet.features_of("chamber").unwrap().len(), 1);
 }
 
 /// The features of one kind of client, in byte order.
@@ -428,8 +428,8 @@ proptest! {
     fn nobody_makes_anybody_believe_something_of_somebody_else(
         steps in prop::collection::vec((0_usize..3, 0_usize..2, 0_usize..3, behaviour()), 0..40)
     ) {
-        let scene = Scene::new();
-        let mut homes: Vec<_> = (0..3).map(|n| Home::new(&scene, &format!("user{n}"))).collect();
+        let fixture = TestHost::new();
+        let mut homes: Vec<_> = (0..3).map(|n| CapsAccount::new(&fixture, &format!("user{n}"))).collect();
         let mut hiding = std::collections::BTreeSet::new();
         let mut announced = std::collections::BTreeMap::new();
         for (user, resource, kind, behaviour) in steps {
@@ -455,7 +455,7 @@ proptest! {
             for (user, home) in homes.iter().enumerate() {
                 for resource in 0..2 {
                     let session = (user, resource);
-                    let known = home.can(&resource.to_string());
+                    let known = home.features_of(&resource.to_string());
                     match announced.get(&session) {
                         None => prop_assert_eq!(known, None),
                         Some(_) if hiding.contains(&session) => {}

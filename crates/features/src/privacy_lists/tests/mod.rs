@@ -1,6 +1,6 @@
-//! XEP-0016: tests of each privacy list rule. `play.rs` has the fixture.
+//! XEP-0016: tests of each privacy list rule. `account.rs` has the fixture.
 
-mod play;
+mod account;
 
 use std::sync::Arc;
 
@@ -9,59 +9,59 @@ use rookery_extension::{IqMethod, Verdict};
 use rookery_stanza::{Condition, ErrorType};
 use rookery_storage::DataStore as _;
 
-use self::play::{BALCONY, CHAMBER, Play, ROMEO, TYBALT};
+use self::account::{BALCONY, CHAMBER, PrivacyAccount, ROMEO, TYBALT};
 use crate::Config;
 use crate::fixture::{juliet, montague};
 
 #[test]
 fn hosts_that_do_not_allow_lists_have_none() {
-    let mut play = Play::new();
-    play.host = Arc::new(montague());
-    assert_eq!(play.get(""), Err(Condition::ServiceUnavailable));
+    let mut fixture = PrivacyAccount::new();
+    fixture.host = Arc::new(montague());
+    assert_eq!(fixture.get(""), Err(Condition::ServiceUnavailable));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
-    assert_eq!(play.set(BALCONY, list), Err(Condition::ServiceUnavailable));
+    assert_eq!(fixture.set(BALCONY, list), Err(Condition::ServiceUnavailable));
 }
 
 #[test]
 fn lists_are_named_and_shown_by_s2_3() {
-    let mut play = Play::new().with_default(
+    let mut fixture = PrivacyAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/><item action='allow' order='2'/>",
     );
     let special = "<list name='special'><item type='subscription' value='both' action='allow' order='10'/>\
                    <item action='deny' order='15'><message/><presence-in/></item></list>";
-    play.set(BALCONY, special).unwrap();
-    play.set(BALCONY, "<active name='special'/>").unwrap();
+    fixture.set(BALCONY, special).unwrap();
+    fixture.set(BALCONY, "<active name='special'/>").unwrap();
     assert_eq!(
-        play.get("").unwrap(),
+        fixture.get("").unwrap(),
         "<query xmlns='jabber:iq:privacy'><active name='special'/><default name='public'/>\
          <list name='public'/><list name='special'/></query>"
     );
     for list in ["<list name='special'/>", "<list name='public'/>"] {
-        assert!(play.get(list).is_ok());
+        assert!(fixture.get(list).is_ok());
     }
     assert_eq!(
-        play.get("<list name='special'/>").unwrap(),
+        fixture.get("<list name='special'/>").unwrap(),
         format!("<query xmlns='jabber:iq:privacy'>{special}</query>")
     );
     assert_eq!(
-        play.get("<list name='public'/>").unwrap(),
+        fixture.get("<list name='public'/>").unwrap(),
         "<query xmlns='jabber:iq:privacy'><list name='public'>\
          <item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item action='allow' order='2'/></list></query>"
     );
     assert_eq!(
-        play.get("<list name='The Empty Set'/>"),
+        fixture.get("<list name='The Empty Set'/>"),
         Err(Condition::ItemNotFound)
     );
     assert_eq!(
-        play.get("<list name='public'/><list name='special'/>"),
+        fixture.get("<list name='public'/><list name='special'/>"),
         Err(Condition::BadRequest)
     );
 }
 
 #[test]
 fn what_is_wrong_with_a_list_is_said_by_s2_1() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     for (items, condition) in [
         ("<item order='1'/>", Condition::BadRequest),
         ("<item action='block' order='1'/>", Condition::BadRequest),
@@ -98,13 +98,13 @@ fn what_is_wrong_with_a_list_is_said_by_s2_1() {
         ),
     ] {
         let list = format!("<list name='a'>{items}</list>");
-        assert_eq!(play.set(BALCONY, &list), Err(condition), "{items}");
+        assert_eq!(fixture.set(BALCONY, &list), Err(condition), "{items}");
     }
 }
 
 #[test]
 fn requests_are_about_one_list_that_is_there_by_s2_1() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     for request in [
         "",
         "<list><item action='deny' order='1'/></list>",
@@ -113,7 +113,7 @@ fn requests_are_about_one_list_that_is_there_by_s2_1() {
         "<other/>",
     ] {
         assert_eq!(
-            play.set(BALCONY, request),
+            fixture.set(BALCONY, request),
             Err(Condition::BadRequest),
             "{request}"
         );
@@ -124,7 +124,7 @@ fn requests_are_about_one_list_that_is_there_by_s2_1() {
         "<list name='x'/>",
     ] {
         assert_eq!(
-            play.set(BALCONY, request),
+            fixture.set(BALCONY, request),
             Err(Condition::ItemNotFound),
             "{request}"
         );
@@ -163,7 +163,7 @@ fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
         ),
     ] {
         let items = format!("<item {matcher} action='deny' order='1'><message/></item>");
-        let play = Play::new().with_default(&items);
+        let fixture = PrivacyAccount::new().with_default(&items);
         let all = [
             ROMEO,
             TYBALT,
@@ -172,7 +172,7 @@ fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
         ];
         let silent = all
             .into_iter()
-            .filter(|with| !play.passes(with).contains('m'));
+            .filter(|with| !fixture.passes(with).contains('m'));
         assert_eq!(silent.collect::<Vec<_>>(), denied, "{matcher}");
     }
 }
@@ -188,10 +188,10 @@ fn items_are_about_kinds_of_stanzas_by_s2_9_to_s2_13() {
         ("", ""),
     ] {
         let items = format!("<item action='deny' order='1'>{about}</item>");
-        let play = Play::new().with_default(&items);
-        assert_eq!(play.passes(ROMEO), passes, "{about}");
+        let fixture = PrivacyAccount::new().with_default(&items);
+        assert_eq!(fixture.passes(ROMEO), passes, "{about}");
         assert_eq!(
-            play.shows(BALCONY, "romeo@example.net"),
+            fixture.shows(BALCONY, "romeo@example.net"),
             passes.contains('P'),
             "{about}"
         );
@@ -200,31 +200,31 @@ fn items_are_about_kinds_of_stanzas_by_s2_9_to_s2_13() {
 
 #[test]
 fn first_item_in_their_order_decides_and_without_one_it_passes_by_s2_2() {
-    let play = Play::new().with_default(
+    let fixture = PrivacyAccount::new().with_default(
         "<item action='deny' order='9'/>\
          <item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item type='jid' value='example.com' action='allow' order='2'/>\
          <item type='subscription' value='both' action='allow' order='5'/>",
     );
-    assert_eq!(play.passes(TYBALT), "");
-    assert_eq!(play.passes("nurse@example.com/hall"), "mipsMP");
-    assert_eq!(play.passes(ROMEO), "mipsMP");
-    assert_eq!(play.passes("paris@example.org/x"), "");
-    let play = Play::new().with_default("<item type='jid' value='a.lit' action='deny' order='1'/>");
-    assert_eq!(play.passes(ROMEO), "mipsMP");
+    assert_eq!(fixture.passes(TYBALT), "");
+    assert_eq!(fixture.passes("nurse@example.com/hall"), "mipsMP");
+    assert_eq!(fixture.passes(ROMEO), "mipsMP");
+    assert_eq!(fixture.passes("paris@example.org/x"), "");
+    let fixture = PrivacyAccount::new().with_default("<item type='jid' value='a.lit' action='deny' order='1'/>");
+    assert_eq!(fixture.passes(ROMEO), "mipsMP");
 }
 
 #[test]
 fn resources_of_the_account_and_its_server_are_never_kept_out_by_s2_1() {
-    let play = Play::new().with_default("<item action='deny' order='1'/>");
+    let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
     for own in [CHAMBER, "juliet@montague.lit", "montague.lit"] {
-        assert_eq!(play.passes(own), "mipsMP", "{own}");
+        assert_eq!(fixture.passes(own), "mipsMP", "{own}");
     }
 }
 
 #[test]
 fn who_is_kept_out_finds_nobody_and_whom_one_keeps_out_cannot_be_written_to_by_s2_14() {
-    let play = Play::new().with_default("<item action='deny' order='1'/>");
+    let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
     let account = "juliet@montague.lit";
     let unavailable = Verdict::Refuse(Condition::ServiceUnavailable.into());
     for (xml, expected) in [
@@ -238,97 +238,97 @@ fn who_is_kept_out_finds_nobody_and_whom_one_keeps_out_cannot_be_written_to_by_s
         ("<presence type='probe'/>", &Verdict::Ignore),
         ("<presence type='subscribe'/>", &Verdict::Ignore),
     ] {
-        assert_eq!(&play.inbound(ROMEO, account, xml), expected, "{xml}");
+        assert_eq!(&fixture.inbound(ROMEO, account, xml), expected, "{xml}");
     }
-    let Verdict::Refuse(error) = play.outbound(BALCONY, ROMEO, "<message type='chat'/>") else {
-        panic!("it is returned")
+    let Verdict::Refuse(error) = fixture.outbound(BALCONY, ROMEO, "<message type='chat'/>") else {
+        panic!("expected a bounce")
     };
     assert_eq!(
         (error.error_type, error.condition),
         (ErrorType::Cancel, Condition::NotAcceptable)
     );
-    let answer = play.outbound(BALCONY, ROMEO, "<iq type='result' id='1'/>");
+    let answer = fixture.outbound(BALCONY, ROMEO, "<iq type='result' id='1'/>");
     assert_eq!(answer, Verdict::Ignore);
 }
 
 #[test]
 fn an_active_list_decides_for_its_session_alone_and_instead_of_the_default_one_by_s2_2() {
     let deny = "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>";
-    let mut play = Play::new().with_default(deny);
+    let mut fixture = PrivacyAccount::new().with_default(deny);
     let list = "<list name='other'>\
                 <item type='jid' value='romeo@example.net' action='deny' order='1'/></list>";
-    play.set(BALCONY, list).unwrap();
-    play.set(BALCONY, "<active name='other'/>").unwrap();
+    fixture.set(BALCONY, list).unwrap();
+    fixture.set(BALCONY, "<active name='other'/>").unwrap();
     let passes =
-        |from: &str, to: &str| play.inbound(from, to, "<message type='chat'/>") == Verdict::Pass;
+        |from: &str, to: &str| fixture.inbound(from, to, "<message type='chat'/>") == Verdict::Pass;
     assert!(passes(TYBALT, BALCONY) && !passes(ROMEO, BALCONY));
     assert!(!passes(TYBALT, CHAMBER) && passes(ROMEO, CHAMBER));
-    assert_eq!(play.reached_by(TYBALT, "<message/>"), "balcony");
-    assert_eq!(play.reached_by(ROMEO, "<message/>"), "chamber later");
-    assert!(play.shows(BALCONY, TYBALT) && !play.shows(BALCONY, ROMEO));
-    assert!(!play.shows(CHAMBER, TYBALT) && play.shows(CHAMBER, ROMEO));
-    assert_eq!(play.set(BALCONY, "<active/>"), Ok(None));
-    assert!(!play.shows(BALCONY, TYBALT) && play.shows(BALCONY, ROMEO));
+    assert_eq!(fixture.reached_by(TYBALT, "<message/>"), "balcony");
+    assert_eq!(fixture.reached_by(ROMEO, "<message/>"), "chamber later");
+    assert!(fixture.shows(BALCONY, TYBALT) && !fixture.shows(BALCONY, ROMEO));
+    assert!(!fixture.shows(CHAMBER, TYBALT) && fixture.shows(CHAMBER, ROMEO));
+    assert_eq!(fixture.set(BALCONY, "<active/>"), Ok(None));
+    assert!(!fixture.shows(BALCONY, TYBALT) && fixture.shows(BALCONY, ROMEO));
 }
 
 #[test]
 fn a_list_that_applies_to_others_stays_by_s2_2() {
     let deny = "<item action='deny' order='1'><message/></item>";
-    let mut play = Play::new().with_default(deny);
+    let mut fixture = PrivacyAccount::new().with_default(deny);
     let list = format!("<list name='other'>{deny}</list>");
-    play.set(BALCONY, &list).unwrap();
+    fixture.set(BALCONY, &list).unwrap();
     let conflict = Err(Condition::Conflict);
     for request in [
         "<default name='other'/>",
         "<default/>",
         "<list name='public'/>",
     ] {
-        assert_eq!(play.set(BALCONY, request), conflict, "{request}");
+        assert_eq!(fixture.set(BALCONY, request), conflict, "{request}");
     }
-    play.set(CHAMBER, "<active name='other'/>").unwrap();
-    assert_eq!(play.set(BALCONY, "<list name='other'/>"), conflict);
-    assert_eq!(play.set(BALCONY, "<default name='other'/>"), Ok(None));
-    assert_eq!(play.set(BALCONY, "<default/>"), conflict);
-    play.bound.0.pop();
-    assert_eq!(play.set(BALCONY, "<default/>"), Ok(None));
-    assert_eq!(play.set(BALCONY, "<list name='other'/>"), Ok(None));
-    assert_eq!(play.set(BALCONY, "<list name='public'/>"), Ok(None));
-    assert_eq!(play.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
+    fixture.set(CHAMBER, "<active name='other'/>").unwrap();
+    assert_eq!(fixture.set(BALCONY, "<list name='other'/>"), conflict);
+    assert_eq!(fixture.set(BALCONY, "<default name='other'/>"), Ok(None));
+    assert_eq!(fixture.set(BALCONY, "<default/>"), conflict);
+    fixture.bound.0.pop();
+    assert_eq!(fixture.set(BALCONY, "<default/>"), Ok(None));
+    assert_eq!(fixture.set(BALCONY, "<list name='other'/>"), Ok(None));
+    assert_eq!(fixture.set(BALCONY, "<list name='public'/>"), Ok(None));
+    assert_eq!(fixture.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
 }
 
 #[test]
 fn all_sessions_are_told_of_a_list_that_changed_by_s2_6() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let list = "<list name='a'><item action='deny' order='1'><iq/></item></list>";
     let push = "<query xmlns='jabber:iq:privacy'><list name='a'/></query>";
-    play.set(BALCONY, list).unwrap();
-    assert_eq!(play.pushed(), [push]);
-    play.set(BALCONY, "<active name='a'/>").unwrap();
-    assert!(play.pushed().is_empty());
-    play.set(BALCONY, "<list name='a'/>").unwrap();
-    assert_eq!(play.pushed(), [push]);
+    fixture.set(BALCONY, list).unwrap();
+    assert_eq!(fixture.pushed(), [push]);
+    fixture.set(BALCONY, "<active name='a'/>").unwrap();
+    assert!(fixture.pushed().is_empty());
+    fixture.set(BALCONY, "<list name='a'/>").unwrap();
+    assert_eq!(fixture.pushed(), [push]);
 }
 
 #[test]
 fn contacts_that_are_shown_no_presence_any_more_see_it_end_by_s2_11() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let list = "<list name='hidden'>\
                 <item type='group' value='Enemies' action='deny' order='1'><presence-out/></item></list>";
-    play.set(BALCONY, list).unwrap();
-    assert!(play.sent().is_empty());
-    play.set(BALCONY, "<active name='hidden'/>").unwrap();
+    fixture.set(BALCONY, list).unwrap();
+    assert!(fixture.sent().is_empty());
+    fixture.set(BALCONY, "<active name='hidden'/>").unwrap();
     let gone = format!("{BALCONY} unavailable tybalt@example.com");
-    assert_eq!(play.sent(), [gone]);
-    play.set(BALCONY, "<active/>").unwrap();
+    assert_eq!(fixture.sent(), [gone]);
+    fixture.set(BALCONY, "<active/>").unwrap();
     let back = format!("{BALCONY} available tybalt@example.com");
-    assert_eq!(play.sent(), [back]);
-    play.bound.0.pop();
-    play.set(BALCONY, "<default name='hidden'/>").unwrap();
-    assert_eq!(play.sent().len(), 1);
-    play.set(BALCONY, &list.replace("Enemies", "Friends"))
+    assert_eq!(fixture.sent(), [back]);
+    fixture.bound.0.pop();
+    fixture.set(BALCONY, "<default name='hidden'/>").unwrap();
+    assert_eq!(fixture.sent().len(), 1);
+    fixture.set(BALCONY, &list.replace("Enemies", "Friends"))
         .unwrap();
     assert_eq!(
-        play.sent(),
+        fixture.sent(),
         [
             format!("{BALCONY} unavailable romeo@example.net"),
             format!("{BALCONY} available tybalt@example.com")
@@ -338,54 +338,54 @@ fn contacts_that_are_shown_no_presence_any_more_see_it_end_by_s2_11() {
 
 #[test]
 fn a_session_that_keeps_presence_out_sees_the_contact_go_by_s2_10() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let list = "<list name='blind'>\
                 <item type='group' value='Friends' action='deny' order='1'><presence-in/></item></list>";
-    play.set(BALCONY, list).unwrap();
-    play.set(BALCONY, "<active name='blind'/>").unwrap();
+    fixture.set(BALCONY, list).unwrap();
+    fixture.set(BALCONY, "<active name='blind'/>").unwrap();
     let gone = format!("romeo@example.net unavailable {BALCONY}");
-    assert_eq!(play.sent(), [gone]);
-    play.set(BALCONY, "<active/>").unwrap();
+    assert_eq!(fixture.sent(), [gone]);
+    fixture.set(BALCONY, "<active/>").unwrap();
     let asked = format!("{BALCONY} probe romeo@example.net");
-    assert_eq!(play.sent(), [asked]);
+    assert_eq!(fixture.sent(), [asked]);
 }
 
 #[test]
 fn what_is_for_the_account_as_a_whole_is_judged_for_each_session_by_s2_2() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let list = "<list name='deaf'><item action='deny' order='1'><message/></item></list>";
-    play.set(BALCONY, list).unwrap();
+    fixture.set(BALCONY, list).unwrap();
     assert_eq!(
-        play.reached_by(ROMEO, "<message/>"),
+        fixture.reached_by(ROMEO, "<message/>"),
         "balcony chamber later"
     );
-    play.set(BALCONY, "<active name='deaf'/>").unwrap();
-    assert_eq!(play.reached_by(ROMEO, "<message/>"), "chamber later");
-    play.set(BALCONY, "<default name='deaf'/>").unwrap();
-    assert_eq!(play.reached_by(ROMEO, "<message/>"), "");
+    fixture.set(BALCONY, "<active name='deaf'/>").unwrap();
+    assert_eq!(fixture.reached_by(ROMEO, "<message/>"), "chamber later");
+    fixture.set(BALCONY, "<default name='deaf'/>").unwrap();
+    assert_eq!(fixture.reached_by(ROMEO, "<message/>"), "");
     assert_eq!(
-        play.reached_by(ROMEO, "<presence/>"),
+        fixture.reached_by(ROMEO, "<presence/>"),
         "balcony chamber later"
     );
-    play.set(
+    fixture.set(
         CHAMBER,
         "<list name='open'><item action='allow' order='1'/></list>",
     )
     .unwrap();
-    play.set(CHAMBER, "<active name='open'/>").unwrap();
-    assert_eq!(play.reached_by(ROMEO, "<message/>"), "chamber");
+    fixture.set(CHAMBER, "<active name='open'/>").unwrap();
+    assert_eq!(fixture.reached_by(ROMEO, "<message/>"), "chamber");
     assert_eq!(
-        play.reached_by(CHAMBER, "<message/>"),
+        fixture.reached_by(CHAMBER, "<message/>"),
         "balcony chamber later"
     );
 }
 
 #[test]
 fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/></block>";
-    play.request(BALCONY, IqMethod::Set, block).unwrap();
-    let pushed = play.pushed();
+    fixture.request(BALCONY, IqMethod::Set, block).unwrap();
+    let pushed = fixture.pushed();
     assert!(
         pushed.contains(
             &"<query xmlns='jabber:iq:privacy'><list name='blocked'/></query>".to_owned()
@@ -393,10 +393,10 @@ fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
     );
     let denied = "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>";
     assert_eq!(
-        play.get("<list name='blocked'/>").unwrap(),
+        fixture.get("<list name='blocked'/>").unwrap(),
         format!("<query xmlns='jabber:iq:privacy'><list name='blocked'>{denied}</list></query>")
     );
-    assert!(play.get("").unwrap().contains("<default name='blocked'/>"));
+    assert!(fixture.get("").unwrap().contains("<default name='blocked'/>"));
 
     let edited = "<list name='blocked'>\
                   <item type='jid' value='paris@example.org' action='deny' order='3'/>\
@@ -404,78 +404,78 @@ fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
                   <item type='jid' value='example.com' action='deny' order='7'/>\
                   <item type='jid' value='example.net' action='deny' order='9'/>\
                   <item type='jid' value='romeo@example.net/x' action='deny' order='11'/></list>";
-    play.set(BALCONY, edited).unwrap();
+    fixture.set(BALCONY, edited).unwrap();
     assert_eq!(
-        play.block_list(),
+        fixture.block_list(),
         "example.com paris@example.org",
-        "what an earlier item allows is not blocked"
+        "a JID allowed by an earlier item is not blocked"
     );
-    let pushed = play.pushed().concat();
+    let pushed = fixture.pushed().concat();
     assert!(pushed.contains("<unblock xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/>"));
-    assert_eq!(play.passes(ROMEO), "mipsMP");
-    assert_eq!(play.passes("mercutio@example.net/x"), "");
-    assert_eq!(play.passes(TYBALT), "");
+    assert_eq!(fixture.passes(ROMEO), "mipsMP");
+    assert_eq!(fixture.passes("mercutio@example.net/x"), "");
+    assert_eq!(fixture.passes(TYBALT), "");
 
     let unblock = "<unblock xmlns='urn:xmpp:blocking'><item jid='example.com'/></unblock>";
-    play.request(BALCONY, IqMethod::Set, unblock).unwrap();
+    fixture.request(BALCONY, IqMethod::Set, unblock).unwrap();
     assert!(
-        !play
+        !fixture
             .get("<list name='blocked'/>")
             .unwrap()
             .contains("'example.com'")
     );
-    assert_eq!(play.passes(TYBALT), "mipsMP");
+    assert_eq!(fixture.passes(TYBALT), "mipsMP");
 }
 
 #[test]
 fn another_default_list_brings_its_own_block_list_by_xep0191_s5() {
-    let mut play = Play::new();
-    play.bound.0.pop();
+    let mut fixture = PrivacyAccount::new();
+    fixture.bound.0.pop();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/></block>";
-    play.request(BALCONY, IqMethod::Set, block).unwrap();
+    fixture.request(BALCONY, IqMethod::Set, block).unwrap();
     let list = "<list name='other'>\
                 <item type='jid' value='romeo@example.net' action='deny' order='4'/></list>";
-    play.set(BALCONY, list).unwrap();
-    assert_eq!(play.block_list(), "tybalt@example.com");
-    play.set(BALCONY, "<default name='other'/>").unwrap();
-    assert_eq!(play.block_list(), "romeo@example.net");
+    fixture.set(BALCONY, list).unwrap();
+    assert_eq!(fixture.block_list(), "tybalt@example.com");
+    fixture.set(BALCONY, "<default name='other'/>").unwrap();
+    assert_eq!(fixture.block_list(), "romeo@example.net");
     assert!(
-        play.get("<list name='blocked'/>")
+        fixture.get("<list name='blocked'/>")
             .unwrap()
             .contains("tybalt@example.com")
     );
-    play.set(BALCONY, "<default/>").unwrap();
-    assert_eq!(play.block_list(), "");
+    fixture.set(BALCONY, "<default/>").unwrap();
+    assert_eq!(fixture.block_list(), "");
     assert!(
-        play.get("<list name='other'/>")
+        fixture.get("<list name='other'/>")
             .unwrap()
             .contains("romeo@example.net")
     );
-    play.set(BALCONY, "<default name='blocked'/>").unwrap();
-    assert_eq!(play.block_list(), "tybalt@example.com");
+    fixture.set(BALCONY, "<default name='blocked'/>").unwrap();
+    assert_eq!(fixture.block_list(), "tybalt@example.com");
     assert_eq!(
-        (play.passes(TYBALT), play.passes(ROMEO)),
+        (fixture.passes(TYBALT), fixture.passes(ROMEO)),
         (String::new(), "mipsMP".to_owned())
     );
 }
 
 #[test]
 fn lists_are_there_again_when_the_account_is_loaded() {
-    let mut play = Play::new().with_default(
+    let mut fixture = PrivacyAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item type='group' value='Friends' action='deny' order='2'><iq/><presence-out/></item>",
     );
     let other = "<list name='other'><item action='deny' order='7'><message/></item></list>";
-    play.set(BALCONY, other).unwrap();
+    fixture.set(BALCONY, other).unwrap();
     let lists = ["", "<list name='public'/>", "<list name='other'/>"];
-    let before = lists.map(|list| play.get(list).unwrap());
-    let kinds = play.features.data_kinds();
-    let loaded = play.store.load_account(&juliet(), kinds).now_or_never();
+    let before = lists.map(|list| fixture.get(list).unwrap());
+    let kinds = fixture.features.data_kinds();
+    let loaded = fixture.store.load_account(&juliet(), kinds).now_or_never();
     let data = loaded.unwrap().unwrap().unwrap().data;
-    play.kept = play.features.keep(&data).unwrap();
-    assert_eq!(lists.map(|list| play.get(list).unwrap()), before);
+    fixture.kept = fixture.features.keep(&data).unwrap();
+    assert_eq!(lists.map(|list| fixture.get(list).unwrap()), before);
     assert_eq!(
-        (play.passes(TYBALT), play.passes(ROMEO)),
+        (fixture.passes(TYBALT), fixture.passes(ROMEO)),
         (String::new(), "mpsM".to_owned())
     );
 }
@@ -486,7 +486,7 @@ fn lists_and_items_are_bounded() {
         max_lists: 1,
         max_items: 2,
     };
-    let mut play = Play::with_config(&Config {
+    let mut fixture = PrivacyAccount::with_config(&Config {
         privacy_lists: config,
         ..Config::default()
     });
@@ -496,19 +496,19 @@ fn lists_and_items_are_bounded() {
         format!("<list name='{name}'>{items}</list>")
     };
     let full = Err(Condition::ResourceConstraint);
-    assert_eq!(play.set(BALCONY, &list("a", 3)), full);
-    assert_eq!(play.set(BALCONY, &list("a", 2)), Ok(None));
-    assert_eq!(play.set(BALCONY, &list("b", 1)), full);
-    assert_eq!(play.set(BALCONY, &list("a", 1)), Ok(None));
+    assert_eq!(fixture.set(BALCONY, &list("a", 3)), full);
+    assert_eq!(fixture.set(BALCONY, &list("a", 2)), Ok(None));
+    assert_eq!(fixture.set(BALCONY, &list("b", 1)), full);
+    assert_eq!(fixture.set(BALCONY, &list("a", 1)), Ok(None));
 }
 
 #[test]
 fn a_list_that_could_not_be_stored_does_not_hold() {
-    let mut play = Play::new();
+    let mut fixture = PrivacyAccount::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
-    play.store.fail(Some(failure));
+    fixture.store.fail(Some(failure));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
-    assert_eq!(play.set(BALCONY, list), Err(Condition::ResourceConstraint));
-    assert!(play.orders.is_empty());
-    assert_eq!(play.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
+    assert_eq!(fixture.set(BALCONY, list), Err(Condition::ResourceConstraint));
+    assert!(fixture.orders.is_empty());
+    assert_eq!(fixture.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
 }

@@ -22,34 +22,34 @@ pub(super) const ROMEO: &str = "romeo@example.net/orchard";
 pub(super) const TYBALT: &str = "tybalt@example.com/pda";
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct FakeSession {
     jid: Jid,
     presence: Option<Stanza>,
     kept: FeatureState,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Bound(pub(super) Vec<Session>);
+pub(super) struct FakeSessions(pub(super) Vec<FakeSession>);
 
-/// Contacts: their addresses, subscriptions and groups.
+/// The JID, subscription and group of each contact.
 #[derive(Debug, Default)]
-pub(super) struct Contacts(Vec<(Jid, Subscription, &'static str)>);
+pub(super) struct FakeRoster(Vec<(Jid, Subscription, &'static str)>);
 
 /// Juliet's account, with two sessions that are available, and her contacts.
-pub(super) struct Play {
+pub(super) struct PrivacyAccount {
     pub(super) features: Features,
     pub(super) store: Arc<MemoryStore>,
     pub(super) host: Arc<Host>,
     pub(super) kept: FeatureState,
-    pub(super) bound: Bound,
-    pub(super) contacts: Contacts,
+    pub(super) bound: FakeSessions,
+    pub(super) contacts: FakeRoster,
     /// The home's orders, other than those that store state.
     pub(super) orders: Vec<Order>,
 }
 
-impl Sessions for Bound {
+impl Sessions for FakeSessions {
     fn each<'a>(&'a self, look: &mut dyn FnMut(SessionView<'a>)) {
-        for Session {
+        for FakeSession {
             jid,
             presence,
             kept,
@@ -67,7 +67,7 @@ impl Sessions for Bound {
     }
 }
 
-impl Contacts {
+impl FakeRoster {
     fn of(&self, jid: &Jid) -> Option<&(Jid, Subscription, &'static str)> {
         self.0
             .iter()
@@ -75,7 +75,7 @@ impl Contacts {
     }
 }
 
-impl Roster for Contacts {
+impl Roster for FakeRoster {
     fn lists(&self, jid: &Jid) -> bool {
         self.of(jid).is_some()
     }
@@ -109,7 +109,7 @@ pub(super) fn jid(text: &str) -> Jid {
     Jid::parse(text).unwrap()
 }
 
-impl Play {
+impl PrivacyAccount {
     pub(super) fn new() -> Self {
         Self::with_config(&Config::default())
     }
@@ -124,7 +124,7 @@ impl Play {
             privacy_lists: true,
             ..montague()
         };
-        let available = |text: &str| Session {
+        let available = |text: &str| FakeSession {
             jid: jid(text),
             presence: Some(stanza(&format!("<presence from='{text}'/>"))),
             kept: FeatureState::default(),
@@ -135,8 +135,8 @@ impl Play {
             store,
             host: Arc::new(host),
             kept: FeatureState::default(),
-            bound: Bound(vec![available(BALCONY), available(CHAMBER)]),
-            contacts: Contacts(vec![
+            bound: FakeSessions(vec![available(BALCONY), available(CHAMBER)]),
+            contacts: FakeRoster(vec![
                 contact("romeo@example.net", Subscription::Both, "Friends"),
                 contact("tybalt@example.com", Subscription::From, "Enemies"),
                 contact("nurse@example.com", Subscription::To, ""),
@@ -205,13 +205,13 @@ impl Play {
         Ok(String::from_utf8(bytes.to_vec()).unwrap())
     }
 
-    /// From now on the default list has these items.
+    /// Installs a default list with these items.
     pub(super) fn with_default(mut self, items: &str) -> Self {
         let list = format!("<list name='public'>{items}</list>");
         assert_eq!(self.set(BALCONY, &list), Ok(None));
         self.bound.0.pop();
         assert_eq!(self.set(BALCONY, "<default name='public'/>"), Ok(None));
-        self.bound.0.push(Session {
+        self.bound.0.push(FakeSession {
             jid: jid(CHAMBER),
             presence: None,
             kept: FeatureState::default(),
@@ -238,8 +238,8 @@ impl Play {
         self.features.shows_presence(session, &jid(to), view)
     }
 
-    /// Which of message, iq, presence and subscription requests pass that come in for the account, and which
-    /// messages and presence that go out.
+    /// One letter per stanza kind that passes. Inbound: `m`essage, `i`q, `p`resence, `s`ubscription request.
+    /// Outbound: `M`essage, `P`resence.
     pub(super) fn passes(&self, with: &str) -> String {
         const PING: &str = "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>";
         let account = "juliet@montague.lit";
