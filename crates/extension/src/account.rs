@@ -225,9 +225,9 @@ mod tests {
     use crate::{Feature, Registry, Spec};
 
     #[derive(Debug, PartialEq)]
-    struct Noted(usize);
+    struct StoredLength(usize);
 
-    impl AccountData for Noted {
+    impl AccountData for StoredLength {
         const KIND: &'static str = "noted";
 
         fn read(records: &[Datum]) -> Result<Option<Self>, StoreError> {
@@ -238,18 +238,18 @@ mod tests {
     #[test]
     fn what_is_kept_is_found_by_its_type_and_can_be_dropped() {
         let mut kept = FeatureState::default();
-        assert_eq!(kept.get::<Noted>(), None);
-        kept.apply(StateUpdate::new(Some(Noted(1))));
-        kept.apply(StateUpdate::new(Some(Noted(2))));
-        assert_eq!(kept.get::<Noted>(), Some(&Noted(2)));
-        kept.apply(StateUpdate::new(None::<Noted>));
-        assert_eq!(kept.get::<Noted>(), None);
+        assert_eq!(kept.get::<StoredLength>(), None);
+        kept.apply(StateUpdate::new(Some(StoredLength(1))));
+        kept.apply(StateUpdate::new(Some(StoredLength(2))));
+        assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
+        kept.apply(StateUpdate::new(None::<StoredLength>));
+        assert_eq!(kept.get::<StoredLength>(), None);
     }
 
     #[derive(Debug, PartialEq)]
-    struct Seen(&'static str);
+    struct LastLocation(&'static str);
 
-    impl Record for Seen {
+    impl Record for LastLocation {
         const NAME: &'static str = "seen";
         const VERSION: u32 = 1;
 
@@ -265,57 +265,57 @@ mod tests {
         }
     }
 
-    impl SessionData for Seen {
+    impl SessionData for LastLocation {
         const NEEDED: bool = true;
     }
 
     #[test]
     fn what_is_known_of_sessions_stays_when_records_are_read_again() {
         let mut kept = FeatureState::default();
-        kept.apply(StateUpdate::about_sessions(Some(Seen("balcony"))));
-        kept.apply(StateUpdate::new(Some(Noted(1))));
+        kept.apply(StateUpdate::about_sessions(Some(LastLocation("balcony"))));
+        kept.apply(StateUpdate::new(Some(StoredLength(1))));
         kept.read_again(FeatureState::default());
-        assert_eq!(kept.get::<Noted>(), None);
-        assert_eq!(kept.get::<Seen>(), Some(&Seen("balcony")));
+        assert_eq!(kept.get::<StoredLength>(), None);
+        assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
         let mut recorded = FeatureState::default();
-        recorded.apply(StateUpdate::new(Some(Noted(2))));
+        recorded.apply(StateUpdate::new(Some(StoredLength(2))));
         kept.read_again(recorded);
-        assert_eq!(kept.get::<Noted>(), Some(&Noted(2)));
-        assert_eq!(kept.get::<Seen>(), Some(&Seen("balcony")));
-        kept.apply(StateUpdate::about_sessions(None::<Seen>));
-        assert_eq!(kept.get::<Seen>(), None);
+        assert_eq!(kept.get::<StoredLength>(), Some(&StoredLength(2)));
+        assert_eq!(kept.get::<LastLocation>(), Some(&LastLocation("balcony")));
+        kept.apply(StateUpdate::about_sessions(None::<LastLocation>));
+        assert_eq!(kept.get::<LastLocation>(), None);
     }
 
     /// A feature that records where a user was seen.
-    struct Watch;
+    struct LocationFeature;
 
-    impl Feature for Watch {
+    impl Feature for LocationFeature {
         fn spec(&self) -> Spec {
             Spec::EMPTY
         }
 
         fn install(self: Box<Self>, registry: &mut Registry) {
-            registry.session_data(Seen::from_record);
+            registry.session_data(LastLocation::from_record);
         }
     }
 
     #[test]
     fn what_is_known_of_sessions_can_be_written_down_and_what_is_needed_is_not_forgotten() {
         let mut registry = Registry::new();
-        registry.install(Box::new(Watch));
+        registry.install(Box::new(LocationFeature));
         let (features, none) = (registry.freeze().unwrap(), crate::Features::default());
         let mut kept = FeatureState::default();
-        kept.apply(StateUpdate::new(Some(Noted(1))));
-        kept.apply(StateUpdate::about_sessions(Some(Seen("balcony"))));
+        kept.apply(StateUpdate::new(Some(StoredLength(1))));
+        kept.apply(StateUpdate::about_sessions(Some(LastLocation("balcony"))));
         let mut written = kept.write_down();
         assert_eq!(written.len(), 1, "the store has the rest");
         let again = features.keep_again(&written).unwrap();
-        assert_eq!(again.get::<Seen>(), Some(&Seen("balcony")));
+        assert_eq!(again.get::<LastLocation>(), Some(&LastLocation("balcony")));
         assert!(none.keep_again(&written).is_err());
         written[0].record.push(0);
         assert!(features.keep_again(&written).is_err());
         written[0].needed = false;
-        assert_eq!(features.keep_again(&written).unwrap().get::<Seen>(), None);
-        assert_eq!(none.keep_again(&written).unwrap().get::<Seen>(), None);
+        assert_eq!(features.keep_again(&written).unwrap().get::<LastLocation>(), None);
+        assert_eq!(none.keep_again(&written).unwrap().get::<LastLocation>(), None);
     }
 }

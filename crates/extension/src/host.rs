@@ -220,12 +220,12 @@ mod tests {
             ["example.com", "example.org"].map(|name| Host::new(BareJid::parse(name).unwrap()));
         let components = ["irc.example.com", "bot.example.net", "notexample.org"];
         let hosts = Hosts::new(hosts).with_components(components.map(str::to_owned));
-        let told = |name: &str| hosts.get(name).unwrap().components.clone();
+        let listed = |name: &str| hosts.get(name).unwrap().components.clone();
         assert_eq!(
-            told("example.com"),
+            listed("example.com"),
             ["bot.example.net", "irc.example.com", "notexample.org"]
         );
-        assert_eq!(told("example.org"), ["bot.example.net", "notexample.org"]);
+        assert_eq!(listed("example.org"), ["bot.example.net", "notexample.org"]);
         assert!(hosts.is_component("irc.example.com"));
         assert!(!hosts.is_component("example.com"));
     }
