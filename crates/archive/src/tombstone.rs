@@ -109,7 +109,7 @@ mod tests {
         );
         assert!(
             super::tombstone(&tombstone, &retraction, 0).is_none(),
-            "once is enough"
+            "a tombstone cannot be retracted"
         );
     }
 

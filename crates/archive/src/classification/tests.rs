@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// A message of Romeo to Juliet: `type` and more attributes, then the payload.
+/// Builds a message with these attributes and payload, by default from Romeo to Juliet.
 fn message(attributes: &str, payload: &str) -> Stanza {
     let unless_given = |name: &str, value| {
         let given = attributes.contains(&format!("{name}="));

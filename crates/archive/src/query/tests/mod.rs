@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 
-/// When the first message is received; each comes a second after the one before.
+/// The receive time of the first message; later ones follow at one-second intervals.
 const START: u64 = 1_278_803_305_000;
 const SECOND: u64 = 1_000;
 
@@ -37,7 +37,7 @@ fn runtime() -> Runtime {
 }
 
 /// Juliet's archive.
-struct Archive {
+struct TestArchive {
     log: MemoryLog,
     ids: Vec<RowId>,
     runtime: Runtime,
@@ -45,14 +45,14 @@ struct Archive {
 
 /// The results that a client received.
 #[derive(Debug, PartialEq)]
-struct Got {
+struct ReceivedPage {
     /// The archive positions of the messages, in the order received.
     places: Vec<usize>,
     finish: Finish,
 }
 
-impl Archive {
-    /// With one message for each of these correspondents.
+impl TestArchive {
+    /// Creates an archive with one message for each of these correspondents.
     fn with(correspondents: &[&str]) -> Self {
         let mut archive = Self {
             log: MemoryLog::new(),
@@ -127,7 +127,7 @@ impl Archive {
         }
     }
 
-    fn ask(&self, query: Query) -> Result<Got, Condition> {
+    fn ask(&self, query: Query) -> Result<ReceivedPage, Condition> {
         let results = self.results(query).map_err(|error| error.condition)?;
         let finish = results.finish().clone();
         let place = |message: Stanza| {
@@ -139,7 +139,7 @@ impl Archive {
                 .unwrap()
         };
         let places = results.map(place).collect::<Vec<_>>();
-        Ok(Got { places, finish })
+        Ok(ReceivedPage { places, finish })
     }
 
     /// Runs a query, and returns the positions and whether the page is complete.
@@ -179,7 +179,7 @@ const NURSE: &str = "nurse@capulet.lit/chamber";
 
 #[test]
 fn messages_come_in_order_and_as_they_were_s4_2() {
-    let archive = Archive::with(&[ROMEO, NURSE]);
+    let archive = TestArchive::with(&[ROMEO, NURSE]);
     let query = Query {
         query_id: Some("f27".into()),
         ..Query::default()
@@ -213,7 +213,7 @@ fn messages_come_in_order_and_as_they_were_s4_2() {
 
 #[test]
 fn an_empty_archive_answers_with_nothing_s4_1() {
-    let got = Archive::with(&[]).ask(Query::default()).unwrap();
+    let got = TestArchive::with(&[]).ask(Query::default()).unwrap();
     let finish = Finish {
         complete: true,
         ..Finish::default()
@@ -223,7 +223,7 @@ fn an_empty_archive_answers_with_nothing_s4_1() {
 
 #[test]
 fn pages_lead_forwards_and_backwards_s4_3() {
-    let archive = Archive::with(&[ROMEO; 7]);
+    let archive = TestArchive::with(&[ROMEO; 7]);
     assert_eq!(archive.places(Query::default()), (vec![0, 1, 2], false));
     assert_eq!(
         archive.places(page(2, PagePosition::First)),
@@ -256,7 +256,7 @@ fn pages_lead_forwards_and_backwards_s4_3() {
     assert_eq!(
         archive.places(page(900, PagePosition::First)),
         (vec![0, 1, 2, 3, 4], false),
-        "as many as allowed"
+        "capped at the page limit"
     );
     assert_eq!(
         archive.places(page(2, PagePosition::Index(0))),
@@ -266,7 +266,7 @@ fn pages_lead_forwards_and_backwards_s4_3() {
 
 #[test]
 fn a_page_by_its_index_says_it_xep0059_s2_6() {
-    let archive = Archive::with(&[ROMEO; 3]);
+    let archive = TestArchive::with(&[ROMEO; 3]);
     let index = |place| {
         let ends = archive.ask(page(2, place)).unwrap().finish.page.ends;
         ends.unwrap().index
@@ -279,7 +279,7 @@ fn a_page_by_its_index_says_it_xep0059_s2_6() {
 
 #[test]
 fn a_flipped_page_is_the_same_page_s4_3_4() {
-    let archive = Archive::with(&[ROMEO; 7]);
+    let archive = TestArchive::with(&[ROMEO; 7]);
     for (place, forward) in [
         (PagePosition::First, [0, 1, 2]),
         (PagePosition::Last, [4, 5, 6]),
@@ -298,7 +298,7 @@ fn a_flipped_page_is_the_same_page_s4_3_4() {
 #[test]
 fn messages_are_found_by_correspondent_s4_1_1() {
     let own = "juliet@capulet.lit/balcony";
-    let archive = Archive::with(&[ROMEO, NURSE, "romeo@montague.lit/garden", own]);
+    let archive = TestArchive::with(&[ROMEO, NURSE, "romeo@montague.lit/garden", own]);
     let with = |text: &str| Query {
         with: Some(jid(text)),
         ..Query::default()
@@ -308,14 +308,14 @@ fn messages_are_found_by_correspondent_s4_1_1() {
     assert_eq!(
         archive.places(with("juliet@capulet.lit")).0,
         [3],
-        "what she sent herself"
+        "messages to herself"
     );
     assert_eq!(archive.places(with("tybalt@capulet.lit")), (vec![], true));
 }
 
 #[test]
 fn messages_are_found_by_time_s4_1_2() {
-    let archive = Archive::with(&[ROMEO; 5]);
+    let archive = TestArchive::with(&[ROMEO; 5]);
     let at = |place: u64| Some(i64::try_from(START + place * SECOND).unwrap());
     let between = |start, end| Query {
         start,
@@ -331,7 +331,7 @@ fn messages_are_found_by_time_s4_1_2() {
 
 #[test]
 fn messages_are_found_by_id_s4_1_3() {
-    let archive = Archive::with(&[ROMEO; 7]);
+    let archive = TestArchive::with(&[ROMEO; 7]);
     let id = |place| Some(archive.id(place));
     let between = |after_id, before_id, query| Query {
         after_id,
@@ -385,7 +385,7 @@ fn messages_are_found_by_id_s4_1_3() {
 
 #[test]
 fn large_messages_that_are_named_come_on_several_pages_s4_1_3() {
-    let mut archive = Archive::with(&[ROMEO]);
+    let mut archive = TestArchive::with(&[ROMEO]);
     for number in 1..6 {
         let body = "x".repeat(message_log::PAGE_BYTES / 2 + 1);
         let payload = format!("<message from='{ROMEO}'><body>{body}</body></message>");
@@ -411,7 +411,7 @@ fn large_messages_that_are_named_come_on_several_pages_s4_1_3() {
 
 #[test]
 fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
-    let mut archive = Archive::with(&[ROMEO; 3]);
+    let mut archive = TestArchive::with(&[ROMEO; 3]);
     archive.append(3, ROMEO, Purpose::Delivery(Vec::new()));
     let kept = archive.id(3);
     for id in [
@@ -466,7 +466,7 @@ fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
 
 #[test]
 fn number_of_messages_is_told_without_them_xep0059_s2_7() {
-    let archive = Archive::with(&[ROMEO, NURSE, ROMEO]);
+    let archive = TestArchive::with(&[ROMEO, NURSE, ROMEO]);
     let count = |query| {
         let got = archive.ask(query).unwrap();
         assert_eq!(got.places, [0; 0]);
@@ -497,18 +497,18 @@ fn number_of_messages_is_told_without_them_xep0059_s2_7() {
     // The count covers all matches, wherever the page begins.
     let place = PagePosition::After(archive.id(1).to_string().into());
     assert_eq!(count(page(0, place)), (Some(3), false));
-    let many = Archive::with(&[ROMEO; 10])
+    let many = TestArchive::with(&[ROMEO; 10])
         .ask(page(0, PagePosition::First))
         .unwrap();
     assert_eq!(
         many.finish.page.count, None,
-        "nobody counts a large archive"
+        "a large archive is not counted"
     );
 }
 
 #[test]
 fn what_cannot_be_answered_is_refused() {
-    let archive = Archive::with(&[ROMEO]);
+    let archive = TestArchive::with(&[ROMEO]);
     let node = Query {
         node: Some("princely_musings".into()),
         ..Query::default()
@@ -550,7 +550,7 @@ fn an_answer_to_another_question_is_an_internal_error() {
 
 #[test]
 fn metadata_tells_the_ends_of_the_archive_s5() {
-    let archive = Archive::with(&[ROMEO; 3]);
+    let archive = TestArchive::with(&[ROMEO; 3]);
     let span = archive
         .runtime
         .block_on(archive.log.span(&juliet()))

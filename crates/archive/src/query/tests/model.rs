@@ -6,7 +6,7 @@ use rookery_stanza::payload::result_set::SetRequest;
 use super::*;
 
 /// A naive implementation of the standard.
-fn model(archive: &Archive, correspondents: &[&str], query: &Query) -> (Vec<usize>, bool) {
+fn model(archive: &TestArchive, correspondents: &[&str], query: &Query) -> (Vec<usize>, bool) {
     let place_of = |id: &str| {
         archive
             .ids
@@ -69,7 +69,7 @@ proptest! {
         flip: bool,
     ) {
         let correspondents = whom.iter().map(|romeo| if *romeo { ROMEO } else { NURSE }).collect::<Vec<_>>();
-        let archive = Archive::with(&correspondents);
+        let archive = TestArchive::with(&correspondents);
         let id = |index: prop::sample::Index| archive.id(index.index(correspondents.len()));
         let time = |second: i64| i64::try_from(START).unwrap() + second * 1_000;
         let place = match place {
