@@ -19,29 +19,29 @@ fn stanza(from: &str, xml: &str) -> Stanza {
 }
 
 /// A room with the steps that it has not written yet.
-struct Home {
+struct TestRoomHome {
     home: RoomHome,
     steps: Vec<RoomStep>,
 }
 
-fn comes(home: &mut Home, from: &str, xml: &str, now: u64) {
+fn handle_stanza(home: &mut TestRoomHome, from: &str, xml: &str, now: u64) {
     let step = home.home.handle(stanza(from, xml), None, now);
     home.steps.push(step);
 }
 
-fn enters(home: &mut Home, name: &str, now: u64) {
+fn join_room(home: &mut TestRoomHome, name: &str, now: u64) {
     let join = format!(
         "<presence to='{ROOM}/{name}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
-    comes(home, &format!("{name}@users.example/x"), &join, now);
+    handle_stanza(home, &format!("{name}@users.example/x"), &join, now);
 }
 
-fn says(home: &mut Home, name: &str, now: u64) {
+fn send_message(home: &mut TestRoomHome, name: &str, now: u64) {
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
-    comes(home, &format!("{name}@users.example/x"), &message, now);
+    handle_stanza(home, &format!("{name}@users.example/x"), &message, now);
 }
 
-fn new_home() -> Home {
+fn new_home() -> TestRoomHome {
     let rules = SharedRoomConfig {
         config: Settings::new(Config {
             most_occupants: 100,
@@ -52,29 +52,29 @@ fn new_home() -> Home {
     };
     let room = Room::new(BareJid::parse(ROOM).unwrap(), Arc::new(rules));
     let (home, steps) = (RoomHome::new(room, true, 1), Vec::new());
-    Home { home, steps }
+    TestRoomHome { home, steps }
 }
 
-/// Everything that waits is written, and leaves: who gets a message or a presence.
-fn heard(home: &mut Home, rows: &[RowId]) -> Vec<(Kind, String)> {
-    let mut heard = Vec::new();
+/// Writes and performs all pending steps. Returns the kind and recipient of each stanza sent.
+fn flush(home: &mut TestRoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
+    let mut sent = Vec::new();
     for out in home.home.run(std::mem::take(&mut home.steps), rows, 2_000) {
         match out {
             RoomOutput::One(stanza) => {
                 let to = stanza.to.as_ref().map(ToString::to_string);
-                heard.push((stanza.kind, to.unwrap_or_default()));
+                sent.push((stanza.kind, to.unwrap_or_default()));
             }
             RoomOutput::Many(stanza, to) => {
-                heard.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
+                sent.extend(to.iter().map(|to| (stanza.kind, to.to_string())));
             }
             _ => {}
         }
     }
-    heard
+    sent
 }
 
-/// The room as the next home has it.
-fn reopened(home: Home, repeated: Vec<HistoryMessage>, newest: u64, after: u64) -> Home {
+/// Reopens the room in a new home, as after a crash or a move.
+fn reopened(home: TestRoomHome, repeated: Vec<HistoryMessage>, newest: u64, after: u64) -> TestRoomHome {
     let stored = LoadedRoom {
         room: home.home.room,
         unsettled_after: after,
@@ -82,55 +82,55 @@ fn reopened(home: Home, repeated: Vec<HistoryMessage>, newest: u64, after: u64) 
         newest: Some(row_at(newest)),
     };
     let (home, steps) = RoomHome::reopened(stored, &[], 2);
-    Home { home, steps }
+    TestRoomHome { home, steps }
 }
 
 #[test]
 fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again() {
     let mut home = new_home();
-    enters(&mut home, "romeo", 1_000);
-    says(&mut home, "romeo", 1_000);
+    join_room(&mut home, "romeo", 1_000);
+    send_message(&mut home, "romeo", 1_000);
     let said = home.steps[1].write.messages[0].received;
-    enters(&mut home, "juliet", 1_000);
-    heard(&mut home, &[RowId::from_halves(5, 1)]);
+    join_room(&mut home, "juliet", 1_000);
+    flush(&mut home, &[RowId::from_halves(5, 1)]);
     let message = format!("<message to='{ROOM}' type='groupchat'><body>hello</body></message>");
     let past = HistoryMessage {
         stanza: stanza(ROOM, &message),
         received: said,
     };
     let mut next = reopened(home, vec![past], 5, 100_000);
-    let heard = heard(&mut next, &[]);
+    let sent = flush(&mut next, &[]);
     assert!(
-        matches!(&heard[..], [(Kind::Message(_), to)] if to == "romeo@users.example/x"),
-        "{heard:?}"
+        matches!(&sent[..], [(Kind::Message(_), to)] if to == "romeo@users.example/x"),
+        "{sent:?}"
     );
 }
 
 #[test]
 fn a_message_that_comes_once_more_is_not_said_behind_newer_ones() {
     let mut home = new_home();
-    enters(&mut home, "romeo", 1_000);
-    heard(&mut home, &[]);
+    join_room(&mut home, "romeo", 1_000);
+    flush(&mut home, &[]);
     let mut next = reopened(home, Vec::new(), 9_000, 100_000);
-    says(&mut next, "romeo", 100_000);
-    assert_eq!(heard(&mut next, &[row_at(7_000)]), []);
-    says(&mut next, "romeo", 100_001);
-    assert_eq!(heard(&mut next, &[row_at(10_000)]).len(), 1);
+    send_message(&mut next, "romeo", 100_000);
+    assert_eq!(flush(&mut next, &[row_at(7_000)]), []);
+    send_message(&mut next, "romeo", 100_001);
+    assert_eq!(flush(&mut next, &[row_at(10_000)]).len(), 1);
 }
 
 #[test]
 fn a_resent_message_is_reflected_to_a_sender_whose_join_was_lost_in_the_crash() {
     let mut home = new_home();
-    enters(&mut home, "romeo", 1_000);
-    heard(&mut home, &[]);
+    join_room(&mut home, "romeo", 1_000);
+    flush(&mut home, &[]);
     let mut next = reopened(home, Vec::new(), 9_000, 100_000);
-    enters(&mut next, "juliet", 100_000);
-    heard(&mut next, &[]);
-    says(&mut next, "juliet", 100_000);
-    let heard = heard(&mut next, &[row_at(7_000)]);
+    join_room(&mut next, "juliet", 100_000);
+    flush(&mut next, &[]);
+    send_message(&mut next, "juliet", 100_000);
+    let sent = flush(&mut next, &[row_at(7_000)]);
     assert!(
-        matches!(&heard[..], [(Kind::Message(_), to)] if to == "juliet@users.example/x"),
-        "{heard:?}"
+        matches!(&sent[..], [(Kind::Message(_), to)] if to == "juliet@users.example/x"),
+        "{sent:?}"
     );
 }
 
@@ -141,27 +141,27 @@ fn row_at(time: u64) -> RowId {
 #[test]
 fn who_entered_just_before_the_home_fell_is_welcomed_by_the_next_one() {
     let mut home = new_home();
-    enters(&mut home, "romeo", 1_000);
-    heard(&mut home, &[]);
-    let of = |heard: Vec<(Kind, String)>| {
-        heard
+    join_room(&mut home, "romeo", 1_000);
+    flush(&mut home, &[]);
+    let of = |sent: Vec<(Kind, String)>| {
+        sent
             .into_iter()
             .filter(|(kind, _)| matches!(kind, Kind::Presence(_)))
             .count()
     };
     let mut next = reopened(home, Vec::new(), 1, 999);
-    assert_eq!(of(heard(&mut next, &[])), 1, "his own presence");
+    assert_eq!(of(flush(&mut next, &[])), 1, "self-presence");
     let mut later = reopened(next, Vec::new(), 1, 60_000);
-    assert_eq!(of(heard(&mut later, &[])), 0);
+    assert_eq!(of(flush(&mut later, &[])), 0);
 }
 
 #[test]
 fn a_checkpoint_passes_a_message_only_when_its_fan_out_is_settled() {
     let mut home = new_home();
-    enters(&mut home, "romeo", 1_000);
-    heard(&mut home, &[]);
-    says(&mut home, "romeo", 2_000);
-    let Home {
+    join_room(&mut home, "romeo", 1_000);
+    flush(&mut home, &[]);
+    send_message(&mut home, "romeo", 2_000);
+    let TestRoomHome {
         mut home,
         mut steps,
     } = home;

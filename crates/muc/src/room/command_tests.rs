@@ -1,10 +1,10 @@
 //! Commands and forms of a room.
 
-use super::tests::{Stage, action, open_room, told};
+use super::tests::{TestRoom, action, open_room, codes_for};
 use super::*;
 
 /// Executes a command as a user, with a form if there are fields.
-fn execute(stage: &mut Stage, user: u8, node: &str, fields: &[(&str, &str)]) -> Vec<Stanza> {
+fn execute(fixture: &mut TestRoom, user: u8, node: &str, fields: &[(&str, &str)]) -> Vec<Stanza> {
     let fields = fields
         .iter()
         .map(|(name, value)| format!("<field var='{name}'><value>{value}</value></field>"));
@@ -18,11 +18,11 @@ fn execute(stage: &mut Stage, user: u8, node: &str, fields: &[(&str, &str)]) -> 
         "<iq type='set' id='c' to='cave@rooms.example'><command node='{node}' \
          xmlns='http://jabber.org/protocol/commands'>{form}</command></iq>"
     );
-    stage.says(user, &request)
+    fixture.send_as(user, &request)
 }
 
 fn text(sent: &[Stanza], user: u8) -> String {
-    let to = Stage::client(user);
+    let to = TestRoom::client(user);
     let own = sent
         .iter()
         .filter(|it| it.to.as_ref().unwrap().as_str() == to);
@@ -40,47 +40,47 @@ const TEACHER: [(&str, &str); 3] = [
 
 #[test]
 fn everybody_sees_the_hats_that_administrators_give_xep_0317() {
-    let mut stage = open_room("");
-    stage.says(1, &action((1, 0, 0)));
+    let mut fixture = open_room("");
+    fixture.send_as(1, &action((1, 0, 0)));
     assert_eq!(
-        told(&execute(&mut stage, 1, CREATE, &TEACHER), 1),
+        codes_for(&execute(&mut fixture, 1, CREATE, &TEACHER), 1),
         ["forbidden"]
     );
-    let created = execute(&mut stage, 0, CREATE, &TEACHER);
+    let created = execute(&mut fixture, 0, CREATE, &TEACHER);
     assert!(text(&created, 0).contains("status='completed'"));
-    assert_eq!(told(&created, 1), ["104"]);
+    assert_eq!(codes_for(&created, 1), ["104"]);
     let wear = [
         ("hats#jid", "veiled1@users.example"),
         ("hats#uri", "urn:x:teacher"),
     ];
     let hat = "<hat title='Teacher' uri='urn:x:teacher' hue='12.5'/>";
-    assert!(text(&execute(&mut stage, 0, ASSIGN, &wear), 1).contains(hat));
-    assert!(text(&stage.says(2, &action((2, 0, 0))), 2).contains(hat));
-    let listed = execute(&mut stage, 1, "urn:xmpp:hats:commands:list", &[]);
+    assert!(text(&execute(&mut fixture, 0, ASSIGN, &wear), 1).contains(hat));
+    assert!(text(&fixture.send_as(2, &action((2, 0, 0))), 2).contains(hat));
+    let listed = execute(&mut fixture, 1, "urn:xmpp:hats:commands:list", &[]);
     assert!(text(&listed, 1).contains("urn:x:teacher"));
     // The list of wearers holds real JIDs, which not every occupant may see.
     let assigned = "urn:xmpp:hats:commands:list-assigned";
     assert_eq!(
-        told(&execute(&mut stage, 1, assigned, &[]), 1),
+        codes_for(&execute(&mut fixture, 1, assigned, &[]), 1),
         ["forbidden"]
     );
-    assert!(text(&execute(&mut stage, 0, assigned, &[]), 0).contains("veiled1"));
-    let destroyed = execute(&mut stage, 0, "urn:xmpp:hats:commands:destroy", &TEACHER);
+    assert!(text(&execute(&mut fixture, 0, assigned, &[]), 0).contains("veiled1"));
+    let destroyed = execute(&mut fixture, 0, "urn:xmpp:hats:commands:destroy", &TEACHER);
     assert!(text(&destroyed, 2).contains("<occupant-id") && !text(&destroyed, 2).contains(hat));
 }
 
 #[test]
 fn nobody_puts_on_a_hat_by_himself_xep_0317() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     let forged = "<presence to='cave@rooms.example/n1'><x xmlns='http://jabber.org/protocol/muc'/>\
         <hats xmlns='urn:xmpp:hats:0'><hat title='Teacher' uri='urn:x:teacher'/></hats></presence>";
-    assert!(!text(&stage.says(1, forged), 0).contains("Teacher"));
+    assert!(!text(&fixture.send_as(1, forged), 0).contains("Teacher"));
 }
 
 #[test]
 fn a_form_that_cannot_be_taken_is_a_bad_payload_xep_0050_s3_4() {
-    let mut stage = open_room("");
-    let asked = execute(&mut stage, 0, CREATE, &[]);
+    let mut fixture = open_room("");
+    let asked = execute(&mut fixture, 0, CREATE, &[]);
     assert!(text(&asked, 0).contains("status='executing'"));
     for (name, value) in [
         ("hats#title", ""),
@@ -94,42 +94,42 @@ fn a_form_that_cannot_be_taken_is_a_bad_payload_xep_0050_s3_4() {
                 field
             }
         });
-        let sent = execute(&mut stage, 0, CREATE, &form);
+        let sent = execute(&mut fixture, 0, CREATE, &form);
         assert!(text(&sent, 0).contains("<bad-payload"), "{name}");
     }
     assert_eq!(
-        told(&execute(&mut stage, 0, "urn:x:none", &[]), 0),
+        codes_for(&execute(&mut fixture, 0, "urn:x:none", &[]), 0),
         ["item-not-found"]
     );
 }
 
 #[test]
 fn who_registers_says_what_he_hears_of_and_can_change_that_s7_10() {
-    let mut stage = open_room("");
-    let register = |hears: &str| {
+    let mut fixture = open_room("");
+    let register = |notify: &str| {
         format!(
             "<iq type='set' id='r' to='cave@rooms.example'><query xmlns='jabber:iq:register'>\
              <x xmlns='jabber:x:data' type='submit'>\
              <field var='FORM_TYPE'><value>http://jabber.org/protocol/muc#register</value></field>\
              <field var='muc#register_roomnick'><value>thirdwitch</value></field>\
-             <field var='muc#register_notify'><value>{hears}</value></field></x></query></iq>"
+             <field var='muc#register_notify'><value>{notify}</value></field></x></query></iq>"
         )
     };
     let say = "<message type='groupchat' to='cave@rooms.example'><body>Hail</body></message>";
-    for (hears, is_told) in [("mentions", false), ("all", true), ("mentions", false)] {
-        stage.says(1, &register(hears));
-        let sent = stage.says(0, say);
+    for (notify, is_notified) in [("mentions", false), ("all", true), ("mentions", false)] {
+        fixture.send_as(1, &register(notify));
+        let sent = fixture.send_as(0, say);
         let away = sent.iter().filter(|it| it.to.as_ref().unwrap().is_bare());
-        assert_eq!(away.count(), usize::from(is_told), "{hears}");
+        assert_eq!(away.count(), usize::from(is_notified), "{notify}");
     }
 }
 
 #[test]
 fn an_address_in_a_mention_may_be_encoded_rfc5122_s2_2() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     let add = "<iq type='set' id='m' to='cave@rooms.example'><query xmlns='http://jabber.org/protocol/muc#admin'>\
         <item affiliation='member' jid='veiled1@users.example'/></query></iq>";
-    stage.says(0, add);
+    fixture.send_as(0, add);
     let say = |uri: &str| {
         format!(
             "<message type='groupchat' to='cave@rooms.example'><body>Hail</body>\
@@ -140,7 +140,7 @@ fn an_address_in_a_mention_may_be_encoded_rfc5122_s2_2() {
         "xmpp:veiled1@users.example",
         "xmpp:veiled%31@users.example?message",
     ] {
-        let sent = stage.says(0, &say(uri));
+        let sent = fixture.send_as(0, &say(uri));
         let mut to = sent.iter().filter_map(|it| it.to.as_ref());
         assert!(to.any(|to| to.as_str() == "veiled1@users.example"), "{uri}");
     }
@@ -148,48 +148,48 @@ fn an_address_in_a_mention_may_be_encoded_rfc5122_s2_2() {
 
 #[test]
 fn a_node_of_a_command_says_what_it_is_xep_0050_s2_2() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     let ask = |node: &str| {
         format!(
             "<iq type='get' id='d' to='cave@rooms.example'><query node='{node}' \
              xmlns='http://jabber.org/protocol/disco#info'/></iq>"
         )
     };
-    let sent = text(&stage.says(0, &ask(CREATE)), 0);
+    let sent = text(&fixture.send_as(0, &ask(CREATE)), 0);
     assert!(sent.contains("category='automation' type='command-node'"));
     assert!(sent.contains("var='http://jabber.org/protocol/commands'"));
-    assert_eq!(told(&stage.says(1, &ask(CREATE)), 1), ["forbidden"]);
+    assert_eq!(codes_for(&fixture.send_as(1, &ask(CREATE)), 1), ["forbidden"]);
 }
 
 #[test]
 fn who_gets_the_name_of_a_removed_account_is_a_stranger_xep_0077_s3_2() {
-    let mut stage = open_room("");
-    stage.says(0, &action((0, 13, 1)));
-    stage.says(0, &action((0, 13, 2)));
-    execute(&mut stage, 0, CREATE, &TEACHER);
+    let mut fixture = open_room("");
+    fixture.send_as(0, &action((0, 13, 1)));
+    fixture.send_as(0, &action((0, 13, 2)));
+    execute(&mut fixture, 0, CREATE, &TEACHER);
     let wear = [
         ("hats#jid", "veiled1@users.example"),
         ("hats#uri", "urn:x:teacher"),
     ];
-    execute(&mut stage, 0, ASSIGN, &wear);
+    execute(&mut fixture, 0, ASSIGN, &wear);
     let notice = "<presence type='unsubscribed' to='cave@rooms.example'>\
         <item xmlns='jabber:iq:roster' jid='veiled1@users.example' subscription='remove'/></presence>";
     let account = BareJid::parse("veiled1@users.example").unwrap();
     // Only the host may announce that an account was deleted.
-    stage.says(2, notice);
-    assert_eq!(stage.room().affiliation_of(&account), Affiliation::Admin);
-    stage.hears_from("users.example", notice);
-    assert_eq!(stage.room().affiliation_of(&account), Affiliation::None);
-    assert!(!text(&stage.says(1, &action((1, 0, 0))), 1).contains("Teacher"));
+    fixture.send_as(2, notice);
+    assert_eq!(fixture.room().affiliation_of(&account), Affiliation::Admin);
+    fixture.send_from("users.example", notice);
+    assert_eq!(fixture.room().affiliation_of(&account), Affiliation::None);
+    assert!(!text(&fixture.send_as(1, &action((1, 0, 0))), 1).contains("Teacher"));
 }
 
 #[test]
 fn nobody_takes_a_room_that_has_lost_its_owner() {
-    let mut stage = open_room("persistentroom=1");
+    let mut fixture = open_room("persistentroom=1");
     let notice = "<presence type='unsubscribed' to='cave@rooms.example'>\
         <item xmlns='jabber:iq:roster' jid='veiled0@users.example' subscription='remove'/></presence>";
-    stage.hears_from("users.example", notice);
-    stage.says(1, &action((1, 0, 0)));
+    fixture.send_from("users.example", notice);
+    fixture.send_as(1, &action((1, 0, 0)));
     let account = BareJid::parse("veiled1@users.example").unwrap();
-    assert_eq!(stage.room().affiliation_of(&account), Affiliation::None);
+    assert_eq!(fixture.room().affiliation_of(&account), Affiliation::None);
 }

@@ -1,8 +1,8 @@
-//! The table of who sees what in `docs/operations/rooms.md`, checked for each kind of room and each route to the data.
+//! Checks the visibility table in `docs/operations/rooms.md` for each kind of room and each route to the data.
 
 use rookery_stanza::Stanza;
 
-use super::tests::{Stage, action, configure, open_room, told};
+use super::tests::{TestRoom, action, configure, open_room, codes_for};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -16,7 +16,7 @@ const BANNED: u8 = 5;
 
 /// The settings that decide what a room discloses.
 #[derive(Clone, Copy, Debug)]
-struct Kind {
+struct RoomKind {
     members_only: bool,
     password: bool,
     moderated: bool,
@@ -25,8 +25,8 @@ struct Kind {
     non_anonymous: bool,
 }
 
-fn kinds() -> impl Iterator<Item = Kind> {
-    (0..64).map(|bits: u8| Kind {
+fn kinds() -> impl Iterator<Item = RoomKind> {
+    (0..64).map(|bits: u8| RoomKind {
         members_only: bits & 1 != 0,
         password: bits & 2 != 0,
         moderated: bits & 4 != 0,
@@ -65,7 +65,7 @@ fn register(nick: &str) -> String {
     )
 }
 
-/// All that `user` was sent, as text.
+/// The stanzas sent to `user`, as text.
 fn received(sent: &[Stanza], user: u8) -> String {
     let account = format!("veiled{user}@users.example");
     let mut text = Vec::new();
@@ -78,26 +78,26 @@ fn received(sent: &[Stanza], user: u8) -> String {
     String::from_utf8(text).unwrap()
 }
 
-fn affiliation(stage: &Stage, user: u8) -> Affiliation {
-    stage
+fn affiliation(fixture: &TestRoom, user: u8) -> Affiliation {
+    fixture
         .room()
-        .affiliation(&Stage::client(user).parse().unwrap())
+        .affiliation(&TestRoom::client(user).parse().unwrap())
 }
 
 /// A room with a subject, in which the owner and one member are present.
-fn room(kind: Kind) -> Stage {
-    let mut stage = open_room("");
+fn room(kind: RoomKind) -> TestRoom {
+    let mut fixture = open_room("");
     for (user, affiliation) in [
         (OCCUPANT, "member"),
         (ADMIN, "admin"),
         (MEMBER, "member"),
         (BANNED, "outcast"),
     ] {
-        stage.says(OWNER, &affiliate(user, affiliation));
+        fixture.send_as(OWNER, &affiliate(user, affiliation));
     }
-    stage.says(OCCUPANT, &action((OCCUPANT, 0, 0)));
+    fixture.send_as(OCCUPANT, &action((OCCUPANT, 0, 0)));
     let subject = "<subject>the plot</subject>";
-    stage.says(
+    fixture.send_as(
         OWNER,
         &format!("<message type='groupchat' to='{ROOM}'>{subject}</message>"),
     );
@@ -115,16 +115,16 @@ fn room(kind: Kind) -> Stage {
         },
     );
     assert!(
-        !configure(&mut stage, &settings)
+        !configure(&mut fixture, &settings)
             .iter()
             .any(Stanza::is_error)
     );
-    stage
+    fixture
 }
 
 /// The data that one user can read, by route.
 #[derive(Debug, PartialEq, Eq)]
-struct Seen {
+struct VisibleData {
     archive: bool,
     subject: bool,
     nicknames: bool,
@@ -133,8 +133,8 @@ struct Seen {
     forwarded: bool,
 }
 
-fn observe(stage: &mut Stage, user: u8) -> Seen {
-    let mut ask = |kind, payload: &str| received(&stage.says(user, &iq(kind, payload)), user);
+fn observe(fixture: &mut TestRoom, user: u8) -> VisibleData {
+    let mut ask = |kind, payload: &str| received(&fixture.send_as(user, &iq(kind, payload)), user);
     let info = ask(
         "get",
         "<query xmlns='http://jabber.org/protocol/disco#info'/>",
@@ -156,21 +156,21 @@ fn observe(stage: &mut Stage, user: u8) -> Seen {
         "<message type='groupchat' to='{ROOM}'><body>secret</body><reference xmlns='urn:xmpp:reference:0' \
          type='mention' uri='xmpp:veiled{user}@users.example'/></message>"
     );
-    Seen {
+    VisibleData {
         archive: archive.is_empty(),
         subject: info.contains("the plot"),
         nicknames: items.contains("/n1"),
         owner_jids: info.contains("veiled0"),
         member_jids: members.contains("jid='veiled1"),
-        forwarded: received(&stage.says(OWNER, &mention), user).contains("secret"),
+        forwarded: received(&fixture.send_as(OWNER, &mention), user).contains("secret"),
     }
 }
 
-fn expected(kind: Kind, user: u8) -> Seen {
+fn expected(kind: RoomKind, user: u8) -> VisibleData {
     let inside = matches!(user, OCCUPANT | ADMIN) || (user == MEMBER && !kind.password);
     let may_enter = user != BANNED && !kind.members_only && !kind.password;
     let details = inside || (may_enter && kind.public);
-    Seen {
+    VisibleData {
         archive: inside || (may_enter && kind.logged),
         subject: details,
         nicknames: details,
@@ -183,10 +183,10 @@ fn expected(kind: Kind, user: u8) -> Seen {
 #[test]
 fn each_user_sees_what_the_table_says_in_each_kind_of_room() {
     for kind in kinds() {
-        let mut stage = room(kind);
+        let mut fixture = room(kind);
         for user in [OCCUPANT, ADMIN, MEMBER, STRANGER, BANNED] {
             assert_eq!(
-                observe(&mut stage, user),
+                observe(&mut fixture, user),
                 expected(kind, user),
                 "user {user} in {kind:?}"
             );
@@ -197,19 +197,19 @@ fn each_user_sees_what_the_table_says_in_each_kind_of_room() {
 #[test]
 fn registering_passes_neither_password_nor_moderation_nor_member_list_s7_10() {
     for kind in kinds() {
-        let mut stage = room(kind);
+        let mut fixture = room(kind);
         for user in [STRANGER, BANNED] {
-            stage.says(user, &register("newcomer"));
+            fixture.send_as(user, &register("newcomer"));
             let is_open =
                 user == STRANGER && !(kind.password || kind.moderated || kind.members_only);
             let seen_as = if is_open { MEMBER } else { user };
             assert_eq!(
-                affiliation(&stage, user) == Affiliation::Member,
+                affiliation(&fixture, user) == Affiliation::Member,
                 is_open,
                 "{kind:?}"
             );
             assert_eq!(
-                observe(&mut stage, user),
+                observe(&mut fixture, user),
                 expected(kind, seen_as),
                 "user {user} in {kind:?}"
             );
@@ -234,10 +234,10 @@ fn outsiders_cannot_probe_for_nicknames_or_accounts() {
         },
     ];
     for kind in kinds().filter(|kind| kind.password || kind.members_only) {
-        let mut stage = room(kind);
+        let mut fixture = room(kind);
         for probe in probes {
             let [present, absent] =
-                [OCCUPANT, 9].map(|user| told(&stage.says(STRANGER, &probe(user)), STRANGER));
+                [OCCUPANT, 9].map(|user| codes_for(&fixture.send_as(STRANGER, &probe(user)), STRANGER));
             assert_eq!(present, absent, "{} in {kind:?}", probe(OCCUPANT));
         }
     }
@@ -245,34 +245,34 @@ fn outsiders_cannot_probe_for_nicknames_or_accounts() {
 
 #[test]
 fn owners_close_registration_and_members_still_reserve_nicknames_s7_10() {
-    let mut stage = open_room("allowregistration=0");
+    let mut fixture = open_room("allowregistration=0");
     assert_eq!(
-        told(&stage.says(STRANGER, &register("a")), STRANGER),
+        codes_for(&fixture.send_as(STRANGER, &register("a")), STRANGER),
         ["not-allowed"]
     );
-    stage.says(OWNER, &affiliate(MEMBER, "member"));
-    stage.says(MEMBER, &register("b"));
-    assert!(stage.room().affiliations.owner_of("b").is_some());
+    fixture.send_as(OWNER, &affiliate(MEMBER, "member"));
+    fixture.send_as(MEMBER, &register("b"));
+    assert!(fixture.room().affiliations.owner_of("b").is_some());
 }
 
 #[test]
 fn an_occupant_who_gave_the_password_may_register_s7_10() {
-    let mut stage = open_room("roomsecret=sesame");
+    let mut fixture = open_room("roomsecret=sesame");
     let x = format!("<x xmlns='{}'><password>sesame</password></x>", ns::MUC);
-    stage.says(STRANGER, &format!("<presence to='{ROOM}/a'>{x}</presence>"));
-    stage.says(STRANGER, &register("a"));
-    assert_eq!(affiliation(&stage, STRANGER), Affiliation::Member);
+    fixture.send_as(STRANGER, &format!("<presence to='{ROOM}/a'>{x}</presence>"));
+    fixture.send_as(STRANGER, &register("a"));
+    assert_eq!(affiliation(&fixture, STRANGER), Affiliation::Member);
 }
 
 #[test]
 fn a_member_does_not_regain_voice_by_registering_s8_4() {
-    let mut stage = open_room("moderatedroom=1");
-    stage.says(OWNER, &affiliate(OCCUPANT, "member"));
-    stage.says(OCCUPANT, &action((OCCUPANT, 0, 0)));
-    stage.says(OWNER, &action((OWNER, 10, OCCUPANT)));
-    stage.says(OCCUPANT, &register("n1"));
+    let mut fixture = open_room("moderatedroom=1");
+    fixture.send_as(OWNER, &affiliate(OCCUPANT, "member"));
+    fixture.send_as(OCCUPANT, &action((OCCUPANT, 0, 0)));
+    fixture.send_as(OWNER, &action((OWNER, 10, OCCUPANT)));
+    fixture.send_as(OCCUPANT, &register("n1"));
     assert_eq!(
-        stage.room().role(&Stage::client(OCCUPANT).parse().unwrap()),
+        fixture.room().role(&TestRoom::client(OCCUPANT).parse().unwrap()),
         Role::Visitor
     );
 }
@@ -297,20 +297,20 @@ fn each_change_to_an_absent_user_reaches_those_who_see_real_jids_s9_3() {
         "<presence type='unsubscribed' to='{ROOM}'><item xmlns='jabber:iq:roster' jid='veiled4@users.example'/></presence>"
     );
     let changes = [
-        (Stage::client(OWNER), invite, "member"),
-        (Stage::client(STRANGER), leave, "none"),
+        (TestRoom::client(OWNER), invite, "member"),
+        (TestRoom::client(STRANGER), leave, "none"),
         (
-            Stage::client(OWNER),
+            TestRoom::client(OWNER),
             affiliate(STRANGER, "outcast"),
             "outcast",
         ),
-        (Stage::client(OWNER), iq("set", &form), "admin"),
+        (TestRoom::client(OWNER), iq("set", &form), "admin"),
         ("users.example".to_owned(), deletion, "none"),
     ];
     for kind in kinds().filter(|kind| kind.members_only) {
-        let mut stage = room(kind);
+        let mut fixture = room(kind);
         for (from, change, affiliation) in &changes {
-            let sent = stage.hears_from(from, change);
+            let sent = fixture.send_from(from, change);
             let item = format!("affiliation='{affiliation}' jid='veiled4@users.example'");
             assert!(received(&sent, OWNER).contains(&item), "{change}");
             assert_eq!(

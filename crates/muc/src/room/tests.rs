@@ -15,7 +15,7 @@ const ROOM: &str = "cave@rooms.example";
 fn outsiders_read_the_archive_only_if_the_room_says_so_xep0313_s5_1_2() {
     let ask = format!("<iq type='set' id='q' to='{ROOM}'><query xmlns='urn:xmpp:mam:2'/></iq>");
     for (logging, refused) in [("enablelogging=0", true), ("enablelogging=1", false)] {
-        let sent = open_room(logging).says(1, &ask);
+        let sent = open_room(logging).send_as(1, &ask);
         assert_eq!(sent.iter().any(Stanza::is_error), refused, "{logging}");
     }
 }
@@ -23,34 +23,34 @@ fn outsiders_read_the_archive_only_if_the_room_says_so_xep0313_s5_1_2() {
 #[test]
 fn nobody_learns_an_address_from_the_id_of_a_request_s17_4() {
     let id = |secret: u8| {
-        let mut stage = open_room("enablelogging=0");
-        let mut rules = (*stage.home.room.rules).clone();
+        let mut fixture = open_room("enablelogging=0");
+        let mut rules = (*fixture.home.room.rules).clone();
         rules.secret = vec![secret; 32];
-        stage.home.room.rules = Arc::new(rules);
-        stage.says(1, &action((1, 0, 0)));
-        let owner = stage
+        fixture.home.room.rules = Arc::new(rules);
+        fixture.send_as(1, &action((1, 0, 0)));
+        let owner = fixture
             .home
             .room
             .occupants
-            .of(&Jid::parse(&Stage::client(0)).unwrap());
+            .of(&Jid::parse(&TestRoom::client(0)).unwrap());
         let owner = owner.unwrap().address.clone();
         let ask =
             format!("<iq type='get' id='v' to='{owner}'><query xmlns='jabber:iq:version'/></iq>");
-        stage.says(1, &ask).remove(0).id
+        fixture.send_as(1, &ask).remove(0).id
     };
-    assert_ne!(id(1), id(2), "it depends on what only the server knows");
+    assert_ne!(id(1), id(2), "the id depends on the server's secret");
 }
 
 /// A room, and the state of its occupants' clients.
-pub(super) struct Stage {
+pub(super) struct TestRoom {
     home: RoomHome,
-    /// For each client, the nicknames that it takes to be in the room; nothing for those who are not there.
+    /// For each client in the room, the nicknames that it has seen present.
     seen: BTreeMap<String, BTreeSet<String>>,
     rows: u64,
     is_destroyed: bool,
 }
 
-impl Stage {
+impl TestRoom {
     fn new() -> Self {
         let rules = SharedRoomConfig {
             config: rookery_lifecycle::Settings::new(Config {
@@ -69,22 +69,22 @@ impl Stage {
         }
     }
 
-    /// The full JID of a user, which nobody but moderators may see.
+    /// The real JID of a user, which only moderators may see.
     pub(super) fn client(user: u8) -> String {
         format!("veiled{user}@users.example/x")
     }
 
-    /// A user sends something; all that comes of it.
-    pub(super) fn says(&mut self, user: u8, xml: &str) -> Vec<Stanza> {
-        self.hears_from(&Self::client(user), xml)
+    /// Sends a stanza from a user and returns the room's output.
+    pub(super) fn send_as(&mut self, user: u8, xml: &str) -> Vec<Stanza> {
+        self.send_from(&Self::client(user), xml)
     }
 
     pub(super) fn room(&self) -> &Room {
         &self.home.room
     }
 
-    /// Something comes from this address.
-    pub(super) fn hears_from(&mut self, from: &str, xml: &str) -> Vec<Stanza> {
+    /// Sends a stanza from this address and returns the room's output.
+    pub(super) fn send_from(&mut self, from: &str, xml: &str) -> Vec<Stanza> {
         let namespaces = StreamNamespaces::with_default(rookery_stanza::ns::CLIENT);
         let stanza = Stanza::parse(xml.to_owned().into(), &namespaces, &Limits::default()).unwrap();
         let stanza = stanza.with_from(Jid::parse(from).unwrap());
@@ -103,13 +103,13 @@ impl Stage {
             }
         }
         for stanza in &sent {
-            self.hears(stanza);
+            self.track_presence(stanza);
         }
         sent
     }
 
-    /// A client takes notice of a presence.
-    fn hears(&mut self, stanza: &Stanza) {
+    /// Updates the recipient's occupant list from a presence.
+    fn track_presence(&mut self, stanza: &Stanza) {
         let (Kind::Presence(kind), Some(to), Some(from)) = (stanza.kind, &stanza.to, &stanza.from)
         else {
             return;
@@ -149,7 +149,7 @@ impl Stage {
     }
 }
 
-/// Something that a user does, to another one if that is needed.
+/// The stanza for action number `what` by `user`, with `other` as its target if it has one.
 pub(super) fn action((user, what, other): (u8, u8, u8)) -> String {
     let set = |item: String| {
         format!(
@@ -193,18 +193,18 @@ proptest! {
     fn occupants_agree_with_the_room_and_nobody_sees_a_hidden_address_s7_2_5(
         actions in prop::collection::vec((0_u8..6, 0_u8..20, 0_u8..6), 0..120)
     ) {
-        let mut stage = Stage::new();
-        stage.says(0, &action((0, 0, 0)));
+        let mut fixture = TestRoom::new();
+        fixture.send_as(0, &action((0, 0, 0)));
         let open = format!(
             "<iq type='set' id='o' to='{ROOM}'><query xmlns='{}'><x xmlns='jabber:x:data' type='submit'>\
              <field var='muc#roomconfig_persistentroom'><value>1</value></field></x></query></iq>",
             ns::OWNER
         );
-        stage.says(0, &open);
+        fixture.send_as(0, &open);
         for step in actions {
-            let before = stage.moderators();
-            let sent = stage.says(step.0, &action(step));
-            let after = stage.moderators();
+            let before = fixture.moderators();
+            let sent = fixture.send_as(step.0, &action(step));
+            let after = fixture.moderators();
             for stanza in &sent {
                 let to = stanza.to.as_ref().unwrap().to_string();
                 let may_see = before.contains(&to) || after.contains(&to);
@@ -215,11 +215,11 @@ proptest! {
                 prop_assert!(may_see || is_list || !text.contains("veiled"), "{to} sees {text}");
             }
             let room: BTreeSet<String> =
-                stage.home.room.occupants.iter().map(|it| it.nick().to_owned()).collect();
+                fixture.home.room.occupants.iter().map(|it| it.nick().to_owned()).collect();
             let there: BTreeSet<String> =
-                stage.home.room.clients().iter().map(Jid::to_string).collect();
-            prop_assert_eq!(&stage.seen.keys().cloned().collect::<BTreeSet<_>>(), &there);
-            for seen in stage.seen.values() {
+                fixture.home.room.clients().iter().map(Jid::to_string).collect();
+            prop_assert_eq!(&fixture.seen.keys().cloned().collect::<BTreeSet<_>>(), &there);
+            for seen in fixture.seen.values() {
                 prop_assert_eq!(seen, &room);
             }
         }
@@ -230,9 +230,9 @@ proptest! {
 fn an_occupant_is_recognised_in_one_room_and_in_no_other_xep_0421() {
     let account = BareJid::parse("hecate@users.example").unwrap();
     let id = |room: &str| {
-        let mut stage = Stage::new();
-        stage.home.room.jid = BareJid::parse(room).unwrap();
-        stage.home.room.occupant_id(&account)
+        let mut fixture = TestRoom::new();
+        fixture.home.room.jid = BareJid::parse(room).unwrap();
+        fixture.home.room.occupant_id(&account)
     };
     assert_eq!(id(ROOM), id(ROOM));
     assert_ne!(id(ROOM), id("heath@rooms.example"));
@@ -241,28 +241,28 @@ fn an_occupant_is_recognised_in_one_room_and_in_no_other_xep_0421() {
 
 #[test]
 fn whoever_speaks_too_fast_has_to_wait() {
-    let mut stage = Stage::new();
-    stage.home.room.rules.config.set(Config {
+    let mut fixture = TestRoom::new();
+    fixture.home.room.rules.config.set(Config {
         messages_per_second: 2,
         ..Config::default()
     });
-    stage.says(0, &action((0, 0, 0)));
+    fixture.send_as(0, &action((0, 0, 0)));
     let refused = (0..40).filter(|_| {
-        let sent = stage.says(0, &action((0, 6, 0)));
+        let sent = fixture.send_as(0, &action((0, 6, 0)));
         sent.iter().any(Stanza::is_error)
     });
     assert_eq!(
         refused.count(),
         40 - 21,
-        "ten seconds' worth may come at once"
+        "the burst is ten seconds' worth"
     );
 }
 
 #[test]
 fn a_room_is_read_as_it_was_written() {
-    let mut stage = Stage::new();
-    stage.says(0, &action((0, 0, 0)));
-    let room = &stage.home.room;
+    let mut fixture = TestRoom::new();
+    fixture.send_as(0, &action((0, 0, 0)));
+    let room = &fixture.home.room;
     let mut step = Step::default();
     room.write_settings(&mut step);
     let (occupant, client) = room.occupants.clients().next().unwrap();
@@ -284,15 +284,15 @@ fn a_room_is_read_as_it_was_written() {
     assert!(read.is_locked);
 }
 
-/// A room that is open to others, owned by the first user.
-pub(super) fn open_room(settings: &str) -> Stage {
-    let mut stage = Stage::new();
-    stage.says(0, &action((0, 0, 0)));
-    configure(&mut stage, settings);
-    stage
+/// An unlocked room with these settings, owned by user 0.
+pub(super) fn open_room(settings: &str) -> TestRoom {
+    let mut fixture = TestRoom::new();
+    fixture.send_as(0, &action((0, 0, 0)));
+    configure(&mut fixture, settings);
+    fixture
 }
 
-pub(super) fn configure(stage: &mut Stage, settings: &str) -> Vec<Stanza> {
+pub(super) fn configure(fixture: &mut TestRoom, settings: &str) -> Vec<Stanza> {
     let fields = settings.split_terminator(' ').map(|setting| {
         let (name, value) = setting.split_once('=').unwrap();
         format!("<field var='muc#roomconfig_{name}'><value>{value}</value></field>")
@@ -302,75 +302,75 @@ pub(super) fn configure(stage: &mut Stage, settings: &str) -> Vec<Stanza> {
         "<iq type='set' id='o' to='{ROOM}'><query xmlns='{}'><x xmlns='jabber:x:data' type='submit'>{fields}</x></query></iq>",
         ns::OWNER
     );
-    stage.says(0, &form)
+    fixture.send_as(0, &form)
 }
 
 /// The status codes and conditions that a user was sent.
-pub(super) fn told(sent: &[Stanza], user: u8) -> Vec<String> {
-    let to = Stage::client(user);
+pub(super) fn codes_for(sent: &[Stanza], user: u8) -> Vec<String> {
+    let to = TestRoom::client(user);
     let own = sent
         .iter()
         .filter(|it| it.to.as_ref().unwrap().as_str() == to);
-    let mut told = Vec::new();
+    let mut found = Vec::new();
     for stanza in own {
         for child in stanza.children().unwrap() {
             if child.is("error", rookery_stanza::ns::CLIENT) {
-                told.push(StanzaError::parse(&child).condition.as_str().to_owned());
+                found.push(StanzaError::parse(&child).condition.as_str().to_owned());
             }
             let codes = child.children().filter_map(|it| it.attribute("code"));
-            told.extend(codes.map(str::to_owned));
+            found.extend(codes.map(str::to_owned));
         }
     }
-    told
+    found
 }
 
 #[test]
 fn who_has_no_name_does_not_enter_s7_2_1() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     for nick in ["", "/\u{a0}"] {
         let enter = format!(
             "<presence to='{ROOM}{nick}'><x xmlns='{}'/></presence>",
             ns::MUC
         );
-        let sent = stage.says(1, &enter);
-        assert_eq!(told(&sent, 1), ["jid-malformed"], "{nick:?}");
+        let sent = fixture.send_as(1, &enter);
+        assert_eq!(codes_for(&sent, 1), ["jid-malformed"], "{nick:?}");
     }
 }
 
 #[test]
 fn who_enters_is_warned_when_addresses_are_shown_s7_2_3() {
-    let mut stage = open_room("whois=anyone enablelogging=1");
-    let sent = stage.says(1, &action((1, 0, 0)));
-    assert_eq!(told(&sent, 1), ["100", "110", "170"]);
-    let sent = stage.says(2, &action((2, 0, 0)));
+    let mut fixture = open_room("whois=anyone enablelogging=1");
+    let sent = fixture.send_as(1, &action((1, 0, 0)));
+    assert_eq!(codes_for(&sent, 1), ["100", "110", "170"]);
+    let sent = fixture.send_as(2, &action((2, 0, 0)));
     let seen = sent
         .iter()
-        .filter(|it| it.to.as_ref().unwrap().as_str() == Stage::client(1));
+        .filter(|it| it.to.as_ref().unwrap().as_str() == TestRoom::client(1));
     let text: String = seen
         .map(|it| String::from_utf8_lossy(it.payload()).into_owned())
         .collect();
-    assert!(text.contains(&Stage::client(2)), "{text}");
+    assert!(text.contains(&TestRoom::client(2)), "{text}");
 }
 
 #[test]
 fn an_administrator_enters_a_full_room_s7_2_9() {
-    let mut stage = open_room("maxusers=1");
+    let mut fixture = open_room("maxusers=1");
     assert_eq!(
-        told(&stage.says(1, &action((1, 0, 0))), 1),
+        codes_for(&fixture.send_as(1, &action((1, 0, 0))), 1),
         ["service-unavailable"]
     );
-    stage.says(0, &action((0, 13, 1)));
-    assert_eq!(told(&stage.says(1, &action((1, 0, 0))), 1), ["110"]);
+    fixture.send_as(0, &action((0, 13, 1)));
+    assert_eq!(codes_for(&fixture.send_as(1, &action((1, 0, 0))), 1), ["110"]);
 }
 
 #[test]
 fn nobody_acts_on_those_above_him_s8_2_s8_4() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     for user in 1..4 {
-        stage.says(user, &action((user, 0, 0)));
+        fixture.send_as(user, &action((user, 0, 0)));
     }
-    stage.says(0, &action((0, 13, 1)));
-    let sent = stage.says(0, &action((0, 9, 2)));
+    fixture.send_as(0, &action((0, 13, 1)));
+    let sent = fixture.send_as(0, &action((0, 9, 2)));
     let text = String::from_utf8_lossy(sent.last().unwrap().payload()).into_owned();
     assert!(
         text.contains("role='moderator'"),
@@ -378,83 +378,83 @@ fn nobody_acts_on_those_above_him_s8_2_s8_4() {
     );
     // A moderator without an affiliation, an administrator and the owner.
     for (actor, other) in [(2, 1), (2, 0), (1, 0)] {
-        let kick = stage.says(actor, &action((actor, 8, other)));
-        assert_eq!(told(&kick, actor), ["not-allowed"]);
-        let silence = stage.says(actor, &action((actor, 10, other)));
-        assert_eq!(told(&silence, actor), ["not-allowed"]);
+        let kick = fixture.send_as(actor, &action((actor, 8, other)));
+        assert_eq!(codes_for(&kick, actor), ["not-allowed"]);
+        let silence = fixture.send_as(actor, &action((actor, 10, other)));
+        assert_eq!(codes_for(&silence, actor), ["not-allowed"]);
     }
-    assert_eq!(told(&stage.says(2, &action((2, 8, 3))), 3), ["110", "307"]);
+    assert_eq!(codes_for(&fixture.send_as(2, &action((2, 8, 3))), 3), ["110", "307"]);
 }
 
 #[test]
 fn who_is_no_member_any_more_leaves_a_room_for_members_s9_4() {
-    let mut stage = open_room("membersonly=1");
+    let mut fixture = open_room("membersonly=1");
     let member = format!(
         "<iq type='set' id='m' to='{ROOM}'><query xmlns='{}'><item affiliation='member' jid='veiled1@users.example'/></query></iq>",
         ns::ADMIN
     );
-    stage.says(0, &member);
-    stage.says(1, &action((1, 0, 0)));
-    assert_eq!(told(&stage.says(0, &action((0, 12, 1))), 1), ["110", "321"]);
+    fixture.send_as(0, &member);
+    fixture.send_as(1, &action((1, 0, 0)));
+    assert_eq!(codes_for(&fixture.send_as(0, &action((0, 12, 1))), 1), ["110", "321"]);
 }
 
 #[test]
 fn a_room_that_nobody_wants_ends_s10_1_3() {
-    let mut stage = Stage::new();
-    stage.says(0, &action((0, 0, 0)));
+    let mut fixture = TestRoom::new();
+    fixture.send_as(0, &action((0, 0, 0)));
     let cancel = format!(
         "<iq type='set' id='c' to='{ROOM}'><query xmlns='{}'><x xmlns='jabber:x:data' type='cancel'/></query></iq>",
         ns::OWNER
     );
-    let sent = stage.says(0, &cancel);
+    let sent = fixture.send_as(0, &cancel);
     assert!(String::from_utf8_lossy(sent[0].payload()).contains("<destroy/>"));
-    assert!(stage.is_destroyed);
+    assert!(fixture.is_destroyed);
 }
 
 #[test]
 fn who_cannot_be_reached_is_removed_s11_1() {
-    let mut stage = open_room("");
-    stage.says(1, &action((1, 0, 0)));
+    let mut fixture = open_room("");
+    fixture.send_as(1, &action((1, 0, 0)));
     let error = |condition| {
         format!(
             "<message type='error' to='{ROOM}/n0'><error type='cancel'>\
              <{condition} xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
         )
     };
-    assert_eq!(told(&stage.says(1, &error("not-acceptable")), 0), [""; 0]);
+    assert_eq!(codes_for(&fixture.send_as(1, &error("not-acceptable")), 0), [""; 0]);
     assert_eq!(
-        told(&stage.says(1, &error("recipient-unavailable")), 0),
+        codes_for(&fixture.send_as(1, &error("recipient-unavailable")), 0),
         ["333"]
     );
 }
 
 #[test]
 fn only_presence_without_a_type_enters_s17_2() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     for kind in ["probe", "subscribe", "unavailable", "error"] {
         let presence = format!(
             "<presence type='{kind}' to='{ROOM}/n1'><x xmlns='{}'/></presence>",
             ns::MUC
         );
-        assert_eq!(stage.says(1, &presence).len(), 0, "{kind}");
+        assert_eq!(fixture.send_as(1, &presence).len(), 0, "{kind}");
     }
-    stage.says(1, &action((1, 0, 0)));
+    fixture.send_as(1, &action((1, 0, 0)));
     for kind in ["probe", "subscribe"] {
         let presence = format!("<presence type='{kind}' to='{ROOM}/n1'/>");
-        assert_eq!(stage.says(1, &presence).len(), 0, "{kind}");
+        assert_eq!(fixture.send_as(1, &presence).len(), 0, "{kind}");
     }
-    assert_eq!(stage.home.room.occupants(), 2);
+    assert_eq!(fixture.home.room.occupants(), 2);
 }
 
 #[test]
 fn who_has_lost_what_he_knew_gets_it_again_s17_2() {
-    let mut stage = open_room("");
-    let first = stage.says(1, &action((1, 0, 0)));
-    let again = stage.says(1, &action((1, 0, 0)));
+    let mut fixture = open_room("");
+    let first = fixture.send_as(1, &action((1, 0, 0)));
+    let again = fixture.send_as(1, &action((1, 0, 0)));
     let own = |sent: &[Stanza]| {
         let own = sent
             .iter()
-            .filter(|it| it.to.as_ref().unwrap().as_str() == Stage::client(1));
+            .filter(|it| it.to.as_ref().unwrap().as_str() == TestRoom::client(1));
         own.map(|it| it.payload().clone()).collect::<Vec<_>>()
     };
     assert_eq!(own(&first), own(&again));
@@ -462,7 +462,7 @@ fn who_has_lost_what_he_knew_gets_it_again_s17_2() {
 
 #[test]
 fn what_only_the_room_may_say_is_not_passed_on_s17_2() {
-    let mut stage = open_room("");
+    let mut fixture = open_room("");
     let forged = format!(
         "<x xmlns='{}'><item affiliation='owner'/><status code='301'/></x>\
          <occupant-id xmlns='{}' id='somebody'/><stanza-id xmlns='urn:xmpp:sid:0' id='1' by='{ROOM}'/>",
@@ -475,7 +475,7 @@ fn what_only_the_room_may_say_is_not_passed_on_s17_2() {
     );
     let said = format!("<message type='groupchat' to='{ROOM}'><body>b</body>{forged}</message>");
     for xml in [enter, said] {
-        let sent = stage.says(1, &xml);
+        let sent = fixture.send_as(1, &xml);
         let text: String = sent
             .iter()
             .filter(|it| it.from.as_ref().unwrap().resource() == Some("n1"))
