@@ -17,7 +17,7 @@ use crate::{
     Service, Work,
 };
 
-const PEOPLE: [&str; 3] = [
+const USERS: [&str; 3] = [
     "romeo@capulet.lit",
     "nurse@capulet.lit",
     "tybalt@montague.lit",
@@ -34,7 +34,7 @@ const AFFILIATIONS: [&str; 6] = [
 
 /// An action on the node.
 #[derive(Clone, Debug)]
-enum Step {
+enum NodeAction {
     Access(usize),
     Affiliation(usize, usize),
     Subscribe(usize),
@@ -55,35 +55,35 @@ struct Model {
     subscribed: BTreeMap<usize, bool>,
 }
 
-/// Those whom the account knows.
+/// The account's contacts: presence subscribers and members of the `friends` group.
 #[derive(Debug, Default)]
-struct Known {
+struct ModelRoster {
     see_presence: BTreeSet<usize>,
     friends: BTreeSet<usize>,
 }
 
 /// An account or a service with one node.
-struct Stage {
+struct TestNode {
     profile: Profile,
     address: BareJid,
     nodes: Nodes,
     records: AccountRecords,
-    known: Known,
+    roster: ModelRoster,
     model: Model,
     steps: u64,
 }
 
-fn person(which: usize) -> Jid {
-    Jid::parse(PEOPLE[which]).unwrap()
+fn user_jid(which: usize) -> Jid {
+    Jid::parse(USERS[which]).unwrap()
 }
 
 fn number(jid: &Jid) -> Option<usize> {
-    PEOPLE.iter().position(|it| *it == jid.bare_str())
+    USERS.iter().position(|it| *it == jid.bare_str())
 }
 
-// === impl Known ===
+// === impl ModelRoster ===
 
-impl Contacts for Known {
+impl Contacts for ModelRoster {
     fn sees_presence(&self, jid: &Jid) -> bool {
         number(jid).is_some_and(|it| self.see_presence.contains(&it))
     }
@@ -93,15 +93,15 @@ impl Contacts for Known {
     }
 
     fn subscribed(&self) -> Vec<Jid> {
-        self.see_presence.iter().map(|it| person(*it)).collect()
+        self.see_presence.iter().map(|it| user_jid(*it)).collect()
     }
 }
 
 // === impl Model ===
 
 impl Model {
-    fn may_see(&self, who: usize, known: &Known) -> bool {
-        let sees_presence = known.see_presence.contains(&who);
+    fn may_see(&self, who: usize, roster: &ModelRoster) -> bool {
+        let sees_presence = roster.see_presence.contains(&who);
         match self.affiliations.get(&who) {
             Some(&("member" | "publisher" | "owner")) => return true,
             Some(_) => return false,
@@ -110,16 +110,16 @@ impl Model {
         match self.access {
             "open" => true,
             "presence" => sees_presence,
-            "roster" => sees_presence && known.friends.contains(&who),
+            "roster" => sees_presence && roster.friends.contains(&who),
             "authorize" => self.subscribed.get(&who) == Some(&true),
             _ => false,
         }
     }
 }
 
-// === impl Stage ===
+// === impl TestNode ===
 
-impl Stage {
+impl TestNode {
     fn new(profile: Profile) -> Self {
         let address = match profile {
             Profile::Personal => "juliet@capulet.lit",
@@ -133,12 +133,12 @@ impl Stage {
             .now_or_never()
             .unwrap()
             .unwrap();
-        let mut stage = Self {
+        let mut fixture = Self {
             profile,
             address,
             nodes: Nodes::default(),
             records: AccountRecords::new(Arc::new(store), u64::MAX),
-            known: Known::default(),
+            roster: ModelRoster::default(),
             model: Model {
                 access: "open",
                 affiliations: BTreeMap::new(),
@@ -146,9 +146,9 @@ impl Stage {
             },
             steps: 0,
         };
-        stage.own(false, "<create node='news'/>").unwrap();
-        stage.access("open");
-        stage
+        fixture.own(false, "<create node='news'/>").unwrap();
+        fixture.access("open");
+        fixture
     }
 
     /// The node's owner: the account for PEP, otherwise another user.
@@ -181,7 +181,7 @@ impl Stage {
             address: &self.address,
             profile: self.profile,
             nodes: &self.nodes,
-            contacts: &self.known,
+            contacts: &self.roster,
             most: &NodeLimits {
                 nodes: 10,
                 items: 3,
@@ -247,18 +247,18 @@ impl Stage {
         let approve = format!(
             "<subscriptions node='news'>\
              <subscription jid='{}' subscription='{state}'/></subscriptions>",
-            PEOPLE[who]
+            USERS[who]
         );
         let done = self.own(true, &approve);
         assert_eq!(done.is_none(), yes && is_outcast);
         done.unwrap_or_default()
     }
 
-    fn perform(&mut self, step: &Step) -> Vec<Notice> {
+    fn perform(&mut self, step: &NodeAction) -> Vec<Notice> {
         match *step {
-            Step::Access(which) => self.access(ACCESS[which]),
-            Step::Affiliation(who, what) => {
-                let (jid, what) = (PEOPLE[who], AFFILIATIONS[what]);
+            NodeAction::Access(which) => self.access(ACCESS[which]),
+            NodeAction::Affiliation(who, what) => {
+                let (jid, what) = (USERS[who], AFFILIATIONS[what]);
                 if what == "none" {
                     self.model.affiliations.remove(&who);
                 } else {
@@ -276,9 +276,9 @@ impl Stage {
                 )
                 .unwrap()
             }
-            Step::Subscribe(who) => {
-                let subscribe = format!("<subscribe node='news' jid='{}'/>", PEOPLE[who]);
-                let done = self.ask(&person(who), false, false, &subscribe);
+            NodeAction::Subscribe(who) => {
+                let subscribe = format!("<subscribe node='news' jid='{}'/>", USERS[who]);
+                let done = self.ask(&user_jid(who), false, false, &subscribe);
                 if done.is_some() {
                     let belongs = self.model.affiliations.contains_key(&who);
                     let is_approved = self.model.access != "authorize" || belongs;
@@ -286,22 +286,22 @@ impl Stage {
                 }
                 done.unwrap_or_default()
             }
-            Step::Unsubscribe(who) => {
+            NodeAction::Unsubscribe(who) => {
                 self.model.subscribed.remove(&who);
-                let unsubscribe = format!("<unsubscribe node='news' jid='{}'/>", PEOPLE[who]);
-                let done = self.ask(&person(who), false, false, &unsubscribe);
+                let unsubscribe = format!("<unsubscribe node='news' jid='{}'/>", USERS[who]);
+                let done = self.ask(&user_jid(who), false, false, &unsubscribe);
                 done.unwrap_or_default()
             }
-            Step::Approve(who, yes) => self.approve(who, yes),
-            Step::SeesPresence(who, yes) => {
-                set(&mut self.known.see_presence, who, yes);
+            NodeAction::Approve(who, yes) => self.approve(who, yes),
+            NodeAction::SeesPresence(who, yes) => {
+                set(&mut self.roster.see_presence, who, yes);
                 Vec::new()
             }
-            Step::IsFriend(who, yes) => {
-                set(&mut self.known.friends, who, yes);
+            NodeAction::IsFriend(who, yes) => {
+                set(&mut self.roster.friends, who, yes);
                 Vec::new()
             }
-            Step::Publish => self
+            NodeAction::Publish => self
                 .own(
                     false,
                     "<publish node='news'><item><a xmlns='b'/></item></publish>",
@@ -310,8 +310,8 @@ impl Stage {
         }
     }
 
-    /// Those who are sent items by these notices.
-    fn told(notices: &[Notice]) -> BTreeSet<usize> {
+    /// The users to whom these notifications send items.
+    fn notified(notices: &[Notice]) -> BTreeSet<usize> {
         let items = notices.iter().filter(|notice| {
             let event = notice.stanza.child("event", crate::EVENT).unwrap();
             event.is_some_and(|event| event.child("items", crate::EVENT).is_some())
@@ -321,28 +321,28 @@ impl Stage {
             .collect()
     }
 
-    fn check(&mut self, step: &Step, notices: &[Notice]) {
-        let allowed: BTreeSet<usize> = (0..PEOPLE.len())
-            .filter(|who| self.model.may_see(*who, &self.known))
+    fn check(&mut self, step: &NodeAction, notices: &[Notice]) {
+        let allowed: BTreeSet<usize> = (0..USERS.len())
+            .filter(|who| self.model.may_see(*who, &self.roster))
             .collect();
-        let told = Self::told(notices);
+        let notified = Self::notified(notices);
         assert!(
-            told.is_subset(&allowed),
-            "{told:?} are told by {step:?}: {:?}",
+            notified.is_subset(&allowed),
+            "{notified:?} are notified by {step:?}: {:?}",
             self.model
         );
-        if let Step::Publish = step {
+        if let NodeAction::Publish = step {
             let wants = |who: &&usize| {
                 let hears =
-                    self.profile == Profile::Personal && self.known.see_presence.contains(who);
+                    self.profile == Profile::Personal && self.roster.see_presence.contains(who);
                 hears || self.model.subscribed.get(who) == Some(&true)
             };
             let expected: BTreeSet<usize> = allowed.iter().filter(wants).copied().collect();
-            assert_eq!(told, expected, "{:?}", self.model);
+            assert_eq!(notified, expected, "{:?}", self.model);
         }
-        for who in 0..PEOPLE.len() {
+        for who in 0..USERS.len() {
             let reads = self
-                .ask(&person(who), true, false, "<items node='news'/>")
+                .ask(&user_jid(who), true, false, "<items node='news'/>")
                 .is_some();
             assert_eq!(
                 reads,
@@ -359,17 +359,17 @@ fn set(people: &mut BTreeSet<usize>, who: usize, yes: bool) {
     people.extend(yes.then_some(who));
 }
 
-fn steps() -> impl Strategy<Value = Step> {
-    let who = 0..PEOPLE.len();
+fn steps() -> impl Strategy<Value = NodeAction> {
+    let who = 0..USERS.len();
     prop_oneof![
-        2 => (0..ACCESS.len()).prop_map(Step::Access),
-        3 => (who.clone(), 0..AFFILIATIONS.len()).prop_map(|(who, what)| Step::Affiliation(who, what)),
-        3 => who.clone().prop_map(Step::Subscribe),
-        1 => who.clone().prop_map(Step::Unsubscribe),
-        2 => (who.clone(), any::<bool>()).prop_map(|(who, yes)| Step::Approve(who, yes)),
-        2 => (who.clone(), any::<bool>()).prop_map(|(who, yes)| Step::SeesPresence(who, yes)),
-        1 => (who, any::<bool>()).prop_map(|(who, yes)| Step::IsFriend(who, yes)),
-        3 => Just(Step::Publish),
+        2 => (0..ACCESS.len()).prop_map(NodeAction::Access),
+        3 => (who.clone(), 0..AFFILIATIONS.len()).prop_map(|(who, what)| NodeAction::Affiliation(who, what)),
+        3 => who.clone().prop_map(NodeAction::Subscribe),
+        1 => who.clone().prop_map(NodeAction::Unsubscribe),
+        2 => (who.clone(), any::<bool>()).prop_map(|(who, yes)| NodeAction::Approve(who, yes)),
+        2 => (who.clone(), any::<bool>()).prop_map(|(who, yes)| NodeAction::SeesPresence(who, yes)),
+        1 => (who, any::<bool>()).prop_map(|(who, yes)| NodeAction::IsFriend(who, yes)),
+        3 => Just(NodeAction::Publish),
     ]
 }
 
@@ -380,10 +380,10 @@ proptest! {
         history in prop::collection::vec(steps(), 1..40),
     ) {
         let profile = if is_personal { Profile::Personal } else { Profile::Shared };
-        let mut stage = Stage::new(profile);
+        let mut fixture = TestNode::new(profile);
         for step in &history {
-            let notices = stage.perform(step);
-            stage.check(step, &notices);
+            let notices = fixture.perform(step);
+            fixture.check(step, &notices);
         }
     }
 }

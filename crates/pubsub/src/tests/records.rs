@@ -29,7 +29,7 @@ fn hex(bytes: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(bytes)
 }
 
-fn stays<T: Record + PartialEq + std::fmt::Debug>(value: &T, written: &str) {
+fn assert_golden<T: Record + PartialEq + std::fmt::Debug>(value: &T, written: &str) {
     assert_eq!(hex(&value.to_record()), written);
     let bytes = data_encoding::HEXLOWER.decode(written.as_bytes()).unwrap();
     assert_eq!(&T::from_record(&bytes).unwrap(), value);
@@ -37,7 +37,7 @@ fn stays<T: Record + PartialEq + std::fmt::Debug>(value: &T, written: &str) {
 
 #[test]
 fn items_are_read_as_version_1_wrote_them() {
-    stays(
+    assert_golden(
         &item(),
         "080112570a0763757272656e741080d095ffbc311a126a756c69657440636170756c65742e6c69742231\
          0a2f3c74756e6520786d6c6e733d27687474703a2f2f6a61626265722e6f72672f70726f746f636f6c2f\
@@ -53,7 +53,7 @@ fn indexes_are_read_as_version_1_wrote_them() {
         publisher: juliet(),
     };
     let entries = vec![entry("a", 1), entry("b", 2)];
-    stays(
+    assert_golden(
         &Index { entries },
         "080112360a190a016110011a126a756c69657440636170756c65742e6c69740a190a016210021a126a75\
          6c69657440636170756c65742e6c6974",
@@ -75,7 +75,7 @@ fn nodes_are_read_as_version_1_wrote_them() {
         node.subscriptions.push(Subscription { jid, pending });
     }
     node.last = Some(item());
-    stays(
+    assert_golden(
         &node,
         "08011294020a190a0c6163636573735f6d6f64656c1209617574686f72697a65121b0a126a756c696574\
          40636170756c65742e6c697412056f776e6572121c0a12726f6d656f406d6f6e74616775652e6c697412\
