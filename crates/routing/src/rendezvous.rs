@@ -65,7 +65,7 @@ mod tests {
             let after = place(&name, nodes(&[3, 8, 20, 31])).unwrap();
             *per_node.entry(before.0).or_default() += 1;
             if before != after {
-                assert_eq!(after.0, 31, "what moves, moves to the new node");
+                assert_eq!(after.0, 31, "names move only to the new node");
                 moved += 1;
             }
         }

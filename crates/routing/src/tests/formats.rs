@@ -1,4 +1,4 @@
-//! The formats of log and snapshot, byte by byte: what one version wrote, every later one reads.
+//! Golden bytes of log entries and snapshots: each version must read the output of earlier ones.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
-use super::{Cluster, VERSIONS, named, parts};
+use super::{TestCluster, VERSIONS, named, parts};
 use crate::command::{Answer, Change, Command, CommandRefusal, OnConflict, Outcome};
 use crate::entry::EntryError;
 use crate::members::{MemberId, RunId};
@@ -107,7 +107,7 @@ fn entries_of_version_1_are_read() {
 
 #[test]
 fn snapshots_of_version_1_are_what_they_were_and_are_read() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, "juliet@example.com/balcony", 10);
     cluster.bind(2, "juliet@example.com/balcony", 20);
     for change in changes().into_iter().skip(6).take(5) {
@@ -124,7 +124,7 @@ fn snapshots_of_version_1_are_what_they_were_and_are_read() {
     for line in written.lines() {
         restoring.frame(&bytes(line)).unwrap();
     }
-    let restored = Cluster::default();
+    let restored = TestCluster::default();
     restored.table.install(restoring).unwrap();
     assert_eq!(restored.table.members(), cluster.table.members());
     assert_eq!(restored.owner("juliet@example.com/balcony"), Some((1, 10)));
@@ -189,7 +189,7 @@ fn frames_without_a_first_one_or_of_a_newer_version_are_refused() {
     let missing = SnapshotError::Field("the first frame is missing");
     assert_eq!(SnapshotDecoder::new().frame(&[]), Err(missing.clone()));
     assert_eq!(
-        Cluster::default().table.install(SnapshotDecoder::new()),
+        TestCluster::default().table.install(SnapshotDecoder::new()),
         Err(missing)
     );
     let newer = [0x0a, 0x02, 0x08, 0x02];

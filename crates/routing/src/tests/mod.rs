@@ -16,16 +16,16 @@ use crate::{
 
 const VERSIONS: VersionRange = VersionRange { min: 1, max: 2 };
 
-/// A table, and the log that made it.
+/// A routing table with the commands applied to it and the resulting events.
 #[derive(Debug, Default)]
-struct Cluster {
+struct TestCluster {
     table: Table,
     log: Vec<Command>,
     events: Vec<Event>,
 }
 
-impl Cluster {
-    /// A cluster of so many nodes, with a run each.
+impl TestCluster {
+    /// Creates a cluster of `nodes` members with one run each.
     fn of(nodes: u64) -> Self {
         let mut cluster = Self::default();
         for node in 0..nodes {
@@ -35,7 +35,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node joins, and serves.
+    /// Admits and registers a node, and marks it as serving.
     fn start(&mut self, admission: u64) -> (MemberId, RunId) {
         let address: Arc<str> = format!("node-{admission}:7000").into();
         let admit = Command::Admit {
@@ -66,7 +66,7 @@ impl Cluster {
         self.table.apply(index, command, &mut self.events)
     }
 
-    /// One change of a run.
+    /// Applies one change proposed by the run `by`.
     fn change(&mut self, by: u32, change: Change) -> Outcome {
         let by = RunId(by);
         match self.apply(Command::Batch {

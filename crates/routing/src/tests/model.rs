@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use rookery_delivery::SessionId;
 
-use super::Cluster;
+use super::TestCluster;
 use crate::snapshot::{Snapshot, SnapshotDecoder};
 use crate::{
     Answer, Change, Command, CommandRefusal, MemberId, OnConflict, Outcome, Route, RunId,
@@ -28,7 +28,7 @@ struct Model {
 
 /// The run, account, resource and session of a change.
 #[derive(Clone, Copy, Debug)]
-struct Whom {
+struct ChangeTarget {
     by: u32,
     account: usize,
     resource: usize,
@@ -36,17 +36,17 @@ struct Whom {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
-    Bind(Whom, OnConflict),
-    Unbind(Whom),
-    Presence(Whom, Option<i8>),
-    Entrust(Whom, u32),
+enum TableStep {
+    Bind(ChangeTarget, OnConflict),
+    Unbind(ChangeTarget),
+    Presence(ChangeTarget, Option<i8>),
+    Entrust(ChangeTarget, u32),
     Down(u32),
     Sweep,
     Snapshot,
 }
 
-impl Whom {
+impl ChangeTarget {
     fn named(self) -> SessionName {
         let Self {
             account,
@@ -80,10 +80,10 @@ impl Model {
         live.map(|(_, route)| route.clone()).collect()
     }
 
-    fn bind(&mut self, whom: Whom, conflict: OnConflict) -> Outcome {
-        let (resource, place) = (RESOURCES[whom.resource], whom.place());
+    fn bind(&mut self, target: ChangeTarget, conflict: OnConflict) -> Outcome {
+        let (resource, place) = (RESOURCES[target.resource], target.place());
         let same: Vec<SessionRef> = self
-            .of(whom.account)
+            .of(target.account)
             .into_iter()
             .filter(|route| &*route.resource == resource)
             .map(|route| route.place)
@@ -98,7 +98,7 @@ impl Model {
         };
         let alive = self.alive.clone();
         self.routes.retain(|(of, route)| {
-            *of != whom.account
+            *of != target.account
                 || &*route.resource != resource
                 || Some(route.place) == owner
                 || !alive.contains(&route.acting().0)
@@ -109,23 +109,23 @@ impl Model {
             priority: None,
             custodian: None,
         };
-        self.routes.push((whom.account, route));
+        self.routes.push((target.account, route));
         outcome
     }
 
-    fn find(&self, whom: Whom) -> Option<usize> {
-        let by = RunId(whom.by);
+    fn find(&self, target: ChangeTarget) -> Option<usize> {
+        let by = RunId(target.by);
         self.routes.iter().position(|(of, route)| {
-            *of == whom.account
-                && &*route.resource == RESOURCES[whom.resource]
-                && route.place.session.0 == whom.session
+            *of == target.account
+                && &*route.resource == RESOURCES[target.resource]
+                && route.place.session.0 == target.session
                 && (route.place.run == by || route.custodian == Some(by))
                 && self.is_alive(route.acting())
         })
     }
 
-    fn alter(&mut self, whom: Whom, alter: impl FnOnce(&mut Route)) -> Outcome {
-        match self.find(whom) {
+    fn alter(&mut self, target: ChangeTarget, alter: impl FnOnce(&mut Route)) -> Outcome {
+        match self.find(target) {
             Some(at) => {
                 alter(&mut self.routes[at].1);
                 Outcome::Done
@@ -134,42 +134,42 @@ impl Model {
         }
     }
 
-    fn entrust(&mut self, whom: Whom, custodian: RunId) -> Outcome {
-        self.alter(whom, |route| {
-            if route.acting() == RunId(whom.by) {
+    fn entrust(&mut self, target: ChangeTarget, custodian: RunId) -> Outcome {
+        self.alter(target, |route| {
+            if route.acting() == RunId(target.by) {
                 route.custodian = Some(custodian);
             }
         })
     }
 
     /// Applies a change to the model, and returns its outcome.
-    fn change(&mut self, step: &Step) -> Option<(Whom, Change, Outcome)> {
+    fn change(&mut self, step: &TableStep) -> Option<(ChangeTarget, Change, Outcome)> {
         match *step {
-            Step::Bind(whom, conflict) => {
-                let change = Change::Bind(whom.named(), conflict);
-                Some((whom, change, self.bind(whom, conflict)))
+            TableStep::Bind(target, conflict) => {
+                let change = Change::Bind(target.named(), conflict);
+                Some((target, change, self.bind(target, conflict)))
             }
-            Step::Unbind(whom) => {
-                let found = self.find(whom).map(|at| self.routes.remove(at));
+            TableStep::Unbind(target) => {
+                let found = self.find(target).map(|at| self.routes.remove(at));
                 let outcome = found.map_or(Outcome::Unknown, |_| Outcome::Done);
-                Some((whom, Change::Unbind(whom.named()), outcome))
+                Some((target, Change::Unbind(target.named()), outcome))
             }
-            Step::Presence(whom, priority) => {
-                let change = Change::Presence(whom.named(), priority);
-                let outcome = self.alter(whom, |route| route.priority = priority);
-                Some((whom, change, outcome))
+            TableStep::Presence(target, priority) => {
+                let change = Change::Presence(target.named(), priority);
+                let outcome = self.alter(target, |route| route.priority = priority);
+                Some((target, change, outcome))
             }
-            Step::Entrust(whom, custodian) => {
+            TableStep::Entrust(target, custodian) => {
                 let custodian = RunId(custodian);
-                let change = Change::Entrust(whom.named(), custodian);
+                let change = Change::Entrust(target.named(), custodian);
                 let outcome = if self.is_alive(custodian) {
-                    self.entrust(whom, custodian)
+                    self.entrust(target, custodian)
                 } else {
                     Outcome::Unknown
                 };
-                Some((whom, change, outcome))
+                Some((target, change, outcome))
             }
-            Step::Down(_) | Step::Sweep | Step::Snapshot => None,
+            TableStep::Down(_) | TableStep::Sweep | TableStep::Snapshot => None,
         }
     }
 
@@ -180,10 +180,10 @@ impl Model {
     }
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let whom = || {
+fn step() -> impl Strategy<Value = TableStep> {
+    let target = || {
         let parts = (1..=3u32, 0..ACCOUNTS.len(), 0..RESOURCES.len(), 1..=4u64);
-        parts.prop_map(|(by, account, resource, session)| Whom {
+        parts.prop_map(|(by, account, resource, session)| ChangeTarget {
             by,
             account,
             resource,
@@ -192,48 +192,48 @@ fn step() -> impl Strategy<Value = Step> {
     };
     let conflict = prop_oneof![Just(OnConflict::Displace), Just(OnConflict::Yield)];
     prop_oneof![
-        8 => (whom(), conflict).prop_map(|(whom, conflict)| Step::Bind(whom, conflict)),
-        6 => whom().prop_map(Step::Unbind),
-        3 => (whom(), any::<Option<i8>>()).prop_map(|(whom, priority)| Step::Presence(whom, priority)),
-        2 => (whom(), 1..=3u32).prop_map(|(whom, custodian)| Step::Entrust(whom, custodian)),
-        1 => (1..=3u32).prop_map(Step::Down),
-        1 => Just(Step::Sweep),
-        1 => Just(Step::Snapshot),
+        8 => (target(), conflict).prop_map(|(target, conflict)| TableStep::Bind(target, conflict)),
+        6 => target().prop_map(TableStep::Unbind),
+        3 => (target(), any::<Option<i8>>()).prop_map(|(target, priority)| TableStep::Presence(target, priority)),
+        2 => (target(), 1..=3u32).prop_map(|(target, custodian)| TableStep::Entrust(target, custodian)),
+        1 => (1..=3u32).prop_map(TableStep::Down),
+        1 => Just(TableStep::Sweep),
+        1 => Just(TableStep::Snapshot),
     ]
 }
 
-/// Takes the step in both, and compares what they answer.
-fn take(cluster: &mut Cluster, model: &mut Model, step: &Step) {
+/// Applies the step to the table and the model, and compares their outcomes.
+fn take(cluster: &mut TestCluster, model: &mut Model, step: &TableStep) {
     match *step {
-        Step::Down(run) => {
+        TableStep::Down(run) => {
             model.alive.retain(|alive| *alive != run);
             cluster.apply(Command::Down(RunId(run)));
         }
-        Step::Sweep => {
+        TableStep::Sweep => {
             let before = model.routes.len();
             model.forget_dead();
             let swept = (0..Table::PARTS).map(|part| cluster.table.sweep(part).len());
             assert_eq!(swept.sum::<usize>(), before - model.routes.len());
         }
-        Step::Snapshot => {
+        TableStep::Snapshot => {
             model.forget_dead();
             let restoring = frames(&cluster.table.snapshot());
             cluster.table.install(restoring).unwrap();
         }
-        Step::Bind(whom, _)
-        | Step::Unbind(whom)
-        | Step::Presence(whom, _)
-        | Step::Entrust(whom, _)
-            if !model.is_alive(RunId(whom.by)) =>
+        TableStep::Bind(target, _)
+        | TableStep::Unbind(target)
+        | TableStep::Presence(target, _)
+        | TableStep::Entrust(target, _)
+            if !model.is_alive(RunId(target.by)) =>
         {
-            let by = RunId(whom.by);
+            let by = RunId(target.by);
             let changes = Vec::new();
             let answer = cluster.apply(Command::Batch { by, changes });
             assert_eq!(answer, Answer::Refused(CommandRefusal::NoRun));
         }
         _ => {
-            let (whom, change, outcome) = model.change(step).unwrap();
-            assert_eq!(cluster.change(whom.by, change), outcome);
+            let (target, change, outcome) = model.change(step).unwrap();
+            assert_eq!(cluster.change(target.by, change), outcome);
         }
     }
 }
@@ -246,7 +246,7 @@ fn frames(snapshot: &Snapshot) -> SnapshotDecoder {
     restoring
 }
 
-fn check(cluster: &Cluster, model: &Model) {
+fn check(cluster: &TestCluster, model: &Model) {
     for (index, name) in ACCOUNTS.iter().enumerate() {
         let account = name.parse().unwrap();
         let routes = model.of(index);
@@ -266,7 +266,7 @@ fn check(cluster: &Cluster, model: &Model) {
 proptest! {
     #[test]
     fn the_table_says_what_a_list_of_routes_says(steps in vec(step(), 1..120)) {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = TestCluster::of(3);
         let mut model = Model { alive: vec![1, 2, 3], ..Model::default() };
         for step in steps {
             take(&mut cluster, &mut model, &step);
@@ -279,7 +279,7 @@ proptest! {
         before in vec(step(), 1..60),
         after in vec(step(), 1..60),
     ) {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = TestCluster::of(3);
         let mut model = Model { alive: vec![1, 2, 3], ..Model::default() };
         for step in before {
             take(&mut cluster, &mut model, &step);
@@ -289,7 +289,7 @@ proptest! {
         for step in after {
             take(&mut cluster, &mut model, &step);
         }
-        let restored = Cluster::default();
+        let restored = TestCluster::default();
         restored.table.install(frames(&snapshot)).unwrap();
         prop_assert_eq!(restored.table.applied(), applied);
         check(&restored, &frozen);
@@ -297,14 +297,14 @@ proptest! {
 
     #[test]
     fn the_same_log_makes_the_same_table(steps in vec(step(), 1..60)) {
-        let mut cluster = Cluster::of(3);
+        let mut cluster = TestCluster::of(3);
         let mut model = Model { alive: vec![1, 2, 3], ..Model::default() };
         for step in steps {
-            if !matches!(step, Step::Snapshot | Step::Sweep) {
+            if !matches!(step, TableStep::Snapshot | TableStep::Sweep) {
                 take(&mut cluster, &mut model, &step);
             }
         }
-        let mut again = Cluster::default();
+        let mut again = TestCluster::default();
         for command in cluster.log {
             let bytes = command.encode();
             again.apply(Command::decode(&bytes).unwrap());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_delivery::SessionId;
 use rookery_stanza::BareJid;
 
-use super::{Cluster, VERSIONS, bind, named, parts};
+use super::{TestCluster, VERSIONS, bind, named, parts};
 use crate::{
     Answer, Change, Command, CommandRefusal, Event, MemberId, MemberState, OnConflict, Outcome,
     Room, RunId, SessionRef, VersionRange,
@@ -20,7 +20,7 @@ fn place(run: u32, session: u64) -> SessionRef {
 
 #[test]
 fn a_session_is_displaced_only_when_its_node_says_that_it_stopped() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     let (account, resource) = parts(BALCONY);
     assert_eq!(cluster.bind(1, BALCONY, 10), Outcome::Done);
     assert_eq!(cluster.bind(2, BALCONY, 20), Outcome::Pending(place(1, 10)));
@@ -45,7 +45,7 @@ fn a_session_is_displaced_only_when_its_node_says_that_it_stopped() {
 
 #[test]
 fn who_waits_for_a_session_of_a_node_that_died_has_what_it_waited_for() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 20);
     cluster.events();
@@ -56,7 +56,7 @@ fn who_waits_for_a_session_of_a_node_that_died_has_what_it_waited_for() {
 
 #[test]
 fn at_most_one_waits_for_a_resource_and_that_is_the_last_one() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 20);
     cluster.events();
@@ -67,7 +67,7 @@ fn at_most_one_waits_for_a_resource_and_that_is_the_last_one() {
         resource: resource.clone(),
         session: place(2, 20),
     };
-    // The one that waits now may be the first to ask the other to stop: the login before it was perhaps refused.
+    // `Displaced` is emitted again: the overtaken login may have been refused before it asked the holder to stop.
     let displaced = Event::Displaced {
         account,
         resource,
@@ -82,7 +82,7 @@ fn at_most_one_waits_for_a_resource_and_that_is_the_last_one() {
 
 #[test]
 fn who_does_not_insist_on_a_resource_is_told_at_once_that_it_is_taken() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     let yielding = bind(BALCONY, 20, OnConflict::Yield);
     assert_eq!(cluster.change(2, yielding), Outcome::Conflict(place(1, 10)));
@@ -91,7 +91,7 @@ fn who_does_not_insist_on_a_resource_is_told_at_once_that_it_is_taken() {
 
 #[test]
 fn a_late_unbind_harms_nobody() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.unbind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 10);
@@ -110,7 +110,7 @@ fn a_late_unbind_harms_nobody() {
 
 #[test]
 fn a_change_that_is_proposed_twice_is_made_once() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     assert_eq!(cluster.bind(1, BALCONY, 10), Outcome::Done);
     cluster.bind(2, BALCONY, 20);
@@ -121,7 +121,7 @@ fn a_change_that_is_proposed_twice_is_made_once() {
 
 #[test]
 fn a_run_that_is_over_has_nothing_and_changes_nothing() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.apply(Command::Down(RunId(1)));
     assert_eq!(cluster.owner(BALCONY), None);
@@ -141,7 +141,7 @@ fn a_run_that_is_over_has_nothing_and_changes_nothing() {
 
 #[test]
 fn a_session_that_fell_without_its_home_is_told_apart_whatever_changed_since() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     cluster.bind(2, BALCONY, 10);
     cluster.bind(1, "juliet@example.com/chamber", 11);
     cluster.apply(Command::Down(RunId(1)));
@@ -155,7 +155,7 @@ fn a_session_that_fell_without_its_home_is_told_apart_whatever_changed_since() {
 
 #[test]
 fn a_process_that_starts_again_ends_its_earlier_run() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     let address: Arc<str> = "node-0:7001".into();
     let again = |nonce| Command::Register {
@@ -168,7 +168,7 @@ fn a_process_that_starts_again_ends_its_earlier_run() {
     assert_eq!(
         cluster.apply(again(77)),
         Answer::Registered(RunId(3)),
-        "asked again"
+        "a retry gets the same answer"
     );
     assert_eq!(cluster.owner(BALCONY), None);
     let members = cluster.table.members();
@@ -181,7 +181,7 @@ fn a_process_that_starts_again_ends_its_earlier_run() {
 
 #[test]
 fn the_home_is_where_the_oldest_session_is_and_else_the_same_for_all() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     let (account, _) = parts(BALCONY);
     let members = [1, 4, 7].map(MemberId);
     let away = cluster.table.home(&account).unwrap();
@@ -200,7 +200,7 @@ fn the_home_is_where_the_oldest_session_is_and_else_the_same_for_all() {
 
 #[test]
 fn a_session_that_is_written_down_is_looked_after_by_its_custodian() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     let entrust = Change::Entrust(named(BALCONY, 10), RunId(2));
     assert_eq!(cluster.change(1, entrust), Outcome::Done);
@@ -217,7 +217,7 @@ fn a_session_that_is_written_down_is_looked_after_by_its_custodian() {
 
 #[test]
 fn the_node_that_a_session_goes_to_hears_of_it() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
     let to = RunId(2);
@@ -233,10 +233,10 @@ fn the_node_that_a_session_goes_to_hears_of_it() {
     assert_eq!(cluster.events(), [entrusted]);
 }
 
-/// A lost answer makes a node propose again.
+/// A node repeats its proposal if the answer is lost.
 #[test]
 fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
     let to = RunId(2);
@@ -250,7 +250,7 @@ fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
 
 #[test]
 fn a_late_retry_does_not_bring_back_a_session_that_has_gone_further() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     for (by, to) in [(1, 2), (2, 3), (1, 2)] {
         let entrust = Change::Entrust(named(BALCONY, 10), RunId(to));
@@ -261,7 +261,7 @@ fn a_late_retry_does_not_bring_back_a_session_that_has_gone_further() {
 
 #[test]
 fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     let room = parts("balcony@rooms.example.com").0;
     let claim = || Change::ClaimRoom { room: room.clone() };
     let Outcome::Claimed { epoch } = cluster.change(1, claim()) else {
@@ -314,7 +314,7 @@ fn a_room_has_one_owner_and_each_owner_a_greater_epoch() {
 
 #[test]
 fn streams_of_a_component_end_with_their_node() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     let attach = |stream| Change::Attach {
         domain: "push.example.com".into(),
         stream: SessionId(stream),
@@ -334,7 +334,7 @@ fn streams_of_a_component_end_with_their_node() {
 
 #[test]
 fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     assert_eq!(cluster.table.members().version(), 2);
     let admit = |versions| Command::Admit {
         admission: 9,
@@ -367,7 +367,7 @@ fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
 
 #[test]
 fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
-    let mut cluster = Cluster::of(2);
+    let mut cluster = TestCluster::of(2);
     let first = MemberId(1);
     assert_eq!(
         cluster.apply(Command::Remove(first)),
@@ -390,7 +390,7 @@ fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
 
 #[test]
 fn a_cluster_is_founded_once() {
-    let mut cluster = Cluster::default();
+    let mut cluster = TestCluster::default();
     let found = |admission| Command::Found {
         admission,
         address: "first:1".into(),
@@ -400,7 +400,7 @@ fn a_cluster_is_founded_once() {
     assert_eq!(
         cluster.apply(found(5)),
         Answer::Admitted(MemberId(1)),
-        "asked again"
+        "a retry gets the same answer"
     );
     assert_eq!(
         cluster.apply(found(6)),
@@ -410,7 +410,7 @@ fn a_cluster_is_founded_once() {
 
 #[test]
 fn a_node_hears_of_homes_that_leave_it_and_of_those_that_its_sessions_have_elsewhere() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = TestCluster::of(3);
     let romeo: BareJid = "romeo@example.com".parse().unwrap();
     let members = cluster.table.members();
     cluster.table.belong_to(members.owner(RunId(2)).unwrap());
@@ -421,10 +421,10 @@ fn a_node_hears_of_homes_that_leave_it_and_of_those_that_its_sessions_have_elsew
     assert_eq!(cluster.events(), [], "the home stays");
     cluster.unbind(1, "romeo@example.com/a", 1);
     let moved = [Event::HomeMoved(romeo)];
-    assert_eq!(cluster.events(), moved, "it comes, and has a session here");
+    assert_eq!(cluster.events(), moved, "the home moves here");
     cluster.bind(1, "romeo@example.com/a", 4);
     cluster.unbind(2, "romeo@example.com/b", 2);
-    assert_eq!(cluster.events(), moved, "it has left");
+    assert_eq!(cluster.events(), moved, "the home moves away");
     cluster.unbind(3, "romeo@example.com/c", 3);
-    assert_eq!(cluster.events(), [], "nobody here has to do with it");
+    assert_eq!(cluster.events(), [], "this node is not involved");
 }
