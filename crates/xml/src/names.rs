@@ -169,8 +169,8 @@ print("".join(map(reads, documents)), end="")
         output.iter().map(|&answer| answer == b'1').collect()
     }
 
-    /// All of ASCII, and the characters where a table or a plane begins or ends, with their neighbours.
-    fn edges() -> impl Iterator<Item = char> {
+    /// All of ASCII, and the characters around each boundary of a name table or a Unicode plane.
+    fn boundary_chars() -> impl Iterator<Item = char> {
         let tables = LETTERS.iter().chain(&OTHERS).map(|&end| u32::from(end));
         let planes = (1..=0x11).map(|plane| plane << 16);
         let ends = tables.chain(planes).chain([0xD7FF, 0xE000, 0xFFFE]);
@@ -180,7 +180,7 @@ print("".join(map(reads, documents)), end="")
 
     #[test]
     fn everything_is_accepted_that_expat_reads_and_nothing_else() {
-        let documents: Vec<String> = edges()
+        let documents: Vec<String> = boundary_chars()
             .flat_map(|c| {
                 [
                     format!("<{c}/>"),
@@ -196,12 +196,12 @@ print("".join(map(reads, documents)), end="")
             .collect();
         let expat = expat_reads(&documents);
         assert_eq!(expat.len(), documents.len());
-        let judged_otherwise: Vec<_> = documents
+        let disagreements: Vec<_> = documents
             .iter()
             .zip(expat)
             .filter(|(document, reads)| Element::parse_str(document).is_ok() != *reads)
             .collect();
-        assert!(judged_otherwise.is_empty(), "{judged_otherwise:?}");
+        assert!(disagreements.is_empty(), "{disagreements:?}");
     }
 
     #[test]

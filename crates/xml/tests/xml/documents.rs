@@ -1,4 +1,4 @@
-//! Generated XML for the property tests: trees, documents as people write them, and mutilated ones.
+//! XML generators for the property tests: element trees, documents with varied syntax, and mutated documents.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -16,7 +16,7 @@ const NAMESPACES: &[&str] = &[
 ];
 
 /// Fragments that break a document when misplaced.
-const NASTY: &[&str] = &[
+const BAD_FRAGMENTS: &[&str] = &[
     "<",
     ">",
     "&",
@@ -93,7 +93,7 @@ const NASTY: &[&str] = &[
     "< a>",
 ];
 
-/// Any tree that can be built.
+/// Generates any tree that the `Element` API can build.
 pub(crate) fn element() -> impl Strategy<Value = Element> {
     let leaf = (
         select(NAMES),
@@ -124,8 +124,8 @@ fn attributes() -> impl Strategy<Value = Vec<(String, &'static str, String)>> {
     vec((name, select(NAMESPACES), any::<String>()), 0..4)
 }
 
-/// A document with prefixes, declarations and every kind of content; mostly right, but names may
-/// be doubled and prefixes unbound.
+/// Generates a document with prefixes, declarations and every kind of content. Most are well-formed,
+/// but some have duplicate attributes or unbound prefixes.
 pub(crate) fn document() -> impl Strategy<Value = String> {
     let name = || select(&["a", "b", "p:a", "q:a", "message", "ü"][..]);
     let attribute = select(
@@ -174,7 +174,7 @@ pub(crate) fn document() -> impl Strategy<Value = String> {
             format!("<{name}{attributes}>{}</{name}>", children.concat())
         })
     });
-    // Most of the time prefixes are bound, so that other faults are reached.
+    // Often bind the prefixes, so that an unbound prefix does not mask other errors.
     (tree, any::<bool>(), any::<bool>()).prop_map(|(tree, p, q)| {
         let bound = [(p, " xmlns:p='urn:p'"), (q, " xmlns:q='urn:q'")];
         let declared: String = bound
@@ -196,10 +196,10 @@ enum Mutation {
 }
 
 /// A document with a few mutations.
-pub(crate) fn mutilated() -> impl Strategy<Value = Vec<u8>> {
+pub(crate) fn mutated() -> impl Strategy<Value = Vec<u8>> {
     let at = any::<Index>;
     let mutation = prop_oneof![
-        6 => (at(), select(NASTY)).prop_map(|(at, nasty)| Mutation::Insert(at, nasty)),
+        6 => (at(), select(BAD_FRAGMENTS)).prop_map(|(at, fragment)| Mutation::Insert(at, fragment)),
         2 => (at(), 1..6_usize).prop_map(|(at, len)| Mutation::Remove(at, len)),
         1 => (at(), 1..12_usize).prop_map(|(at, len)| Mutation::Repeat(at, len)),
         1 => (at(), any::<u8>()).prop_map(|(at, byte)| Mutation::Byte(at, byte)),
@@ -216,9 +216,9 @@ pub(crate) fn mutilated() -> impl Strategy<Value = Vec<u8>> {
 fn mutate(bytes: &mut Vec<u8>, mutation: &Mutation) {
     let place = |at: &Index| at.index(bytes.len() + 1);
     match mutation {
-        Mutation::Insert(at, nasty) => {
+        Mutation::Insert(at, fragment) => {
             let at = place(at);
-            bytes.splice(at..at, nasty.bytes());
+            bytes.splice(at..at, fragment.bytes());
         }
         Mutation::Remove(at, len) => {
             let at = place(at);

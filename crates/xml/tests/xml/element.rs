@@ -1,4 +1,4 @@
-//! Trees: built, written, read again.
+//! Tests of building, serialising and parsing element trees.
 
 use proptest::prelude::*;
 use rookery_xml::{Element, Limits, StreamNamespaces, XML_NAMESPACE, XmlError, read_top};
@@ -19,7 +19,7 @@ proptest! {
         let limits = Limits { max_name_bytes: usize::MAX, ..Limits::default() };
         let bytes = element.to_bytes(default);
         prop_assert_eq!(Element::parse(&bytes, &namespaces, &limits), Ok(element));
-        // Nothing written depends on more than the default namespace, or is unusual.
+        // The output depends only on the default namespace and uses no unusual syntax.
         let top = read_top(&bytes, &namespaces, &limits).unwrap();
         prop_assert!(top.borrowed_prefixes.is_empty() && !top.is_unusual);
     }

@@ -2,14 +2,14 @@
 //!
 //! Both must accept the same documents and see the same content. All exceptions are deliberate. Ours:
 //! - limits (depth, attributes, namespaces, names);
-//! - names that only the fifth edition of XML 1.0 allows, and namespaces that are no URIs;
+//! - names that only the fifth edition of XML 1.0 allows, and namespaces that are not URIs;
 //! - white space, an XML declaration or a byte order mark around the element: a stanza has none.
 //!
 //! Bugs in rxml 0.14:
 //! - it accepts a namespace declared twice on one element (XML 1.0 §3.1);
 //! - it accepts declarations of the namespace that belongs to `xmlns` (Namespaces in XML 1.0 §3);
 //! - it refuses or drops a literal carriage return in an attribute value unless a line feed follows
-//!   (§2.11 makes a line feed of it, §3.3.3 a space).
+//!   (§2.11 normalises it to a line feed, and §3.3.3 to a space).
 
 use std::collections::BTreeMap;
 
@@ -20,21 +20,21 @@ use rxml::{Event, Parse, Parser};
 
 use crate::documents;
 
-/// The content of a document, independent of its syntax.
+/// A parse event, independent of the syntax that produced it.
 #[derive(Debug, PartialEq, Eq)]
-enum Saying {
+enum XmlEvent {
     Start(String, String, BTreeMap<(String, String), String>),
     Text(String),
     End,
 }
 
 /// Reads a whole document with rxml; `None` if it is refused.
-fn rxml_reads(mut document: &[u8]) -> Option<Vec<Saying>> {
+fn rxml_parse(mut document: &[u8]) -> Option<Vec<XmlEvent>> {
     let options = Options {
         max_token_length: 1 << 16,
         ..Options::default()
     };
-    let mut said: Vec<Saying> = Vec::new();
+    let mut events: Vec<XmlEvent> = Vec::new();
     let take = |event| match event {
         Event::XmlDeclaration(..) => {}
         Event::StartElement(_, (namespace, name), attributes) => {
@@ -44,27 +44,27 @@ fn rxml_reads(mut document: &[u8]) -> Option<Vec<Saying>> {
                     ((namespace.to_string(), name.to_string()), value.clone())
                 })
                 .collect();
-            said.push(Saying::Start(
+            events.push(XmlEvent::Start(
                 namespace.to_string(),
                 name.to_string(),
                 attributes,
             ));
         }
-        Event::EndElement(_) => said.push(Saying::End),
-        Event::Text(_, text) => match said.last_mut() {
+        Event::EndElement(_) => events.push(XmlEvent::End),
+        Event::Text(_, text) => match events.last_mut() {
             _ if text.is_empty() => {}
-            Some(Saying::Text(before)) => before.push_str(&text),
-            _ => said.push(Saying::Text(text)),
+            Some(XmlEvent::Text(before)) => before.push_str(&text),
+            _ => events.push(XmlEvent::Text(text)),
         },
     };
     Parser::with_options(options)
         .parse_all(&mut document, true, take)
         .ok()?;
-    Some(said)
+    Some(events)
 }
 
 /// Reads a document with both of our readers, which must agree.
-fn we_read(document: &[u8]) -> Result<Element, XmlError> {
+fn our_parse(document: &[u8]) -> Result<Element, XmlError> {
     let (namespaces, limits) = (StreamNamespaces::default(), Limits::default());
     let tree = Element::parse(document, &namespaces, &limits);
     let top = read_top(document, &namespaces, &limits);
@@ -78,14 +78,14 @@ fn we_read(document: &[u8]) -> Result<Element, XmlError> {
 
 /// Compares both parsers and describes any difference.
 fn compare(document: &[u8]) -> Result<(), String> {
-    let ours = we_read(document);
-    let theirs = rxml_reads(document);
+    let ours = our_parse(document);
+    let theirs = rxml_parse(document);
     let shown = String::from_utf8_lossy(document);
     match (ours, theirs) {
         (Ok(_), _) if rxml_is_wrong_about(&shown) => Ok(()),
         (Ok(tree), Some(theirs)) => {
             let written = tree.to_bytes("");
-            match rxml_reads(&written) {
+            match rxml_parse(&written) {
                 Some(again) if again == theirs => Ok(()),
                 again => Err(format!(
                     "{shown:?} was understood as {again:?}, not {theirs:?}"
@@ -93,15 +93,15 @@ fn compare(document: &[u8]) -> Result<(), String> {
             }
         }
         (Ok(_), None) => Err(format!("we accept {shown:?}, rxml refuses it")),
-        (Err(error), Some(_)) if !is_meant(document, error) => {
+        (Err(error), Some(_)) if !is_deliberate(document, error) => {
             Err(format!("we refuse {shown:?} as {error}, rxml accepts it"))
         }
         (Err(_), _) => Ok(()),
     }
 }
 
-/// Our own exceptions, and where rxml accepts too much.
-fn is_meant(document: &[u8], error: XmlError) -> bool {
+/// Whether we reject this document on purpose: one of our exceptions, or a case that rxml wrongly accepts.
+fn is_deliberate(document: &[u8], error: XmlError) -> bool {
     let stands_alone =
         document.starts_with(b"<") && document.ends_with(b">") && !document.starts_with(b"<?xml");
     match error {
@@ -131,27 +131,27 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn mutilated_documents_are_judged_as_rxml_judges_them(document in documents::mutilated()) {
+    fn mutilated_documents_are_judged_as_rxml_judges_them(document in documents::mutated()) {
         prop_assert_eq!(compare(&document), Ok(()));
     }
 
     #[test]
     fn what_we_write_rxml_accepts(element in documents::element()) {
-        prop_assert!(rxml_reads(&element.to_bytes("")).is_some());
+        prop_assert!(rxml_parse(&element.to_bytes("")).is_some());
     }
 }
 
 #[test]
 fn nasty_documents_are_judged_as_rxml_judges_them() {
-    let wrong: Vec<String> = NASTY
+    let wrong: Vec<String> = EDGE_CASES
         .iter()
         .filter_map(|document| compare(document.as_bytes()).err())
         .collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// One of each kind, beside what is generated.
-const NASTY: &[&str] = &[
+/// Fixed edge cases that complement the generated documents.
+const EDGE_CASES: &[&str] = &[
     "<a>\0</a>",
     "<a>\u{1}</a>",
     "<a b='\u{1}'/>",
@@ -271,7 +271,7 @@ fn bytes_that_are_not_utf_8_are_refused_by_both() {
         b"<a>\xED\xA0\x80</a>",
         b"<a>\xF8\x88\x80\x80\x80</a>",
     ] {
-        assert_eq!(we_read(bytes), Err(XmlError::NotUtf8));
-        assert_eq!(rxml_reads(bytes), None);
+        assert_eq!(our_parse(bytes), Err(XmlError::NotUtf8));
+        assert_eq!(rxml_parse(bytes), None);
     }
 }

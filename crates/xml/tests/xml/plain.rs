@@ -11,20 +11,20 @@ use crate::documents;
 
 /// The parts of a document's canonical form (Canonical XML 1.0 §2.3), including prefixes and declarations.
 #[derive(Debug, PartialEq, Eq)]
-enum Item {
+enum CanonicalNode {
     Start(String, BTreeMap<String, String>),
     Text(String),
     End,
 }
 
-fn canonical(document: &str) -> Vec<Item> {
+fn canonical(document: &str) -> Vec<CanonicalNode> {
     let mut reader = Reader::from_str(document);
     let mut items = Vec::new();
     loop {
         match reader.read_event().unwrap() {
             Event::Start(tag) => items.push(start(&tag)),
-            Event::Empty(tag) => items.extend([start(&tag), Item::End]),
-            Event::End(_) => items.push(Item::End),
+            Event::Empty(tag) => items.extend([start(&tag), CanonicalNode::End]),
+            Event::End(_) => items.push(CanonicalNode::End),
             Event::Text(text) => add(&text.xml10_content(), &mut items),
             Event::CData(text) => add(&text.xml10_content(), &mut items),
             Event::GeneralRef(name) => {
@@ -38,7 +38,7 @@ fn canonical(document: &str) -> Vec<Item> {
     }
 }
 
-fn start(tag: &BytesStart<'_>) -> Item {
+fn start(tag: &BytesStart<'_>) -> CanonicalNode {
     let attributes = tag.attributes().map(|attribute| {
         let attribute = attribute.unwrap();
         let value = attribute.normalized_value(XmlVersion::Implicit1_0).unwrap();
@@ -46,20 +46,20 @@ fn start(tag: &BytesStart<'_>) -> Item {
     });
     // The implicit `xml` declaration is omitted.
     let attributes = attributes.filter(|(name, _)| name != "xmlns:xml");
-    Item::Start(tag.name().0.to_owned(), attributes.collect())
+    CanonicalNode::Start(tag.name().0.to_owned(), attributes.collect())
 }
 
 /// Adds text, merging it with adjacent text.
-fn add(text: &str, items: &mut Vec<Item>) {
+fn add(text: &str, items: &mut Vec<CanonicalNode>) {
     match items.last_mut() {
         _ if text.is_empty() => {}
-        Some(Item::Text(before)) => before.push_str(text),
-        _ => items.push(Item::Text(text.to_owned())),
+        Some(CanonicalNode::Text(before)) => before.push_str(text),
+        _ => items.push(CanonicalNode::Text(text.to_owned())),
     }
 }
 
 /// The normalised document, if it is valid.
-fn again(document: &str) -> Option<String> {
+fn normalise(document: &str) -> Option<String> {
     let written = write_plainly(
         document.as_bytes(),
         &StreamNamespaces::default(),
@@ -80,10 +80,10 @@ proptest! {
 
     #[test]
     fn what_is_written_again_says_the_same_and_stays(document in documents::document()) {
-        if let Some(written) = again(&document) {
+        if let Some(written) = normalise(&document) {
             prop_assert_eq!(canonical(&written), canonical(&document));
             prop_assert!(!is_unusual(&written), "{}", written);
-            prop_assert_eq!(again(&written), Some(written));
+            prop_assert_eq!(normalise(&written), Some(written));
         }
     }
 }
@@ -119,7 +119,7 @@ fn rare_forms_are_written_as_most_servers_write_them() {
         ),
     ] {
         assert!(is_unusual(rare), "{rare:?}");
-        assert_eq!(again(rare).as_deref(), Some(plain), "{rare:?}");
+        assert_eq!(normalise(rare).as_deref(), Some(plain), "{rare:?}");
         assert!(!is_unusual(plain), "{plain:?}");
     }
 }

@@ -11,37 +11,37 @@ const HEADER: &str = "<?xml version='1.0'?> <stream:stream xmlns='jabber:client'
      xmlns:stream='http://etherx.jabber.org/streams' note='a>b/'>";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum FrameKind {
     Header,
     Stanza,
     Whitespace,
     End,
 }
 
-/// All frames of a stream, and the error that ended it. Neighbouring white space is joined: how
-/// it is cut is free.
+/// Returns all frames of a stream, and the error that ended it. Merges adjacent white space frames,
+/// because the scanner may split white space anywhere.
 fn frames<'a, P: IntoIterator<Item = &'a [u8]>>(
     pieces: P,
     limits: &Limits,
-) -> (Vec<(Kind, String)>, Option<XmlError>) {
+) -> (Vec<(FrameKind, String)>, Option<XmlError>) {
     let mut scanner = Scanner::new(limits);
     let mut buffer = Vec::new();
-    let mut found: Vec<(Kind, String)> = Vec::new();
+    let mut found: Vec<(FrameKind, String)> = Vec::new();
     for piece in pieces {
         buffer.extend_from_slice(piece);
         loop {
             let (kind, len) = match scanner.scan(&buffer) {
                 Ok(None) => break,
-                Ok(Some(Frame::Header { len })) => (Kind::Header, len),
-                Ok(Some(Frame::Stanza { len })) => (Kind::Stanza, len),
-                Ok(Some(Frame::Whitespace { len })) => (Kind::Whitespace, len),
-                Ok(Some(Frame::End { len })) => (Kind::End, len),
+                Ok(Some(Frame::Header { len })) => (FrameKind::Header, len),
+                Ok(Some(Frame::Stanza { len })) => (FrameKind::Stanza, len),
+                Ok(Some(Frame::Whitespace { len })) => (FrameKind::Whitespace, len),
+                Ok(Some(Frame::End { len })) => (FrameKind::End, len),
                 Err(error) => return (found, Some(error)),
             };
             let text: String = String::from_utf8_lossy(&buffer[..len]).into_owned();
             buffer.drain(..len);
             match found.last_mut() {
-                Some((Kind::Whitespace, before)) if kind == Kind::Whitespace => {
+                Some((FrameKind::Whitespace, before)) if kind == FrameKind::Whitespace => {
                     before.push_str(&text);
                 }
                 _ => found.push((kind, text)),
@@ -51,12 +51,12 @@ fn frames<'a, P: IntoIterator<Item = &'a [u8]>>(
     (found, None)
 }
 
-fn scan(text: &str) -> (Vec<(Kind, String)>, Option<XmlError>) {
+fn scan(text: &str) -> (Vec<(FrameKind, String)>, Option<XmlError>) {
     frames([text.as_bytes()], &Limits::default())
 }
 
-/// The error that text gives after a header.
-fn refusal(text: &str) -> Option<XmlError> {
+/// The scanner's error for `text` after a stream header, if any.
+fn scan_error(text: &str) -> Option<XmlError> {
     scan(&format!("{HEADER}{text}")).1
 }
 
@@ -67,7 +67,7 @@ fn stream(parts: &[&[u8]]) -> Vec<u8> {
 proptest! {
     #[test]
     fn frames_do_not_depend_on_how_the_bytes_are_cut(
-        stanzas in vec(documents::mutilated(), 1..4),
+        stanzas in vec(documents::mutated(), 1..4),
         cuts in vec(any::<Index>(), 0..12),
         max in prop_oneof![Just(1 << 20), 40..400_usize],
         max_depth in 1..6_usize,
@@ -85,18 +85,18 @@ proptest! {
     }
 
     #[test]
-    fn every_stanza_that_reads_well_is_framed_exactly(stanza in documents::mutilated()) {
+    fn every_stanza_that_reads_well_is_framed_exactly(stanza in documents::mutated()) {
         let limits = Limits::default();
         if Element::parse(&stanza, &StreamNamespaces::default(), &limits).is_ok() {
             let (found, error) = frames([stream(&[&stanza, b" ", &stanza]).as_slice()], &limits);
             let stanza = String::from_utf8(stanza).unwrap();
             prop_assert_eq!(error, None);
             prop_assert_eq!(found, [
-                (Kind::Header, HEADER.to_owned()),
-                (Kind::Stanza, stanza.clone()),
-                (Kind::Whitespace, " ".to_owned()),
-                (Kind::Stanza, stanza),
-                (Kind::End, "</stream:stream>".to_owned()),
+                (FrameKind::Header, HEADER.to_owned()),
+                (FrameKind::Stanza, stanza.clone()),
+                (FrameKind::Whitespace, " ".to_owned()),
+                (FrameKind::Stanza, stanza),
+                (FrameKind::End, "</stream:stream>".to_owned()),
             ]);
         }
     }
@@ -125,14 +125,14 @@ fn a_stream_is_header_stanzas_white_space_and_end() {
     assert_eq!(
         found,
         [
-            (Kind::Whitespace, "\n"),
-            (Kind::Header, HEADER),
-            (Kind::Whitespace, "\r\n"),
-            (Kind::Stanza, "<a b='>' c=\"/>'\"/>"),
-            (Kind::Stanza, "<m><m></m>\n<![CDATA[</m>]]]>]]></m>"),
-            (Kind::Whitespace, " "),
-            (Kind::End, "</stream:stream >"),
-            (Kind::Whitespace, "\n"),
+            (FrameKind::Whitespace, "\n"),
+            (FrameKind::Header, HEADER),
+            (FrameKind::Whitespace, "\r\n"),
+            (FrameKind::Stanza, "<a b='>' c=\"/>'\"/>"),
+            (FrameKind::Stanza, "<m><m></m>\n<![CDATA[</m>]]]>]]></m>"),
+            (FrameKind::Whitespace, " "),
+            (FrameKind::End, "</stream:stream >"),
+            (FrameKind::Whitespace, "\n"),
         ]
     );
 }
@@ -147,7 +147,7 @@ fn a_restarted_stream_begins_with_a_header_again_s4_3_3() {
         assert_eq!(scanner.scan(b"<b"), Ok(None));
         scanner.restart();
     }
-    // Without a restart, a second header is shown at once, and not taken for a stanza that does not end.
+    // Without a restart, a second header is reported at once instead of being read as an unfinished stanza.
     assert_eq!(scanner.scan(b"<a>"), Ok(Some(Frame::Header { len: 3 })));
     assert_eq!(scanner.scan(b"<a>"), Ok(Some(Frame::Header { len: 3 })));
     assert_eq!(scanner.scan(b"<b>"), Ok(None));
@@ -177,7 +177,7 @@ fn restricted_xml_is_refused_as_soon_as_it_shows_s11_1() {
         "<a><?pi",
     ] {
         assert!(
-            matches!(refusal(restricted), Some(XmlError::Restricted(_))),
+            matches!(scan_error(restricted), Some(XmlError::Restricted(_))),
             "{restricted}"
         );
     }
@@ -208,7 +208,7 @@ fn what_only_looks_like_a_declaration_is_not_well_formed_s11_3() {
         "<a><![INCLUDE[",
     ] {
         assert!(
-            matches!(refusal(ill_formed), Some(XmlError::NotWellFormed(_))),
+            matches!(scan_error(ill_formed), Some(XmlError::NotWellFormed(_))),
             "{ill_formed}"
         );
     }
@@ -222,7 +222,7 @@ fn an_empty_element_is_no_header_s4_9_3_1() {
 #[test]
 fn text_between_stanzas_is_refused_s11_7() {
     for text in ["x", "&amp;", " x", "<a/>x", "]", "\u{FEFF}", "<![CDATA["] {
-        assert_eq!(refusal(text), Some(XmlError::TextBetweenStanzas), "{text}");
+        assert_eq!(scan_error(text), Some(XmlError::TextBetweenStanzas), "{text}");
     }
 }
 
@@ -259,15 +259,15 @@ fn utf_16_is_told_by_its_first_bytes_s11_6() {
 
 #[test]
 fn the_end_tag_of_the_stream_must_match_and_ends_it() {
-    assert_eq!(refusal("</stream:stream>\n"), None);
+    assert_eq!(scan_error("</stream:stream>\n"), None);
     for text in ["</stream>", "</a>", "</>", "</stream:stream x>"] {
-        let refused = refusal(text);
+        let refused = scan_error(text);
         let expected =
             (text != "</stream:stream x>").then_some(XmlError::NotWellFormed("mismatched end tag"));
         assert_eq!(refused, expected, "{text}");
     }
     for text in ["x", "<a/>", "</stream:stream>"] {
-        let refused = refusal(&format!("</stream:stream>{text}"));
+        let refused = scan_error(&format!("</stream:stream>{text}"));
         assert!(
             matches!(refused, Some(XmlError::NotWellFormed(_))),
             "{text}"
@@ -329,7 +329,7 @@ fn depth_is_bounded_while_it_arrives() {
     let error = |text: &str| frames([format!("{HEADER}{text}").as_bytes()], &limits).1;
     assert_eq!(error("<a><b><c/><c></c></b></a>"), None);
     assert_eq!(error("<a><b><c><d"), Some(XmlError::TooDeep));
-    assert_eq!(refusal(&"<a>".repeat(100)), Some(XmlError::TooDeep));
+    assert_eq!(scan_error(&"<a>".repeat(100)), Some(XmlError::TooDeep));
 }
 
 #[test]

@@ -328,7 +328,7 @@ fn limits_are_exact() {
     assert_eq!(read(&of_size(101)), Err(XmlError::TooLarge));
 }
 
-/// With limits that allow them, masses of names still cost no more than sorting them.
+/// If the limits allow very many attributes, the duplicate check costs no more than sorting them.
 #[test]
 fn masses_of_attributes_and_declarations_are_checked_fast() {
     const MANY: usize = 20_000;

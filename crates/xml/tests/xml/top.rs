@@ -8,7 +8,7 @@ fn slice(stanza: &str, range: Range<usize>) -> &str {
     stanza.get(range).unwrap()
 }
 
-/// Reads on a stream whose header is that of most clients.
+/// Parses a stanza with the namespaces of a typical client stream header.
 fn on_client_stream<R>(stanza: &str, look: impl FnOnce(Top<'_>) -> R) -> R {
     let namespaces = StreamNamespaces::with_default("jabber:client")
         .and_prefix("stream", "http://etherx.jabber.org/streams")
