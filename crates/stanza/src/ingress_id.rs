@@ -46,14 +46,14 @@ mod tests {
 
     #[test]
     fn who_says_the_same_much_later_means_it() {
-        let (said, sent) = (
+        let (by_content, by_count) = (
             IngressId::of_content(7, 0),
             IngressId {
                 session: 7,
                 count: 0,
             },
         );
-        assert!(said.is_repeat_after(5_000) && !said.is_repeat_after(600_000));
-        assert!(sent.is_repeat_after(600_000));
+        assert!(by_content.is_repeat_after(5_000) && !by_content.is_repeat_after(600_000));
+        assert!(by_count.is_repeat_after(600_000));
     }
 }

@@ -1,4 +1,4 @@
-//! Tests of errors.
+//! Tests of stanza errors and stream errors.
 
 use super::*;
 use crate::Jid;

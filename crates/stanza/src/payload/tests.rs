@@ -14,7 +14,7 @@ use super::retraction::{Retract, Retracted};
 use super::stanza_id::{OriginId, StanzaId};
 use crate::{BareJid, MessageType, Stanza, ns};
 
-/// The elements of payloads, each with its possible contents.
+/// Names and namespaces of the payload elements to generate.
 const ELEMENTS: &[(&str, &str)] = &[
     ("query", ns::ARCHIVE),
     ("fin", ns::ARCHIVE),
@@ -101,8 +101,8 @@ fn one_of(list: &'static [&'static str]) -> impl Strategy<Value = &'static str> 
     prop::sample::select(list)
 }
 
-/// A form that was filled in for a query.
-fn filled() -> impl Strategy<Value = Element> {
+/// Generates a submitted data form for an archive query.
+fn submitted_form() -> impl Strategy<Value = Element> {
     let field = (one_of(FIELDS), one_of(VALUES));
     prop::collection::vec(field, 0..4).prop_map(|fields| {
         let of = |name: &'static str, value: &'static str| {
@@ -137,7 +137,7 @@ fn element() -> impl Strategy<Value = Element> {
         });
     leaf.prop_recursive(4, 24, 4, |inner| {
         let children = prop::collection::vec(inner.clone(), 0..4);
-        (inner, children, prop::option::weighted(0.2, filled())).prop_map(
+        (inner, children, prop::option::weighted(0.2, submitted_form())).prop_map(
             |(parent, children, form)| {
                 let parent = children.into_iter().fold(parent, Element::with_child);
                 form.into_iter().fold(parent, Element::with_child)
@@ -147,7 +147,7 @@ fn element() -> impl Strategy<Value = Element> {
 }
 
 /// Checks that a parsed value survives writing and parsing again.
-fn holds<T: PartialEq + Debug, E: Debug>(
+fn assert_round_trip<T: PartialEq + Debug, E: Debug>(
     element: &Element,
     parse: impl Fn(&Element) -> Result<T, E>,
     write: impl Fn(&T) -> Element,
@@ -160,12 +160,12 @@ fn holds<T: PartialEq + Debug, E: Debug>(
 }
 
 /// The same check for parsers that reject only other elements.
-fn holds_if<T: PartialEq + Debug>(
+fn assert_round_trip_opt<T: PartialEq + Debug>(
     element: &Element,
     parse: impl Fn(&Element) -> Option<T>,
     write: impl Fn(&T) -> Element,
 ) {
-    holds(element, |element| parse(element).ok_or(()), write);
+    assert_round_trip(element, |element| parse(element).ok_or(()), write);
 }
 
 /// The first child of a message.
@@ -178,27 +178,27 @@ proptest! {
     #[test]
     fn what_is_read_says_the_same_when_written(element in element()) {
         let account = BareJid::parse("a@b").unwrap();
-        holds(&element, SetRequest::parse, SetRequest::to_element);
-        holds(&element, SetResult::parse, SetResult::to_element);
-        holds(&element, StanzaId::parse, StanzaId::to_element);
-        holds(&element, OriginId::parse, OriginId::to_element);
-        holds(&element, Retract::parse, Retract::to_element);
-        holds(&element, Retracted::parse, Retracted::to_element);
-        holds(&element, Query::parse, Query::to_element);
-        holds(&element, Finish::parse, Finish::to_element);
-        holds(&element, Metadata::parse, Metadata::to_element);
-        holds(&element, Preferences::parse, Preferences::to_element);
-        holds(&element, QueryResult::parse, |result| payload_of(&result.to_message()));
-        holds(&element, Carbon::parse, |carbon| {
+        assert_round_trip(&element, SetRequest::parse, SetRequest::to_element);
+        assert_round_trip(&element, SetResult::parse, SetResult::to_element);
+        assert_round_trip(&element, StanzaId::parse, StanzaId::to_element);
+        assert_round_trip(&element, OriginId::parse, OriginId::to_element);
+        assert_round_trip(&element, Retract::parse, Retract::to_element);
+        assert_round_trip(&element, Retracted::parse, Retracted::to_element);
+        assert_round_trip(&element, Query::parse, Query::to_element);
+        assert_round_trip(&element, Finish::parse, Finish::to_element);
+        assert_round_trip(&element, Metadata::parse, Metadata::to_element);
+        assert_round_trip(&element, Preferences::parse, Preferences::to_element);
+        assert_round_trip(&element, QueryResult::parse, |result| payload_of(&result.to_message()));
+        assert_round_trip(&element, Carbon::parse, |carbon| {
             payload_of(&carbon.clone().into_message(&account, MessageType::Chat))
         });
-        holds(&element, Forwarded::parse, |forwarded| {
+        assert_round_trip(&element, Forwarded::parse, |forwarded| {
             let mut written = Vec::new();
             forwarded.write(&mut written);
             Element::parse_str(std::str::from_utf8(&written).unwrap()).unwrap()
         });
-        holds_if(&element, Hint::parse, |hint| hint.to_element());
-        holds_if(&element, Switch::parse, |switch| switch.to_element());
-        holds_if(&element, ClientState::parse, |state| state.to_element());
+        assert_round_trip_opt(&element, Hint::parse, |hint| hint.to_element());
+        assert_round_trip_opt(&element, Switch::parse, |switch| switch.to_element());
+        assert_round_trip_opt(&element, ClientState::parse, |state| state.to_element());
     }
 }

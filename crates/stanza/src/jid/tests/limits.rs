@@ -25,7 +25,7 @@ fn each_part_has_1023_octets_at_most() {
         fault(&format!("b/{wide}")),
         (JidPart::Resource, JidFault::TooLong)
     );
-    // Also after preparation: this one is three times as long by Nodeprep and Resourceprep.
+    // The limit also applies after preparation: Nodeprep and Resourceprep expand this string beyond it.
     let grows = format!("\u{ad}{}", "\u{3300}".repeat(300));
     assert_eq!(
         fault(&format!("{grows}@b")),
@@ -48,7 +48,7 @@ fn domains_keep_the_limits_of_rfc_1034_s3_1() {
         fault(&format!("{longest}a")),
         (JidPart::Domain, JidFault::TooLong)
     );
-    // The limit is that of the A-label: 40 characters in UTF-8, more than 63 in Punycode.
+    // The limit applies to the A-label: these 50 characters need more than 63 in Punycode.
     let unicode: String = ('\u{e0}'..)
         .filter(|c| c.is_alphabetic())
         .take(50)
@@ -145,10 +145,10 @@ fn localparts_are_compared_without_case_and_resourceparts_with_it() {
 
 #[test]
 fn resourceparts_are_as_free_as_opaque_string_and_resourceprep_together() {
-    // Composed by both; a space of another kind becomes a space (RFC 8265 §4.2.2).
+    // Both profiles compose characters and map non-ASCII spaces to U+0020 (RFC 8265 §4.2.2).
     assert_eq!(jid("b/e\u{301}").resource(), Some("\u{e9}"));
     assert_eq!(jid("b/a\u{3000}b").resource(), Some("a b"));
-    // Newer than stringprep; only stringprep handles a joiner or a selector.
+    // The first emoji is newer than stringprep, but only stringprep handles joiners and variation selectors.
     assert_eq!(jid("b/\u{1f980}").resource(), Some("\u{1f980}"));
     assert_eq!(jid("b/\u{2764}\u{fe0f}").resource(), Some("\u{2764}"));
     assert_eq!(

@@ -1,4 +1,4 @@
-//! Tests of addresses.
+//! Tests of JID parsing and comparison.
 
 mod limits;
 mod properties;
@@ -17,7 +17,7 @@ fn fault(text: &str) -> (JidPart, JidFault) {
 
 #[test]
 fn legal_jids_of_rfc_7622_s3_5_table_1_are_accepted() {
-    // An address and its parts, one a line; the parts that are missing are empty.
+    // Each row has a JID and its parts as `local;domain;resource`. Missing parts are empty.
     let table = [
         ("juliet@example.com", "juliet;example.com;"),
         ("juliet@example.com/foo", "juliet;example.com;foo"),

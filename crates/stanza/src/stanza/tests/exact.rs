@@ -10,9 +10,9 @@ const PAYLOADS: &[&str] = &[
     "<x:a xmlns:x='urn:1'><x:b xmlns:x='urn:2' x:c='d'><e xmlns=''/></x:b></x:a><f xmlns='urn:3'><g xml:lang='de'/></f>",
     // An element that redeclares its namespace.
     "<body xmlns='jabber:client'>b</body>",
-    // Beyond the first plane, combining characters, not in any normal form.
+    // Characters outside the BMP, combining characters, and text in no Unicode normal form.
     "<body>\u{1f469}\u{200d}\u{1f4bb} e\u{301} \u{e9} \u{fb01} \u{5e9}\u{5c1}</body>",
-    // As OMEMO sends it (XEP-0384): Base64 in many elements.
+    // An OMEMO message (XEP-0384): Base64 in many elements.
     "<encrypted xmlns='eu.siacs.conversations.axolotl'><header sid='1234'><key rid='31415' prekey='true'>\
      MwohBR+/kLmn==</key><key rid='12321'>b64/enc+oded\n</key><iv>TWFu</iv></header><payload>QUJD</payload></encrypted>\
      <store xmlns='urn:xmpp:hints'/><body>I sent you an OMEMO encrypted message</body>",
@@ -29,7 +29,7 @@ fn payload_bytes_go_out_as_they_came_in() {
 }
 
 /// Unusual syntax and its normalised form.
-const RARE: &[(&str, &str)] = &[
+const UNUSUAL_SYNTAX: &[(&str, &str)] = &[
     ("<body>Gr&#252;&#xDF;e</body>", "<body>Grüße</body>"),
     (
         "<body\n  xml:lang = 'de'\n>a</body >",
@@ -55,7 +55,7 @@ const RARE: &[(&str, &str)] = &[
 
 #[test]
 fn payload_that_is_written_as_few_write_goes_out_as_most_servers_write() {
-    for (rare, plain) in RARE {
+    for (rare, plain) in UNUSUAL_SYNTAX {
         for prefix in ["", "c:"] {
             let tag = format!("{prefix}message id='1' xmlns:c='jabber:client'");
             let message = stanza(&format!("<{tag}>{rare}</{prefix}message>"));
@@ -63,7 +63,7 @@ fn payload_that_is_written_as_few_write_goes_out_as_most_servers_write() {
             assert_eq!(message.names().len(), 1);
             assert_eq!(message.names()[0].range(), 0..plain.len());
         }
-        // An earlier version has stored it as it came.
+        // An earlier version stored the payload without normalising it.
         let stored = format!("<message id='1'>{rare}</message>");
         let again = Stanza::parse_again(stored.into()).unwrap();
         assert_eq!(again.payload(), plain.as_bytes());

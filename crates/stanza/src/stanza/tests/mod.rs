@@ -14,12 +14,12 @@ fn ordinary() -> StreamNamespaces {
     StreamNamespaces::with_default(ns::CLIENT).and_prefix("stream", ns::STREAM)
 }
 
-/// A stanza of an ordinary stream.
+/// Parses a stanza on an ordinary client stream.
 fn stanza(xml: &str) -> Stanza {
     stanza_under(xml, &ordinary())
 }
 
-/// A stanza of a stream with this header.
+/// Parses a stanza on a stream whose header declares `namespaces`.
 fn stanza_under(xml: &str, namespaces: &StreamNamespaces) -> Stanza {
     let frame = Bytes::copy_from_slice(xml.as_bytes());
     Stanza::parse(frame, namespaces, &Limits::default()).unwrap()
@@ -31,7 +31,7 @@ fn refused(xml: &str) -> ParseError {
     Stanza::parse(frame, &ordinary(), &Limits::default()).unwrap_err()
 }
 
-/// The stanza as it goes out.
+/// Serialises a stanza.
 fn written(stanza: &Stanza) -> String {
     let mut out = Vec::new();
     stanza.write(&mut out);

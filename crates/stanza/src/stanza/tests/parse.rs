@@ -4,7 +4,7 @@ use super::*;
 use crate::Condition;
 use proptest::prelude::*;
 
-/// The condition that a faulty stanza gets, and the answer as it goes out.
+/// The error condition for an invalid stanza, and the serialised error reply.
 fn answered(xml: &str) -> (Condition, Option<String>) {
     match refused(xml) {
         ParseError::Stanza(fault) => (fault.error.condition, fault.reply().as_ref().map(written)),

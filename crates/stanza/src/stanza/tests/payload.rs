@@ -1,4 +1,4 @@
-//! Children added, removed and read.
+//! Tests of adding, removing and reading a stanza's child elements.
 
 use super::*;
 use crate::payload::delay::Delay;

@@ -21,14 +21,14 @@ fn error_swaps_addresses_and_keeps_kind_and_id_by_rfc_6120_s8_3() {
 
 #[test]
 fn error_brings_back_what_a_message_said_by_rfc_6120_s8_3_1() {
-    let said = "<body>x &amp; y</body><p:x p:y='1'/><origin-id xmlns='urn:xmpp:sid:0' id='2'/>";
+    let original = "<body>x &amp; y</body><p:x p:y='1'/><origin-id xmlns='urn:xmpp:sid:0' id='2'/>";
     let added = "<stanza-id xmlns='urn:xmpp:sid:0' by='d@e' id='3'/>\
         <delay xmlns='urn:xmpp:delay' stamp='2026-01-01T00:00:00Z'/><error/>";
     let xml = format!(
-        "<message from='a@b/c' to='d@e' id='1' type='chat' xml:lang='de' xmlns:p='urn:p'>{said}{added}</message>"
+        "<message from='a@b/c' to='d@e' id='1' type='chat' xml:lang='de' xmlns:p='urn:p'>{original}{added}</message>"
     );
     let expected = format!(
-        "<message from='d@e' to='a@b/c' id='1' type='error' xml:lang='de' xmlns:p='urn:p'>{said}\
+        "<message from='d@e' to='a@b/c' id='1' type='error' xml:lang='de' xmlns:p='urn:p'>{original}\
          <error type='cancel'><service-unavailable xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
     );
     assert_eq!(error_reply(&xml), Some(expected));
