@@ -13,7 +13,7 @@ use rookery_stream::{
 };
 use rookery_xml::StreamNamespaces;
 
-const HELLO: &str = "<stream:stream to='im.example.com' version='1.0' xml:lang='en' \
+const CLIENT_HEADER: &str = "<stream:stream to='im.example.com' version='1.0' xml:lang='en' \
     xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
 const MESSAGE: &str = "<message type='chat' to='romeo@im.example.com/orchard' \
@@ -55,7 +55,7 @@ impl Service for Server {
     }
 }
 
-/// A stream whose client is bound.
+/// A stream whose client has authenticated and bound a resource.
 #[expect(clippy::unwrap_used, reason = "addresses that are known to be good")]
 fn bound(clock: &Clock) -> Negotiation {
     let now = clock.now().into_std();
@@ -63,7 +63,7 @@ fn bound(clock: &Clock) -> Negotiation {
     let mut stream = Negotiation::new(Arc::new(Config::default()), Arc::new(Server), security, now);
     let mut effects = Vec::new();
     let auth = "<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='EXTERNAL'/>";
-    stream.receive([HELLO, auth].concat().as_bytes(), now, &mut effects);
+    stream.receive([CLIENT_HEADER, auth].concat().as_bytes(), now, &mut effects);
     let jid = BareJid::parse("juliet@im.example.com").unwrap();
     stream.handle(
         Input::Sasl(SaslReply::Success {
@@ -75,7 +75,7 @@ fn bound(clock: &Clock) -> Negotiation {
         &mut effects,
     );
     let bind = "<iq id='b' type='set'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/></iq>";
-    stream.receive([HELLO, bind].concat().as_bytes(), now, &mut effects);
+    stream.receive([CLIENT_HEADER, bind].concat().as_bytes(), now, &mut effects);
     let jid = Jid::parse("juliet@im.example.com/balcony").unwrap();
     stream.handle(
         Input::Bound {
@@ -112,7 +112,7 @@ fn messages(criterion: &mut Criterion) {
 /// Measures only finding and copying frames.
 fn frames(criterion: &mut Criterion) {
     let mut framing = Framing::new(&Config::default().limits(true));
-    framing.push(HELLO.as_bytes());
+    framing.push(CLIENT_HEADER.as_bytes());
     assert!(matches!(framing.next_frame(), Ok(Some(Frame::Header(_)))));
     criterion.bench_function("frame", |bencher| {
         bencher.iter(|| {

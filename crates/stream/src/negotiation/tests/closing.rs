@@ -1,4 +1,4 @@
-//! The end of a stream (RFC 6120 §4.4, §4.6, §4.9).
+//! Closing a stream: closing handshake, timeouts and stream errors (RFC 6120 §4.4, §4.6, §4.9).
 
 use rookery_stanza::{StreamCondition, StreamError};
 
@@ -8,88 +8,88 @@ const END: &str = "</stream:stream>";
 
 #[test]
 fn a_stream_that_the_client_closes_is_closed_in_return_s4_4() {
-    for mut play in [Play::greeted(), Play::authenticated(), Play::bound()] {
+    for mut test in [TestStream::greeted(), TestStream::authenticated(), TestStream::bound()] {
         assert_eq!(
-            play.hears(END),
+            test.feed(END),
             "[closing ByPeer]</stream:stream>[disconnect]"
         );
         assert_eq!(
-            play.hears("<presence/>"),
+            test.feed("<presence/>"),
             "",
             "nothing is read after the end"
         );
-        assert_eq!(play.stream.deadline(), None);
+        assert_eq!(test.stream.deadline(), None);
     }
 }
 
 #[test]
 fn stanzas_before_the_end_are_taken_s4_4() {
-    let said = Play::bound().hears("<presence type='unavailable'/></stream:stream>");
+    let output = TestStream::bound().feed("<presence type='unavailable'/></stream:stream>");
     assert_eq!(
-        said,
+        output,
         "[stanza <presence type='unavailable'/>][closing ByPeer]</stream:stream>[disconnect]"
     );
 }
 
 #[test]
 fn a_stream_that_the_server_closes_waits_for_the_client_and_takes_its_stanzas_s4_4() {
-    let mut play = Play::bound();
+    let mut test = TestStream::bound();
     assert_eq!(
-        play.told(Input::Close),
+        test.handle(Input::Close),
         "[closing Requested]</stream:stream>"
     );
-    assert_eq!(play.hears("<presence/>"), "[stanza <presence/>]");
+    assert_eq!(test.feed("<presence/>"), "[stanza <presence/>]");
     assert_eq!(
-        play.hears("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl'/>"),
+        test.feed("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl'/>"),
         ""
     );
-    assert_eq!(play.hears(END), "[disconnect]");
+    assert_eq!(test.feed(END), "[disconnect]");
 }
 
 #[test]
 fn a_client_that_does_not_close_is_not_waited_for_s4_4() {
-    let mut play = Play::bound();
-    play.told(Input::Close);
-    assert_eq!(play.waits(4), "");
-    assert_eq!(play.waits(1), "[disconnect]");
-    assert_eq!(play.waits(600), "");
+    let mut test = TestStream::bound();
+    test.handle(Input::Close);
+    assert_eq!(test.wait(4), "");
+    assert_eq!(test.wait(1), "[disconnect]");
+    assert_eq!(test.wait(600), "");
 }
 
 #[test]
 fn after_an_error_nothing_but_the_end_counts_s4_9_1_1() {
-    let mut play = Play::bound();
+    let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::Conflict);
     assert_eq!(
-        play.told(Input::Shutdown(shutdown.clone())),
+        test.handle(Input::Shutdown(shutdown.clone())),
         error("conflict")
     );
-    assert_eq!(play.hears("<message/>"), "");
+    assert_eq!(test.feed("<message/>"), "");
     assert_eq!(
-        play.told(Input::Shutdown(shutdown)),
+        test.handle(Input::Shutdown(shutdown)),
         "",
         "one error is enough"
     );
-    assert_eq!(play.told(Input::Close), "");
-    assert_eq!(play.hears(END), "[disconnect]");
+    assert_eq!(test.handle(Input::Close), "");
+    assert_eq!(test.feed(END), "[disconnect]");
 }
 
 #[test]
 fn when_the_server_stops_a_client_may_finish_what_it_has_to_say_s4_4() {
-    let mut play = Play::bound();
+    let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
     assert_eq!(
-        play.told(Input::Shutdown(shutdown)),
+        test.handle(Input::Shutdown(shutdown)),
         error("system-shutdown")
     );
-    assert_eq!(play.hears("<message/>"), "[stanza <message/>]");
-    assert_eq!(play.hears(END), "[disconnect]");
+    assert_eq!(test.feed("<message/>"), "[stanza <message/>]");
+    assert_eq!(test.feed(END), "[disconnect]");
 }
 
 #[test]
 fn every_condition_of_s4_9_3_can_end_a_stream() {
     for &condition in StreamCondition::ALL {
-        let said = Play::bound().told(Input::Shutdown(StreamError::new(condition)));
-        assert_eq!(said, error(condition.as_str()));
+        let output = TestStream::bound().handle(Input::Shutdown(StreamError::new(condition)));
+        assert_eq!(output, error(condition.as_str()));
     }
 }
 
@@ -97,28 +97,28 @@ fn every_condition_of_s4_9_3_can_end_a_stream() {
 fn a_client_that_reports_an_error_is_closed_in_return_s4_9_1_1() {
     let report = "<stream:error><unsupported-feature \
                   xmlns='urn:ietf:params:xml:ns:xmpp-streams'/></stream:error>";
-    for mut play in [Play::greeted(), Play::bound()] {
-        assert_eq!(play.hears(report), "[closing PeerError]</stream:stream>");
-        assert_eq!(play.hears(END), "[disconnect]");
+    for mut test in [TestStream::greeted(), TestStream::bound()] {
+        assert_eq!(test.feed(report), "[closing PeerError]</stream:stream>");
+        assert_eq!(test.feed(END), "[disconnect]");
     }
-    let said = Play::bound().hears(&format!("{report}{END}"));
-    assert_eq!(said, "[closing PeerError]</stream:stream>[disconnect]");
+    let output = TestStream::bound().feed(&format!("{report}{END}"));
+    assert_eq!(output, "[closing PeerError]</stream:stream>[disconnect]");
 }
 
 #[test]
 fn a_stream_that_ends_before_its_header_is_opened_first_s4_9_1_2() {
-    let mut play = Play::clear();
+    let mut test = TestStream::clear();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
-    let said = play.told(Input::Shutdown(shutdown));
+    let output = test.handle(Input::Shutdown(shutdown));
     assert_eq!(
-        said,
+        output,
         header(1, " version='1.0'") + &error("system-shutdown")
     );
-    assert_eq!(play.hears(HELLO), "");
+    assert_eq!(test.feed(CLIENT_HEADER), "");
 
-    let said = Play::clear().told(Input::Close);
+    let output = TestStream::clear().handle(Input::Close);
     assert_eq!(
-        said,
+        output,
         header(1, " version='1.0'") + "[closing Requested]</stream:stream>"
     );
 }
@@ -129,15 +129,15 @@ fn after_xml_that_is_refused_nothing_is_understood_any_more() {
         "<message><body>No closing tag!</message>",
         "<message><body>&oops;</body></message>",
     ] {
-        let mut play = Play::bound();
-        let said = play.hears(refused);
-        assert!(said.contains("<stream:error>"), "{said}");
+        let mut test = TestStream::bound();
+        let output = test.feed(refused);
+        assert!(output.contains("<stream:error>"), "{output}");
     }
 
-    let mut play = Play::bound();
-    assert_error(&play.hears("<!-- a comment -->"), "restricted-xml");
-    assert_eq!(play.hears("<presence/></stream:stream>"), "");
-    assert_eq!(play.waits(5), "[disconnect]");
+    let mut test = TestStream::bound();
+    assert_error(&test.feed("<!-- a comment -->"), "restricted-xml");
+    assert_eq!(test.feed("<presence/></stream:stream>"), "");
+    assert_eq!(test.wait(5), "[disconnect]");
 }
 
 #[test]
@@ -147,34 +147,34 @@ fn see_other_host_waits_for_tls_s4_9_3_19() {
                     </stream:error></stream:stream>";
     let redirect = || Input::SeeOtherHost("[2001:db8::1]:9222".into());
 
-    let mut play = Play::new(Security::StartTls(StartTls::Required));
-    play.hears(HELLO);
-    assert_eq!(play.told(redirect()), "");
-    play.hears(STARTTLS);
-    play.told(Input::TlsEstablished(TlsFacts::default()));
-    assert_eq!(play.hears(HELLO), header(2, " version='1.0'") + expected);
+    let mut test = TestStream::new(Security::StartTls(StartTls::Required));
+    test.feed(CLIENT_HEADER);
+    assert_eq!(test.handle(redirect()), "");
+    test.feed(STARTTLS);
+    test.handle(Input::TlsEstablished(TlsFacts::default()));
+    assert_eq!(test.feed(CLIENT_HEADER), header(2, " version='1.0'") + expected);
 
-    assert_eq!(Play::bound().told(redirect()), expected);
+    assert_eq!(TestStream::bound().handle(redirect()), expected);
 
-    let mut play = Play::clear();
-    play.hears(HELLO);
-    assert_eq!(play.told(redirect()), expected, "there will be no TLS");
+    let mut test = TestStream::clear();
+    test.feed(CLIENT_HEADER);
+    assert_eq!(test.handle(redirect()), expected, "there will be no TLS");
 }
 
 #[test]
 fn a_negotiation_that_takes_too_long_times_out_s4_9_3_4() {
-    let mut play = Play::clear();
-    assert_eq!(play.waits(29), "");
+    let mut test = TestStream::clear();
+    assert_eq!(test.wait(29), "");
     assert_eq!(
-        play.waits(1),
+        test.wait(1),
         header(1, " version='1.0'") + &error("connection-timeout")
     );
 
-    for mut play in [Play::greeted(), Play::authenticated()] {
-        play.now += Duration::from_secs(29);
-        play.hears(" ");
+    for mut test in [TestStream::greeted(), TestStream::authenticated()] {
+        test.now += Duration::from_secs(29);
+        test.feed(" ");
         assert_eq!(
-            play.waits(1),
+            test.wait(1),
             error("connection-timeout"),
             "spaces do not extend it"
         );
@@ -183,20 +183,20 @@ fn a_negotiation_that_takes_too_long_times_out_s4_9_3_4() {
 
 #[test]
 fn a_silent_connection_is_probed_by_a_space_s4_6_1() {
-    let mut play = Play::bound();
-    assert_eq!(play.waits(299), "");
-    assert_eq!(play.waits(1), " ");
-    assert_eq!(play.waits(299), "");
-    play.hears(" ");
-    assert_eq!(play.waits(299), "", "the client was heard");
-    assert_eq!(play.waits(1), " ");
+    let mut test = TestStream::bound();
+    assert_eq!(test.wait(299), "");
+    assert_eq!(test.wait(1), " ");
+    assert_eq!(test.wait(299), "");
+    test.feed(" ");
+    assert_eq!(test.wait(299), "", "input resets the timer");
+    assert_eq!(test.wait(1), " ");
 }
 
 #[test]
 fn a_keepalive_of_zero_is_none() {
-    let play = Play::bound_with(Config {
+    let test = TestStream::bound_with(Config {
         keepalive_seconds: 0,
         ..Config::default()
     });
-    assert_eq!(play.stream.deadline(), None);
+    assert_eq!(test.stream.deadline(), None);
 }

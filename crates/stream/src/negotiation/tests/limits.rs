@@ -17,64 +17,64 @@ fn a_stanza_of_the_announced_size_is_accepted_and_a_larger_one_is_not_s13_12() {
         ..Config::default()
     };
     assert!(
-        Play::bound_with(config.clone())
-            .hears(&message(20_000))
+        TestStream::bound_with(config.clone())
+            .feed(&message(20_000))
             .starts_with("[stanza ")
     );
-    let mut play = Play::bound_with(config);
-    let said = play.hears(&message(20_001));
-    assert_error(&said, "policy-violation");
+    let mut test = TestStream::bound_with(config);
+    let output = test.feed(&message(20_001));
+    assert_error(&output, "policy-violation");
     assert!(
-        said.contains("<stanza-too-big xmlns='urn:xmpp:errors'/>"),
-        "{said}"
+        output.contains("<stanza-too-big xmlns='urn:xmpp:errors'/>"),
+        "{output}"
     );
 }
 
 #[test]
 fn before_authentication_less_is_accepted_s13_12() {
-    let mut play = Play::greeted();
-    let said = play.hears(&format!("<auth>{}</auth>", "x".repeat(10_000)));
-    assert_error(&said, "policy-violation");
+    let mut test = TestStream::greeted();
+    let output = test.feed(&format!("<auth>{}</auth>", "x".repeat(10_000)));
+    assert_error(&output, "policy-violation");
 }
 
 #[test]
 fn all_that_comes_before_authentication_is_bounded_s13_12() {
-    let mut play = Play::greeted();
+    let mut test = TestStream::greeted();
     let abort = format!("<abort xmlns='{}'/>", ns::SASL);
     let some = abort.repeat(100);
-    let mut said = String::new();
+    let mut output = String::new();
     for _ in 0..20 {
-        said = play.hears(&some);
-        if play.stream.is_ending() {
+        output = test.feed(&some);
+        if test.stream.is_ending() {
             break;
         }
     }
-    assert_error(&said, "policy-violation");
+    assert_error(&output, "policy-violation");
 
-    let mut play = Play::greeted();
-    play.hears(&AUTH.repeat(5));
+    let mut test = TestStream::greeted();
+    test.feed(&AUTH.repeat(5));
     let spaces = " ".repeat(30_000);
-    play.hears(&spaces);
-    assert!(!play.stream.is_ending());
+    test.feed(&spaces);
+    assert!(!test.stream.is_ending());
     assert_error(
-        &(play.hears(&spaces) + &play.hears(&spaces)),
+        &(test.feed(&spaces) + &test.feed(&spaces)),
         "policy-violation",
     );
 }
 
 #[test]
 fn what_arrives_while_nothing_is_read_is_bounded() {
-    let mut play = Play::authenticated();
-    play.hears(BIND);
+    let mut test = TestStream::authenticated();
+    test.feed(BIND);
     let some = "<presence/>".repeat(10_000);
-    let mut said = String::new();
+    let mut output = String::new();
     for _ in 0..10 {
-        said = play.hears(&some);
-        if play.stream.is_ending() {
+        output = test.feed(&some);
+        if test.stream.is_ending() {
             break;
         }
     }
-    assert_error(&said, "policy-violation");
+    assert_error(&output, "policy-violation");
 }
 
 #[test]
@@ -84,10 +84,10 @@ fn depth_and_attributes_are_bounded() {
         "<x>".repeat(100),
         "</x>".repeat(100)
     );
-    assert_error(&Play::bound().hears(&deep), "policy-violation");
+    assert_error(&TestStream::bound().feed(&deep), "policy-violation");
     let attributes = (0..100).fold(String::new(), |all, n| all + " a" + &n.to_string() + "=''");
     assert_error(
-        &Play::bound().hears(&format!("<message{attributes}/>")),
+        &TestStream::bound().feed(&format!("<message{attributes}/>")),
         "policy-violation",
     );
 }
@@ -95,10 +95,10 @@ fn depth_and_attributes_are_bounded() {
 #[test]
 fn the_limit_that_was_exceeded_is_named_to_the_owner_of_the_connection_s4_9_3_14() {
     use crate::Limit;
-    let named = |mut play: Play, input: &str| {
+    let named = |mut test: TestStream, input: &str| {
         let mut effects = Vec::new();
-        play.stream
-            .receive(input.as_bytes(), play.now, &mut effects);
+        test.stream
+            .receive(input.as_bytes(), test.now, &mut effects);
         effects.into_iter().find_map(|effect| match effect {
             Effect::Closing(Ending::Exceeded(limit, _)) => Some(limit),
             _ => None,
@@ -110,19 +110,19 @@ fn the_limit_that_was_exceeded_is_named_to_the_owner_of_the_connection_s4_9_3_14
         ..Config::default()
     };
     let greeted = || {
-        let mut play = Play::secure_with(too_many.clone());
-        play.hears(HELLO);
-        play
+        let mut test = TestStream::secure_with(too_many.clone());
+        test.feed(CLIENT_HEADER);
+        test
     };
     let mut refused = greeted();
-    refused.hears(&AUTH.replace("SCRAM-SHA-1", "CRAM-MD5"));
+    refused.feed(&AUTH.replace("SCRAM-SHA-1", "CRAM-MD5"));
     let deep = "<x>".repeat(100);
     assert_eq!(named(refused, AUTH), Some(Limit::SaslRetries));
     assert_eq!(
         named(greeted(), &" ".repeat(30_000)),
         Some(Limit::BytesBeforeAuth)
     );
-    assert_eq!(named(Play::bound(), &deep), Some(Limit::Depth));
-    assert_eq!(named(Play::bound(), "<x"), None);
-    assert_eq!(named(Play::bound(), "<!-- -->"), None);
+    assert_eq!(named(TestStream::bound(), &deep), Some(Limit::Depth));
+    assert_eq!(named(TestStream::bound(), "<x"), None);
+    assert_eq!(named(TestStream::bound(), "<!-- -->"), None);
 }

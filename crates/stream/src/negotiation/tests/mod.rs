@@ -31,7 +31,7 @@ const HOST: &str = "im.example.com";
 const ACCOUNT: &str = "juliet@im.example.com";
 
 /// The stream header of a client of `HOST`.
-const HELLO: &str = "<?xml version='1.0'?><stream:stream to='im.example.com' version='1.0' \
+const CLIENT_HEADER: &str = "<?xml version='1.0'?><stream:stream to='im.example.com' version='1.0' \
     xmlns='jabber:client' xmlns:stream='http://etherx.jabber.org/streams'>";
 
 const AUTH: &str =
@@ -89,12 +89,12 @@ impl Service for TestService {
 }
 
 /// A stream with a test clock. Every method returns a transcript of the effects.
-struct Play {
+struct TestStream {
     stream: Negotiation,
     now: Instant,
 }
 
-impl Play {
+impl TestStream {
     fn new(security: Security) -> Self {
         Self::with(Config::default(), security)
     }
@@ -108,44 +108,44 @@ impl Play {
         }
     }
 
-    /// Before the first header, TLS off.
+    /// A stream without TLS that has not received a header yet.
     fn clear() -> Self {
         Self::new(Security::StartTls(StartTls::Off))
     }
 
-    /// Before the first header, inside TLS.
+    /// A TLS stream that has not received a header yet.
     fn secure() -> Self {
         Self::secure_with(Config::default())
     }
 
     fn secure_with(config: Config) -> Self {
-        let mut play = Self::with(config, Security::DirectTls);
-        play.told(Input::TlsEstablished(TlsFacts {
+        let mut test = Self::with(config, Security::DirectTls);
+        test.handle(Input::TlsEstablished(TlsFacts {
             channel_bindings: vec!["tls-exporter", "tls-server-end-point"],
             ..TlsFacts::default()
         }));
-        play
+        test
     }
 
-    /// Features are sent, SASL is next.
+    /// A TLS stream that has sent its features and expects SASL.
     fn greeted() -> Self {
-        let mut play = Self::secure();
-        play.hears(HELLO);
-        play
+        let mut test = Self::secure();
+        test.feed(CLIENT_HEADER);
+        test
     }
 
-    /// Authenticated, features are sent, binding is next.
+    /// An authenticated stream that has sent its features and expects resource binding.
     fn authenticated() -> Self {
         Self::authenticated_with(Config::default())
     }
 
     fn authenticated_with(config: Config) -> Self {
-        let mut play = Self::secure_with(config);
-        play.hears(HELLO);
-        play.hears(AUTH);
-        play.told(success());
-        play.hears(HELLO);
-        play
+        let mut test = Self::secure_with(config);
+        test.feed(CLIENT_HEADER);
+        test.feed(AUTH);
+        test.handle(success());
+        test.feed(CLIENT_HEADER);
+        test
     }
 
     fn bound() -> Self {
@@ -153,28 +153,28 @@ impl Play {
     }
 
     fn bound_with(config: Config) -> Self {
-        let mut play = Self::authenticated_with(config);
-        play.hears(BIND);
-        play.told(bound("balcony"));
-        assert!(play.stream.is_bound());
-        play
+        let mut test = Self::authenticated_with(config);
+        test.feed(BIND);
+        test.handle(bound("balcony"));
+        assert!(test.stream.is_bound());
+        test
     }
 
-    fn hears(&mut self, text: &str) -> String {
+    fn feed(&mut self, text: &str) -> String {
         let mut effects = Vec::new();
         self.stream.receive(text.as_bytes(), self.now, &mut effects);
         written(&effects)
     }
 
-    fn told(&mut self, input: Input) -> String {
+    fn handle(&mut self, input: Input) -> String {
         let mut effects = Vec::new();
         self.stream.handle(input, self.now, &mut effects);
         written(&effects)
     }
 
-    fn waits(&mut self, seconds: u64) -> String {
+    fn wait(&mut self, seconds: u64) -> String {
         self.now += Duration::from_secs(seconds);
-        self.told(Input::Tick)
+        self.handle(Input::Tick)
     }
 }
 
@@ -251,7 +251,7 @@ fn written(effects: &[Effect]) -> String {
     effects.iter().map(one).collect()
 }
 
-/// The server's header with this id; `to` and `version` as given, with a space before.
+/// The server's stream header with this id. `rest` holds the `to` and `version` attributes, with a leading space.
 fn header(id: u32, rest: &str) -> String {
     format!(
         "<?xml version='1.0'?><stream:stream from='{HOST}' id='id{id}'{rest} xml:lang='en' \
@@ -259,7 +259,7 @@ fn header(id: u32, rest: &str) -> String {
     )
 }
 
-/// The end by this error, which has a text or not.
+/// The transcript of a stream that closes with this stream error, without a text.
 fn error(condition: &str) -> String {
     format!(
         "[closing Error]<stream:error><{condition} xmlns='{}'/></stream:error></stream:stream>",

@@ -5,35 +5,35 @@ use proptest::prelude::*;
 use super::*;
 
 /// Feeds these chunks to a stream whose server grants every request.
-fn play(security: Security, pieces: &[&[u8]]) -> String {
-    let mut play = Play::new(security);
+fn run_stream(security: Security, pieces: &[&[u8]]) -> String {
+    let mut test = TestStream::new(security);
     let mut transcript = Vec::new();
     if security == Security::DirectTls {
-        play.stream.handle(
+        test.stream.handle(
             Input::TlsEstablished(TlsFacts::default()),
-            play.now,
+            test.now,
             &mut transcript,
         );
     }
     for piece in pieces {
         let mut effects = Vec::new();
-        play.stream.receive(piece, play.now, &mut effects);
-        oblige(&mut play, effects, &mut transcript);
-        while play.stream.has_more() {
+        test.stream.receive(piece, test.now, &mut effects);
+        grant_requests(&mut test, effects, &mut transcript);
+        while test.stream.has_more() {
             let mut effects = Vec::new();
-            play.stream.receive(b"", play.now, &mut effects);
-            oblige(&mut play, effects, &mut transcript);
+            test.stream.receive(b"", test.now, &mut effects);
+            grant_requests(&mut test, effects, &mut transcript);
         }
     }
     written(&transcript)
 }
 
 /// Answers the stream's requests until none is pending.
-fn oblige(play: &mut Play, mut effects: Vec<Effect>, transcript: &mut Vec<Effect>) {
+fn grant_requests(test: &mut TestStream, mut effects: Vec<Effect>, transcript: &mut Vec<Effect>) {
     while !effects.is_empty() {
         let mut more = Vec::new();
         for effect in effects {
-            let (stream, now) = (&mut play.stream, play.now);
+            let (stream, now) = (&mut test.stream, test.now);
             match &effect {
                 Effect::Sasl(SaslRequest::Start { initial: None, .. }) => {
                     let challenge = Input::Sasl(SaslReply::Challenge(vec![]));
@@ -54,9 +54,9 @@ fn oblige(play: &mut Play, mut effects: Vec<Effect>, transcript: &mut Vec<Effect
 }
 
 /// Fragments of valid and invalid client input.
-fn phrases() -> impl Strategy<Value = Vec<u8>> {
-    let phrase = prop_oneof![
-        Just(HELLO),
+fn client_input() -> impl Strategy<Value = Vec<u8>> {
+    let fragment = prop_oneof![
+        Just(CLIENT_HEADER),
         Just(AUTH),
         Just(BIND),
         Just("<iq id='r' type='get'><query xmlns='jabber:iq:register'/></iq>"),
@@ -74,13 +74,13 @@ fn phrases() -> impl Strategy<Value = Vec<u8>> {
         Just("<"),
         Just("\u{1}"),
     ];
-    let said = proptest::collection::vec(phrase, 0..8).prop_map(|said| said.concat());
+    let input = proptest::collection::vec(fragment, 0..8).prop_map(|input| input.concat());
     let prefix = prop_oneof![
         Just(String::new()),
-        Just([HELLO, AUTH].concat()),
-        Just([HELLO, AUTH, HELLO, BIND].concat()),
+        Just([CLIENT_HEADER, AUTH].concat()),
+        Just([CLIENT_HEADER, AUTH, CLIENT_HEADER, BIND].concat()),
     ];
-    (prefix, said).prop_map(|(prefix, said)| (prefix + &said).into_bytes())
+    (prefix, input).prop_map(|(prefix, input)| (prefix + &input).into_bytes())
 }
 
 fn assert_ends_once(transcript: &str) {
@@ -109,29 +109,29 @@ proptest! {
             Security::StartTls(StartTls::Off),
             Security::DirectTls,
         ] {
-            assert_ends_once(&play(security, &[&bytes]));
+            assert_ends_once(&run_stream(security, &[&bytes]));
         }
     }
 
     #[test]
-    fn any_dialogue_ends_in_at_most_one_error(said in phrases(), flip in any::<Option<(u16, u8)>>()) {
-        let mut said = said;
-        if let Some((at, byte)) = flip && !said.is_empty() {
-            let at = usize::from(at) % said.len();
-            said[at] = byte;
+    fn any_dialogue_ends_in_at_most_one_error(input in client_input(), flip in any::<Option<(u16, u8)>>()) {
+        let mut input = input;
+        if let Some((at, byte)) = flip && !input.is_empty() {
+            let at = usize::from(at) % input.len();
+            input[at] = byte;
         }
-        assert_ends_once(&play(Security::DirectTls, &[&said]));
+        assert_ends_once(&run_stream(Security::DirectTls, &[&input]));
     }
 
     #[test]
-    fn how_bytes_are_cut_does_not_matter(said in phrases(), cuts in any::<[u16; 4]>()) {
-        let whole = play(Security::DirectTls, &[&said]);
-        let mut at: Vec<usize> = cuts.iter().map(|&cut| usize::from(cut) % (said.len() + 1)).collect();
-        at.extend([0, said.len()]);
+    fn how_bytes_are_cut_does_not_matter(input in client_input(), cuts in any::<[u16; 4]>()) {
+        let whole = run_stream(Security::DirectTls, &[&input]);
+        let mut at: Vec<usize> = cuts.iter().map(|&cut| usize::from(cut) % (input.len() + 1)).collect();
+        at.extend([0, input.len()]);
         at.sort_unstable();
-        let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &said[pair[0]..pair[1]]).collect();
-        prop_assert_eq!(&whole, &play(Security::DirectTls, &pieces));
-        let bytes: Vec<&[u8]> = said.chunks(1).collect();
-        prop_assert_eq!(&whole, &play(Security::DirectTls, &bytes));
+        let pieces: Vec<&[u8]> = at.windows(2).map(|pair| &input[pair[0]..pair[1]]).collect();
+        prop_assert_eq!(&whole, &run_stream(Security::DirectTls, &pieces));
+        let bytes: Vec<&[u8]> = input.chunks(1).collect();
+        prop_assert_eq!(&whole, &run_stream(Security::DirectTls, &bytes));
     }
 }

@@ -55,203 +55,203 @@ fn what_can_be_done_in_one_step_is_announced_inside_tls_only_xep0388_xep0386() {
         <feature var='urn:xmpp:carbons:2'/></inline></bind><sm xmlns='urn:xmpp:sm:3'/><fast xmlns='urn:xmpp:fast:0'>\
         <mechanism>HT-SHA-256-EXPR</mechanism></fast></inline>\
         <upgrade xmlns='urn:xmpp:sasl:upgrade:0'>UPGR-SCRAM-SHA-256</upgrade></authentication>";
-    assert!(Play::secure().hears(HELLO).contains(offered));
-    let mut clear = Play::clear();
-    assert!(!clear.hears(HELLO).contains("urn:xmpp:sasl:2"));
-    assert_error(&clear.hears(&authenticate("")), "not-authorized");
+    assert!(TestStream::secure().feed(CLIENT_HEADER).contains(offered));
+    let mut clear = TestStream::clear();
+    assert!(!clear.feed(CLIENT_HEADER).contains("urn:xmpp:sasl:2"));
+    assert_error(&clear.feed(&authenticate("")), "not-authorized");
 }
 
 #[test]
 fn success_comes_with_features_and_without_a_new_stream_xep0388() {
-    let mut play = Play::greeted();
+    let mut test = TestStream::greeted();
     assert_eq!(
-        play.hears(&authenticate("")),
+        test.feed(&authenticate("")),
         "[start SCRAM-SHA-1 Some(\"n,,\")]"
     );
     assert_eq!(
-        play.told(granted(None)),
+        test.handle(granted(None)),
         format!("[authenticated {ACCOUNT}]")
     );
-    let said = play.hears("");
+    let output = test.feed("");
     let features = "<stream:features><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'/>";
     let expected = success(ACCOUNT, "") + features;
-    assert!(said.starts_with(&expected), "{said}");
-    assert_eq!(play.hears(BIND), "[bind None]");
-    play.told(bound("balcony"));
-    assert!(play.stream.is_bound());
+    assert!(output.starts_with(&expected), "{output}");
+    assert_eq!(test.feed(BIND), "[bind None]");
+    test.handle(bound("balcony"));
+    assert!(test.stream.is_bound());
 }
 
 #[test]
 fn a_resource_is_bound_before_success_xep0386() {
-    let mut play = Play::greeted();
-    play.hears(&bind(
+    let mut test = TestStream::greeted();
+    test.feed(&bind(
         "<tag>Awesome</tag><enable xmlns='urn:xmpp:carbons:2'/>",
     ));
-    play.told(granted(Some("made")));
+    test.handle(granted(Some("made")));
     assert_eq!(
-        play.hears("<presence/>"),
+        test.feed("<presence/>"),
         "[bind2 Some(\"Awesome/made\") carbons=true enable=false]"
     );
-    let said = play.told(bound("Awesome/made"));
+    let output = test.handle(bound("Awesome/made"));
     let jid = format!("{ACCOUNT}/Awesome/made");
     let expected = success(&jid, "<bound xmlns='urn:xmpp:bind:0'/>") + "<stream:features>";
-    assert!(said.starts_with(&expected), "{said}");
+    assert!(output.starts_with(&expected), "{output}");
     assert!(
-        !said.contains("xmpp-bind'"),
-        "nothing is left to bind: {said}"
+        !output.contains("xmpp-bind'"),
+        "nothing is left to bind: {output}"
     );
-    assert!(said.ends_with("[stanza <presence/>]"), "{said}");
+    assert!(output.ends_with("[stanza <presence/>]"), "{output}");
 }
 
 #[test]
 fn a_client_without_a_name_gets_another_resource_each_time_xep0386() {
-    let mut play = Play::greeted();
-    play.hears(&bind(""));
-    play.told(granted(None));
+    let mut test = TestStream::greeted();
+    test.feed(&bind(""));
+    test.handle(granted(None));
     assert_eq!(
-        play.hears(""),
+        test.feed(""),
         "[bind2 Some(\"id2\") carbons=false enable=false]"
     );
 }
 
 #[test]
 fn a_refused_resource_leaves_the_client_authenticated_xep0386() {
-    let mut play = Play::greeted();
-    play.hears(&bind(""));
-    play.told(granted(None));
-    play.hears("");
+    let mut test = TestStream::greeted();
+    test.feed(&bind(""));
+    test.handle(granted(None));
+    test.feed("");
     let refused = Input::BindRefused(rookery_stanza::Condition::ResourceConstraint.into());
-    let said = play.told(refused);
-    assert!(said.starts_with(&success(ACCOUNT, "")), "{said}");
-    assert_eq!(play.hears(BIND), "[bind None]");
+    let output = test.handle(refused);
+    assert!(output.starts_with(&success(ACCOUNT, "")), "{output}");
+    assert_eq!(test.feed(BIND), "[bind None]");
 }
 
 /// An element of stream management.
-fn managed(name: &'static str) -> Element {
+fn sm_element(name: &'static str) -> Element {
     Element::new(name, ns::STREAM_MANAGEMENT)
 }
 
 #[test]
 fn stream_management_is_enabled_with_the_resource_xep0386_xep0198() {
-    let mut play = Play::greeted();
-    play.hears(&bind("<enable xmlns='urn:xmpp:sm:3' resume='true'/>"));
-    play.told(granted(Some("made")));
+    let mut test = TestStream::greeted();
+    test.feed(&bind("<enable xmlns='urn:xmpp:sm:3' resume='true'/>"));
+    test.handle(granted(Some("made")));
     assert_eq!(
-        play.hears(""),
+        test.feed(""),
         "[bind2 Some(\"made\") carbons=false enable=true]"
     );
-    let said = play.told(Input::Bound {
+    let output = test.handle(Input::Bound {
         jid: Jid::parse(&format!("{ACCOUNT}/made")).unwrap(),
-        outcomes: vec![managed("enabled")],
+        outcomes: vec![sm_element("enabled")],
     });
     let bound = "<bound xmlns='urn:xmpp:bind:0'><enabled xmlns='urn:xmpp:sm:3'/></bound>";
     assert!(
-        said.starts_with(&success(&format!("{ACCOUNT}/made"), bound)),
-        "{said}"
+        output.starts_with(&success(&format!("{ACCOUNT}/made"), bound)),
+        "{output}"
     );
 }
 
 #[test]
 fn a_session_begins_in_the_state_that_its_client_says_xep0386_xep0352() {
-    let mut play = Play::greeted();
-    play.hears(&bind("<inactive xmlns='urn:xmpp:csi:0'/>"));
-    play.told(granted(Some("made")));
-    play.hears("");
-    let said = play.told(bound("made"));
+    let mut test = TestStream::greeted();
+    test.feed(&bind("<inactive xmlns='urn:xmpp:csi:0'/>"));
+    test.handle(granted(Some("made")));
+    test.feed("");
+    let output = test.handle(bound("made"));
     assert!(
-        said.ends_with("</stream:features>[nonza inactive]"),
-        "{said}"
+        output.ends_with("</stream:features>[nonza inactive]"),
+        "{output}"
     );
 }
 
-fn resuming() -> Play {
+fn resuming() -> TestStream {
     let resume = "<resume xmlns='urn:xmpp:sm:3' h='1' previd='x'/><bind xmlns='urn:xmpp:bind:0'/>";
-    let mut play = Play::greeted();
-    play.hears(&authenticate(resume));
-    play.told(granted(Some("made")));
-    assert_eq!(play.hears(""), "[resume x]");
-    play
+    let mut test = TestStream::greeted();
+    test.feed(&authenticate(resume));
+    test.handle(granted(Some("made")));
+    assert_eq!(test.feed(""), "[resume x]");
+    test
 }
 
 #[test]
 fn another_stream_goes_on_in_one_step_without_features_xep0198() {
-    let mut play = resuming();
+    let mut test = resuming();
     assert_eq!(
-        play.told(resumed()),
+        test.handle(resumed()),
         success(
             &format!("{ACCOUNT}/balcony"),
             "<resumed xmlns='urn:xmpp:sm:3'/>"
         )
     );
-    assert_eq!(play.hears("<presence/>"), "[stanza <presence/>]");
+    assert_eq!(test.feed("<presence/>"), "[stanza <presence/>]");
 }
 
 #[test]
 fn a_stream_that_cannot_go_on_is_replaced_in_the_same_step_xep0198() {
-    let mut play = resuming();
+    let mut test = resuming();
     assert_eq!(
-        play.told(Input::ResumeRefused(managed("failed"))),
+        test.handle(Input::ResumeRefused(sm_element("failed"))),
         "[bind2 Some(\"made\") carbons=false enable=false]"
     );
     let outcomes = "<failed xmlns='urn:xmpp:sm:3'/><bound xmlns='urn:xmpp:bind:0'/>";
-    let said = play.told(bound("made"));
+    let output = test.handle(bound("made"));
     let expected = success(&format!("{ACCOUNT}/made"), outcomes) + "<stream:features>";
-    assert!(said.starts_with(&expected), "{said}");
+    assert!(output.starts_with(&expected), "{output}");
 }
 
 #[test]
 fn challenges_responses_and_tasks_alternate_xep0388() {
-    let mut play = Play::greeted();
-    play.hears(&authenticate(""));
+    let mut test = TestStream::greeted();
+    test.feed(&authenticate(""));
     assert_eq!(
-        play.told(Input::Sasl(SaslReply::Challenge(b"r=1".to_vec()))),
+        test.handle(Input::Sasl(SaslReply::Challenge(b"r=1".to_vec()))),
         format!("<challenge {SASL2}>cj0x</challenge>")
     );
     let response = format!("<response {SASL2}>Yz1iaXdz</response>");
-    assert_eq!(play.hears(&response), "[response \"c=biws\"]");
+    assert_eq!(test.feed(&response), "[response \"c=biws\"]");
     let task = SaslReply::Continue {
         data: Some(b"v=1".to_vec()),
         task: "UPGR-SCRAM-SHA-256",
     };
     assert_eq!(
-        play.told(Input::Sasl(task)),
+        test.handle(Input::Sasl(task)),
         format!(
             "<continue {SASL2}><additional-data>dj0x</additional-data><tasks>\
              <task>UPGR-SCRAM-SHA-256</task></tasks></continue>"
         )
     );
     let next = format!("<next {SASL2} task='UPGR-SCRAM-SHA-256'/>");
-    assert_eq!(play.hears(&next), "[next UPGR-SCRAM-SHA-256]");
+    assert_eq!(test.feed(&next), "[next UPGR-SCRAM-SHA-256]");
     let salt = Element::new("salt", ns::SCRAM_UPGRADE);
     assert_eq!(
-        play.told(Input::Sasl(SaslReply::TaskData(salt))),
+        test.handle(Input::Sasl(SaslReply::TaskData(salt))),
         format!("<task-data {SASL2}><salt xmlns='urn:xmpp:scram-upgrade:0'/></task-data>")
     );
     let answer = format!("<task-data {SASL2}><hash xmlns='urn:xmpp:scram-upgrade:0'/></task-data>");
-    assert_eq!(play.hears(&answer), "[task data]");
+    assert_eq!(test.feed(&answer), "[task data]");
 }
 
 #[test]
 fn a_failure_leaves_everything_as_it_was_xep0388() {
-    let mut play = Play::greeted();
-    play.hears(&bind(""));
+    let mut test = TestStream::greeted();
+    test.feed(&bind(""));
     let refused = Input::Sasl(SaslReply::Failure {
         condition: SaslCondition::NotAuthorized,
         text: None,
         fatal: false,
     });
-    assert_eq!(play.told(refused), failure("not-authorized"));
-    assert_eq!(play.hears(AUTH), "[start SCRAM-SHA-1 Some(\"n,,\")]");
+    assert_eq!(test.handle(refused), failure("not-authorized"));
+    assert_eq!(test.feed(AUTH), "[start SCRAM-SHA-1 Some(\"n,,\")]");
 }
 
 #[test]
 fn abort_is_answered_by_aborted_xep0388() {
-    let mut play = Play::greeted();
-    play.hears(&authenticate(""));
-    play.told(Input::Sasl(SaslReply::Challenge(Vec::new())));
+    let mut test = TestStream::greeted();
+    test.feed(&authenticate(""));
+    test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
     let abort = format!("<abort {SASL2}><text>no</text></abort>");
     assert_eq!(
-        play.hears(&abort),
+        test.feed(&abort),
         "[abort]".to_owned() + &failure("aborted")
     );
 }
@@ -259,9 +259,9 @@ fn abort_is_answered_by_aborted_xep0388() {
 #[test]
 fn mechanisms_that_are_not_offered_and_bad_base64_fail_xep0388() {
     let other = authenticate("").replace("SCRAM-SHA-1", "CRAM-MD5");
-    assert_eq!(Play::greeted().hears(&other), failure("invalid-mechanism"));
+    assert_eq!(TestStream::greeted().feed(&other), failure("invalid-mechanism"));
     let bad = authenticate("").replace("biws", "?");
-    assert_eq!(Play::greeted().hears(&bad), failure("incorrect-encoding"));
+    assert_eq!(TestStream::greeted().feed(&bad), failure("incorrect-encoding"));
 }
 
 #[test]
@@ -275,55 +275,55 @@ fn whoever_says_anything_else_during_an_exchange_is_disconnected_xep0388() {
         format!("<response xmlns='{}'/>", ns::SASL),
     ];
     for other in others {
-        let mut play = Play::greeted();
-        play.hears(&authenticate(""));
-        play.told(Input::Sasl(SaslReply::Challenge(Vec::new())));
-        assert_error(&play.hears(&other), "not-authorized");
+        let mut test = TestStream::greeted();
+        test.feed(&authenticate(""));
+        test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
+        assert_error(&test.feed(&other), "not-authorized");
     }
 }
 
 #[test]
 fn a_line_feed_behind_an_element_does_not_break_into_the_exchange() {
-    let mut play = Play::greeted();
-    play.hears(&format!("{}\n", authenticate("")));
-    let challenge = play.told(Input::Sasl(SaslReply::Challenge(Vec::new())));
+    let mut test = TestStream::greeted();
+    test.feed(&format!("{}\n", authenticate("")));
+    let challenge = test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
     assert!(challenge.starts_with("<challenge"), "{challenge}");
-    assert_eq!(play.hears(""), "");
-    assert_error(&play.hears("\n"), "not-authorized");
+    assert_eq!(test.feed(""), "");
+    assert_error(&test.feed("\n"), "not-authorized");
 }
 
 #[test]
 fn nobody_authenticates_twice_xep0388() {
-    let mut play = Play::greeted();
-    play.hears(&authenticate(""));
-    play.told(granted(None));
-    play.hears("");
-    assert_error(&play.hears(&authenticate("")), "not-authorized");
+    let mut test = TestStream::greeted();
+    test.feed(&authenticate(""));
+    test.handle(granted(None));
+    test.feed("");
+    assert_error(&test.feed(&authenticate("")), "not-authorized");
 }
 
 #[test]
 fn attempts_of_both_profiles_count_together_s6_4_5() {
-    let mut play = Play::greeted();
+    let mut test = TestStream::greeted();
     for _ in 0..2 {
-        play.hears(&authenticate("").replace("biws", "?"));
-        play.hears(&AUTH.replace("biws", "?"));
+        test.feed(&authenticate("").replace("biws", "?"));
+        test.feed(&AUTH.replace("biws", "?"));
     }
-    assert_error(&play.hears(&authenticate("")), "policy-violation");
+    assert_error(&test.feed(&authenticate("")), "policy-violation");
 }
 
 #[test]
 fn a_header_from_another_domain_is_refused_inside_tls_xep0388() {
-    let foreign = HELLO.replace("to=", "from='juliet@other.example' to=");
-    assert_error(&Play::secure().hears(&foreign), "invalid-from");
+    let foreign = CLIENT_HEADER.replace("to=", "from='juliet@other.example' to=");
+    assert_error(&TestStream::secure().feed(&foreign), "invalid-from");
 }
 
 #[test]
 fn a_bound_client_may_send_large_stanzas_without_a_new_stream_s13_12() {
-    let mut play = Play::greeted();
-    play.hears(&bind(""));
-    play.told(granted(None));
-    play.hears("");
-    play.told(bound("a"));
+    let mut test = TestStream::greeted();
+    test.feed(&bind(""));
+    test.handle(granted(None));
+    test.feed("");
+    test.handle(bound("a"));
     let large = format!("<message><body>{}</body></message>", "x".repeat(20_000));
-    assert!(play.hears(&large).starts_with("[stanza <message>"));
+    assert!(test.feed(&large).starts_with("[stanza <message>"));
 }
