@@ -114,7 +114,7 @@ mod tests {
 
     const HOSTS: [&str; 3] = ["first.example", "second.example", "münchen.example"];
 
-    /// Two hosts with an authority of their own, and what each authority is.
+    /// Creates a certificate from a separate CA for each host. Returns the host configurations and their trust roots.
     fn hosts(directory: &std::path::Path) -> (Vec<(String, HostConfig)>, Vec<RootCertStore>) {
         let host = |host: &str| {
             let names = [crate::source::ascii(host)];
@@ -134,7 +134,7 @@ mod tests {
     }
 
     /// Runs the handshake of a client for `host`, which it sends as SNI only if `names` is set.
-    fn shake(session: &mut TlsSession, roots: &RootCertStore, host: &str, names: bool) -> bool {
+    fn run_handshake(session: &mut TlsSession, roots: &RootCertStore, host: &str, names: bool) -> bool {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().unwrap();
@@ -169,15 +169,15 @@ mod tests {
         let acceptor = store.unwrap().acceptor(&[]);
         for (host, roots) in HOSTS.into_iter().zip(&roots) {
             let mut session = acceptor.session_for(Some(host)).unwrap();
-            assert!(shake(&mut session, roots, host, false), "{host}");
+            assert!(run_handshake(&mut session, roots, host, false), "{host}");
             let mut session = acceptor.session_for(Some(HOSTS[1])).unwrap();
             assert!(
-                shake(&mut session, roots, host, true),
-                "what TLS says counts: {host}"
+                run_handshake(&mut session, roots, host, true),
+                "SNI takes precedence: {host}"
             );
             let mut session = acceptor.session().unwrap();
             let is_first = host == HOSTS[0];
-            assert_eq!(shake(&mut session, roots, host, false), is_first, "{host}");
+            assert_eq!(run_handshake(&mut session, roots, host, false), is_first, "{host}");
         }
         assert_eq!(
             acceptor.inner.made.lock().len(),

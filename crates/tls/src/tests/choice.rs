@@ -1,4 +1,4 @@
-//! Which certificate a client sees.
+//! Tests of selecting the server certificate by SNI, and of errors in loading certificates.
 
 use super::{Authority, Directory, load, presented};
 use crate::{

@@ -7,7 +7,7 @@ use super::{Authority, Directory, Issued};
 use crate::{Config, Finding, HostConfig, NodeConfig, NodeTls, findings};
 
 /// `authorityInfoAccess` with `caIssuers` at `http://ca/` (RFC 5280 §4.2.2.1).
-const ISSUER_ON_WEB: &[u8] =
+const AUTHORITY_INFO_ACCESS: &[u8] =
     b"\x30\x18\x30\x16\x06\x08\x2b\x06\x01\x05\x05\x07\x30\x02\x86\x0ahttp://ca/";
 
 fn params(names: &[&str]) -> CertificateParams {
@@ -15,15 +15,15 @@ fn params(names: &[&str]) -> CertificateParams {
     CertificateParams::new(names).unwrap()
 }
 
-fn by_the_public(authority: &Authority) -> Issued {
+fn issue_like_public_ca(authority: &Authority) -> Issued {
     let mut params = params(&["example.net"]);
     let id = [1, 3, 6, 1, 5, 5, 7, 1, 1];
-    let extension = CustomExtension::from_oid_content(&id, ISSUER_ON_WEB.to_vec());
+    let extension = CustomExtension::from_oid_content(&id, AUTHORITY_INFO_ACCESS.to_vec());
     params.custom_extensions.push(extension);
     authority.sign(&params)
 }
 
-/// An authority that `root` has signed: with its certificate.
+/// Creates an intermediate CA signed by `root`. Returns the CA and its certificate in PEM.
 fn intermediate(root: &Authority) -> (Authority, String) {
     let mut params = CertificateParams::default();
     params
@@ -45,7 +45,7 @@ fn found(own: &Issued, chain: &[&str]) -> Vec<Finding> {
 }
 
 #[track_caller]
-fn warned(findings: &[Finding], words: &str) {
+fn assert_warning(findings: &[Finding], words: &str) {
     let [
         Finding {
             is_certain: true,
@@ -64,13 +64,13 @@ fn a_certificate_that_no_client_accepts_now_is_told() {
     let root = Authority::new();
     let mut old = params(&["example.net"]);
     old.not_after = date_time_ymd(2020, 1, 1);
-    warned(
+    assert_warning(
         &found(&root.sign(&old), &[&root.pem()]),
         "has expired on Jan  1 00:00:00 2020",
     );
     let mut new = params(&["example.net"]);
     new.not_before = date_time_ymd(2090, 1, 1);
-    warned(
+    assert_warning(
         &found(&root.sign(&new), &[&root.pem()]),
         "is not valid before Jan  1 00:00:00 2090",
     );
@@ -81,8 +81,8 @@ fn a_certificate_for_others_is_told_with_the_host() {
     let root = Authority::new();
     let others = root.issue(&["example.org", "www.example.net"]);
     let words = "is issued for example.org, www.example.net, not for example.net";
-    warned(&found(&others, &[&root.pem()]), words);
-    warned(&found(&root.issue(&[]), &[&root.pem()]), "names no host");
+    assert_warning(&found(&others, &[&root.pem()]), words);
+    assert_warning(&found(&root.issue(&[]), &[&root.pem()]), "names no host");
     assert_eq!(
         found(&root.issue(&["*.net", "example.net"]), &[&root.pem()]),
         []
@@ -107,16 +107,16 @@ fn a_certificate_of_version_1_works_and_is_told() {
 fn a_chain_with_a_gap_is_told() {
     let root = Authority::new();
     let (middle, certificate) = intermediate(&root);
-    let own = by_the_public(&middle);
+    let own = issue_like_public_ca(&middle);
     let words = "lacks the certificate of CN=Intermediate";
-    warned(&found(&own, &[]), words);
+    assert_warning(&found(&own, &[]), words);
     assert_eq!(
         found(&own, &[&certificate]),
         [],
-        "whom clients trust need not be there"
+        "the root may be omitted"
     );
-    // Not from a public CA, but the root in the file is unrelated unless an intermediate is missing.
-    warned(
+    // The CA is not public, but the root in the file did not sign the certificate, so an intermediate is missing.
+    assert_warning(
         &found(&middle.issue(&["example.net"]), &[&root.pem()]),
         words,
     );
@@ -137,7 +137,7 @@ fn private_authorities_and_certificates_signed_by_themselves_are_no_fault() {
         },
     ] = &found(&root.issue(&["example.net"]), &[])[..]
     else {
-        panic!("it is issued by a root that is not there")
+        panic!("expected one uncertain finding for the missing root")
     };
     let key = KeyPair::generate().unwrap();
     let certificate = params(&["example.net"]).self_signed(&key).unwrap();
@@ -162,12 +162,12 @@ fn a_node_that_the_others_would_refuse_is_told() {
     };
     let own = middle.issue(&["rookery-cluster"]);
     assert_eq!(found(&own, &certificate, &root), []);
-    warned(
+    assert_warning(
         &found(&own, "", &root),
         "the certificate of CN=Intermediate is missing",
     );
-    warned(&found(&own, &certificate, &other), "does not lead to");
+    assert_warning(&found(&own, &certificate, &other), "does not lead to");
     let mut old = params(&["rookery-cluster"]);
     old.not_after = date_time_ymd(2020, 1, 1);
-    warned(&found(&root.sign(&old), "", &root), "expired");
+    assert_warning(&found(&root.sign(&old), "", &root), "expired");
 }

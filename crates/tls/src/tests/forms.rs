@@ -12,7 +12,7 @@ use crate::{ActualContent, CertificateError};
 /// The files that certbot writes: the host's certificate, the intermediate certificate and the key.
 struct Fullchain {
     own: Issued,
-    /// In the right order, up to the root.
+    /// PEM certificates in order, from the leaf to the root.
     chain: [String; 3],
 }
 
@@ -57,7 +57,7 @@ fn utf_16(text: &str) -> Vec<u8> {
 }
 
 /// Variations of a PEM file that must remain readable.
-fn harmless(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+fn pem_variants(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let one_line = text.replace('\n', "");
     let changed = [
         ("as it was", text.to_owned()),
@@ -86,11 +86,11 @@ fn what_happens_to_files_on_their_way_does_no_harm() {
     let right = make(&chain, &key).unwrap().certified.cert.clone();
     assert_eq!(right.len(), 3);
     let both = format!("{key}{chain}");
-    for ((name, chain), (_, key)) in harmless(&chain).into_iter().zip(harmless(&key)) {
+    for ((name, chain), (_, key)) in pem_variants(&chain).into_iter().zip(pem_variants(&key)) {
         let pair = make(&chain, &key).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(pair.certified.cert, right, "{name}");
     }
-    for (name, both) in harmless(&both) {
+    for (name, both) in pem_variants(&both) {
         let pair = make(&both, &both).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert_eq!(pair.certified.cert, right, "{name}, in one file");
     }
@@ -186,8 +186,8 @@ fn a_key_without_its_certificate_is_told_so() {
     }
 }
 
-/// Whether a text shows a part of a secret: as it was, or as a list of its bytes, which is how libraries quote.
-fn shows(text: &str, secret: &str) -> bool {
+/// Whether `text` leaks part of `secret`, either verbatim or as a list of bytes, which is how libraries quote input.
+fn leaks(text: &str, secret: &str) -> bool {
     let secret = secret.as_bytes();
     secret.windows(8).any(|part| {
         let bytes: Vec<String> = part.iter().map(u8::to_string).collect();
@@ -225,11 +225,11 @@ fn nothing_of_a_key_is_told_however_it_is_broken() {
             make(&broken, &broken),
         ] {
             let Err(error) = made else { continue };
-            let told = format!("{error} {error:?}");
-            assert!(!shows(&told, &secret), "{broken}\nis told as\n{told}");
+            let message = format!("{error} {error:?}");
+            assert!(!leaks(&message, &secret), "{broken}\nis reported as\n{message}");
         }
     }
-    assert!(shows(
+    assert!(leaks(
         "illegal: [77, 73, 71, 72, 65, 103, 69, 65]",
         "MIGHAgEA"
     ));

@@ -1,4 +1,4 @@
-//! Handshakes, data, and the end of sessions.
+//! Tests of TLS handshakes, data transfer and session shutdown.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use rustls::version::{TLS12, TLS13};
 use sha2::{Digest, Sha256};
 
-use super::{Authority, Directory, client_config, connect, load, shake, to_client, to_session};
+use super::{Authority, Directory, client_config, connect, load, run_handshake, to_client, to_session};
 use crate::{Acceptor, Config, HandshakeResult, MinimumVersion, TlsError, TlsSession};
 
 fn served(authority: &Authority, alpn: &[&str]) -> Acceptor {
@@ -42,7 +42,7 @@ fn tls_1_2_and_1_3_carry_data_both_ways() {
         let config = client_config(authority.roots(), &[version], None);
         let mut client = connect(config, "example.net");
         let mut session = acceptor.session().unwrap();
-        shake(&mut client, &mut session).unwrap();
+        run_handshake(&mut client, &mut session).unwrap();
 
         client.writer().write_all(b"<stream:stream>").unwrap();
         assert_eq!(
@@ -70,7 +70,7 @@ fn the_suite_that_every_peer_speaks_comes_first_by_rfc_8446_s9_1() {
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &[]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     assert!(session.info().cipher.ends_with("AES_128_GCM_SHA256"));
 }
 
@@ -101,7 +101,7 @@ fn many_records_in_one_read_come_out_whole() {
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &[]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     client.set_buffer_limit(None);
     let sent: Vec<u8> = (0..200_000_u32).map(|n| n.to_be_bytes()[3]).collect();
     client.writer().write_all(&sent).unwrap();
@@ -115,7 +115,7 @@ fn older_versions_than_configured_are_refused() {
     let mut client = connect(config, "example.net");
     let acceptor = served_with(&authority, &[], MinimumVersion::Tls13);
     let mut session = acceptor.session().unwrap();
-    let error = shake(&mut client, &mut session).unwrap_err();
+    let error = run_handshake(&mut client, &mut session).unwrap_err();
     assert_eq!(error.handshake_result(), HandshakeResult::Protocol);
     assert!(session.has_output(), "an alert tells the client");
 }
@@ -161,7 +161,7 @@ fn direct_tls_agrees_on_xmpp_client_by_xep_0368_s3_rule_8() {
     config.alpn_protocols = vec![b"h2".to_vec(), b"xmpp-client".to_vec()];
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &["xmpp-client"]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     assert_eq!(session.info().alpn.as_deref(), Some(&b"xmpp-client"[..]));
     assert_eq!(client.alpn_protocol(), Some(&b"xmpp-client"[..]));
 }
@@ -172,7 +172,7 @@ fn a_client_without_alpn_is_welcome_by_xep_0368_s3_rule_7() {
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &["xmpp-client"]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     assert_eq!(session.info().alpn, None);
 }
 
@@ -183,7 +183,7 @@ fn a_client_of_another_protocol_is_refused() {
     config.alpn_protocols = vec![b"h2".to_vec()];
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &["xmpp-client"]).session().unwrap();
-    let error = shake(&mut client, &mut session).unwrap_err();
+    let error = run_handshake(&mut client, &mut session).unwrap_err();
     assert_eq!(
         error,
         TlsError::Protocol(rustls::Error::NoApplicationProtocol)
@@ -199,7 +199,7 @@ fn both_sides_derive_the_same_tls_exporter_by_rfc_9266_s2() {
         let config = client_config(authority.roots(), &[version], None);
         let mut client = connect(config, "example.net");
         let mut session = acceptor.session().unwrap();
-        shake(&mut client, &mut session).unwrap();
+        run_handshake(&mut client, &mut session).unwrap();
         let ours = session.export_channel_binding().unwrap();
         let theirs = client
             .export_keying_material([0; 32], b"EXPORTER-Channel-Binding", Some(b""))
@@ -216,7 +216,7 @@ fn the_end_point_binding_is_of_the_certificate_that_the_client_sees() {
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &[]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     let seen = &client.peer_certificates().unwrap()[0];
     let expected = Sha256::digest(seen).to_vec();
     assert_eq!(session.info().server_end_point, Some(expected));
@@ -232,7 +232,7 @@ fn sessions_are_resumed_by_ticket() {
         for resumed in [false, true] {
             let mut client = connect(Arc::clone(&config), "example.net");
             let mut session = acceptor.session().unwrap();
-            shake(&mut client, &mut session).unwrap();
+            run_handshake(&mut client, &mut session).unwrap();
             let info = session.info();
             assert_eq!(info.resumed, resumed);
             assert!(info.server_end_point.is_some());
@@ -250,7 +250,7 @@ fn tickets_of_rfc_8446_s4_6_1_travel_with_the_first_thing_that_is_said() {
         let config = client_config(authority.roots(), &[version], None);
         let mut client = connect(config, "example.net");
         let mut session = acceptor.session().unwrap();
-        // All that a handshake needs is urgent.
+        // The urgent output alone must complete the handshake.
         while client.is_handshaking() || session.is_handshaking() {
             to_session(&mut client, &mut session).unwrap();
             let mut wire = Vec::new();
@@ -273,7 +273,7 @@ fn close_notify_is_told_from_a_cut_connection() {
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
     let mut session = served(&authority, &[]).session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     assert!(!session.peer_closed());
 
     client.writer().write_all(b"</stream:stream>").unwrap();
@@ -320,7 +320,7 @@ fn keys_are_exchanged_once_in_a_handshake_by_rfc_8446_s2() {
     // RFC 5246 §7.3: the client's share comes in its second flight.
     assert_eq!(exchanges(config(&TLS12), &acceptor), [true, true]);
 
-    // RFC 8446 §2.1: a share of a group that the server does not know is asked for again.
+    // RFC 8446 §2.1: a key share for a group that the server does not support causes a `HelloRetryRequest`.
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider.kx_groups = vec![MLKEM768, X25519];
     let again = rustls::ClientConfig::builder_with_provider(Arc::new(provider))

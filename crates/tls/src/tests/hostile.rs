@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use proptest::prelude::*;
 use rustls::version::TLS13;
 
-use super::{Authority, Directory, client_config, connect, load, shake, xmpp_address};
+use super::{Authority, Directory, client_config, connect, load, run_handshake, xmpp_address};
 use crate::{server_end_point, xmpp_addresses};
 
 proptest! {
@@ -33,7 +33,7 @@ proptest! {
         let config = client_config(authority.roots(), &[&TLS13], None);
         let mut client = connect(config, "example.net");
         let mut session = acceptor.session().unwrap();
-        shake(&mut client, &mut session).unwrap();
+        run_handshake(&mut client, &mut session).unwrap();
         client.writer().write_all(b"<message/>").unwrap();
         let mut wire = Vec::new();
         client.write_tls(&mut wire).unwrap();
@@ -41,8 +41,8 @@ proptest! {
         wire[at] ^= flip;
         let mut plaintext = BytesMut::new();
         let result = session.receive(&wire, &mut plaintext);
-        // The type and the version in front mean nothing to a receiver (RFC 8446 §5.1), and a greater
-        // length leaves the record unfinished.
+        // A receiver ignores the type and version in the record header (RFC 8446 §5.1), and a larger
+        // length leaves the record incomplete.
         let unharmed = at < 3 && plaintext == b"<message/>"[..];
         prop_assert!(unharmed || plaintext.is_empty());
         prop_assert!(at < 5 || result.is_err());
@@ -79,7 +79,7 @@ fn early_data_which_could_be_replayed_is_not_offered() {
         let mut client = connect(Arc::clone(&config), "example.net");
         assert!(client.early_data().is_none());
         let mut session = acceptor.session().unwrap();
-        shake(&mut client, &mut session).unwrap();
+        run_handshake(&mut client, &mut session).unwrap();
         assert_eq!(session.info().resumed, resumed);
     }
 }

@@ -25,7 +25,7 @@ use tempfile::TempDir;
 
 use crate::{CertificateStore, Config, HostConfig, TlsError, TlsSession};
 
-/// Issues certificates.
+/// A test CA.
 struct Authority {
     params: CertificateParams,
     key: KeyPair,
@@ -68,13 +68,13 @@ impl Authority {
         roots
     }
 
-    /// For DNS names.
+    /// Issues a certificate for DNS names.
     fn issue(&self, names: &[&str]) -> Issued {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         self.sign(&CertificateParams::new(names).unwrap())
     }
 
-    /// For XMPP addresses.
+    /// Issues a certificate for XMPP addresses.
     fn issue_to(&self, addresses: &[&str]) -> Issued {
         let mut params = CertificateParams::default();
         params
@@ -127,7 +127,7 @@ impl Directory {
         }
     }
 
-    /// The same as the certificate of all hosts.
+    /// Writes the certificate and key, and returns a configuration that uses them for all hosts.
     fn default(&self, issued: &Issued) -> Config {
         let HostConfig { certificate, key } = self.put("default", issued);
         Config {
@@ -201,14 +201,14 @@ fn to_client(
     let mut plaintext = Vec::new();
     while !wire.is_empty() && client.read_tls(&mut wire).unwrap() > 0 {
         client.process_new_packets()?;
-        // Ends in "would block", which says that all is read.
+        // The read ends with `WouldBlock` once all plaintext is consumed.
         drop(client.reader().read_to_end(&mut plaintext));
     }
     Ok(plaintext)
 }
 
-/// Brings the handshake to its end.
-fn shake(client: &mut ClientConnection, session: &mut TlsSession) -> Result<(), TlsError> {
+/// Runs the handshake to completion.
+fn run_handshake(client: &mut ClientConnection, session: &mut TlsSession) -> Result<(), TlsError> {
     for _ in 0..5 {
         to_session(client, session)?;
         to_client(session, client)?;
@@ -217,12 +217,11 @@ fn shake(client: &mut ClientConnection, session: &mut TlsSession) -> Result<(), 
     Ok(())
 }
 
-/// The certificate that a client sees which asks for `host`.
+/// The certificate that the server presents to a client that requests `host`.
 fn presented(store: &Arc<CertificateStore>, roots: RootCertStore, host: &str) -> Vec<u8> {
     let mut client = connect(client_config(roots, rustls::ALL_VERSIONS, None), host);
     let mut session = store.acceptor(&[]).session().unwrap();
-    // A client that does not accept the certificate has seen it all the same.
-    match shake(&mut client, &mut session) {
+    match run_handshake(&mut client, &mut session) {
         Ok(()) => client.peer_certificates().unwrap()[0].to_vec(),
         Err(error) => panic!("{host}: {error}"),
     }

@@ -1,4 +1,4 @@
-//! Nodes of one cluster, and others.
+//! Tests of mutual TLS between cluster nodes.
 
 use std::io;
 
@@ -46,7 +46,7 @@ async fn call(caller: &NodeTls, called: &NodeTls) -> (io::Result<()>, io::Result
     tokio::join!(calling, taking)
 }
 
-fn said(outcome: io::Result<()>) -> String {
+fn error_text(outcome: io::Result<()>) -> String {
     outcome.map_or_else(|error| error.to_string(), |()| String::new())
 }
 
@@ -70,10 +70,10 @@ async fn a_certificate_of_another_authority_is_refused_on_both_sides() {
     let node_of = |own: &Authority, trusted: &[&Authority]| node(&own.issue(&[CLUSTER]), trusted);
     let stranger = node_of(&theirs, &[&ours, &theirs]);
     let (called, taken) = call(&stranger, &node_of(&ours, &[&ours])).await;
-    assert!(said(taken).contains("UnknownIssuer"));
-    assert!(said(called).contains("received fatal alert"));
+    assert!(error_text(taken).contains("UnknownIssuer"));
+    assert!(error_text(called).contains("received fatal alert"));
     let (called, _) = call(&node_of(&ours, &[&ours]), &stranger).await;
-    assert!(said(called).contains("UnknownIssuer"));
+    assert!(error_text(called).contains("UnknownIssuer"));
 }
 
 #[tokio::test]
@@ -92,13 +92,13 @@ async fn a_certificate_of_the_same_authority_for_something_else_is_refused() {
     let stranger = NodeTls::load(&config).unwrap().unwrap();
     let own = node(&authority.issue(&[CLUSTER]), &[&authority]);
     let (called, _) = call(&own, &stranger).await;
-    let words = said(called);
+    let words = error_text(called);
     assert!(words.contains("not valid for name"), "{words}");
     // The server's certificate has both names, so only the server can be the one to refuse.
     let both = node(&authority.issue(&[CLUSTER, "padua.example"]), &[&authority]);
     let (called, taken) = call(&stranger, &both).await;
-    assert!(said(taken).contains("not valid for name"));
-    assert!(said(called).contains("received fatal alert"));
+    assert!(error_text(taken).contains("not valid for name"));
+    assert!(error_text(called).contains("received fatal alert"));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Files that change while the server runs.
+//! Tests of reloading certificate files while the server runs.
 
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use std::time::Duration;
 use rookery_lifecycle::{Clock, Drain, TaskScope};
 use rookery_telemetry::Registry;
 
-use super::{Authority, Directory, Issued, client_config, connect, load, presented, shake};
+use super::{Authority, Directory, Issued, client_config, connect, load, presented, run_handshake};
 use crate::{CertificateError, CertificateStore, Config, HandshakeResult, NodeConfig, NodeTls};
 
-/// The layout that a Kubernetes volume has: the files are links through `..data`, which is a link to a
-/// directory with a name of its own for each version.
-struct Volume {
+/// A directory with the layout of a Kubernetes secret volume: each file is a symlink through `..data`,
+/// which is itself a symlink to the directory of the current version.
+struct SecretVolume {
     directory: Directory,
     version: u32,
 }
 
-impl Volume {
+impl SecretVolume {
     fn new(issued: &Issued) -> Self {
         let mut volume = Self {
             directory: Directory::new(),
@@ -58,7 +58,7 @@ impl Volume {
 #[test]
 fn the_swap_of_a_kubernetes_volume_is_seen() {
     let authority = Authority::new();
-    let mut volume = Volume::new(&authority.issue(&["example.net"]));
+    let mut volume = SecretVolume::new(&authority.issue(&["example.net"]));
     let store = load(&volume.config(), &[]);
     assert!(store.reload().changed.is_empty(), "nothing has changed");
     for _ in 0..2 {
@@ -83,7 +83,7 @@ fn sessions_go_on_and_the_same_acceptor_uses_the_new_certificate() {
     let config = Arc::new(client_config(authority.roots(), rustls::ALL_VERSIONS, None));
     let mut client = connect(Arc::clone(&config), "example.net");
     let mut session = acceptor.session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     let before = session.info().server_end_point;
 
     directory.default(&new);
@@ -97,7 +97,7 @@ fn sessions_go_on_and_the_same_acceptor_uses_the_new_certificate() {
 
     let mut client = connect(config, "example.net");
     let mut session = acceptor.session().unwrap();
-    shake(&mut client, &mut session).unwrap();
+    run_handshake(&mut client, &mut session).unwrap();
     assert!(
         !session.info().resumed,
         "a ticket does not outlive its certificate"
@@ -130,7 +130,7 @@ fn a_bad_pair_keeps_the_old_one_and_is_reported_once() {
         matches!(error, CertificateError::KeyMismatch { .. }),
         "{error}"
     );
-    assert!(store.reload().refused.is_empty(), "said once");
+    assert!(store.reload().refused.is_empty(), "reported only once");
     let bad = "rookery_config_last_reload_successful{files=\"certificates\"} 0\n";
     assert!(registry.render().contains(bad));
     assert_eq!(
@@ -144,7 +144,7 @@ fn a_bad_pair_keeps_the_old_one_and_is_reported_once() {
         report.refused[0].1,
         CertificateError::Unreadable { .. }
     ));
-    assert!(store.reload().refused.is_empty(), "said once");
+    assert!(store.reload().refused.is_empty(), "reported only once");
     assert_eq!(
         presented(&store, authority.roots(), "example.net"),
         old.der().as_ref()
@@ -253,26 +253,26 @@ fn new_client_authorities_are_taken_into_use() {
     };
     let store = load(&config, &[]);
     let acceptor = store.acceptor(&[]);
-    let meet = |issuer: &Authority| {
+    let connect_as = |issuer: &Authority| {
         let juliet = issuer.issue_to(&["juliet@example.net"]);
         let versions = rustls::ALL_VERSIONS;
         let config = client_config(authority.roots(), versions, Some(&juliet));
         let mut session = acceptor.session().unwrap();
-        shake(&mut connect(config, "example.net"), &mut session)
+        run_handshake(&mut connect(config, "example.net"), &mut session)
             .map_err(|error| error.handshake_result())
     };
-    assert_eq!(meet(&first), Ok(()));
-    assert_eq!(meet(&second), Err(HandshakeResult::Certificate));
+    assert_eq!(connect_as(&first), Ok(()));
+    assert_eq!(connect_as(&second), Err(HandshakeResult::Certificate));
     directory.write("clients.pem", &second.pem());
     assert_eq!(store.reload().changed, ["tls.client_ca"]);
-    assert_eq!(meet(&first), Err(HandshakeResult::Certificate));
-    assert_eq!(meet(&second), Ok(()));
+    assert_eq!(connect_as(&first), Err(HandshakeResult::Certificate));
+    assert_eq!(connect_as(&second), Ok(()));
 }
 
 #[tokio::test]
 async fn the_watch_reloads_by_itself_and_ends_with_the_drain() {
     let authority = Authority::new();
-    let mut volume = Volume::new(&authority.issue(&["example.net"]));
+    let mut volume = SecretVolume::new(&authority.issue(&["example.net"]));
     let store = load(&volume.config(), &[]);
     let next = authority.issue(&["example.net"]);
     volume.swap(&next);
