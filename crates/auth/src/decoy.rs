@@ -87,6 +87,6 @@ mod tests {
             "localhost",
             &Claim::user("nobody", "localhost"),
         );
-        assert_ne!(nobody, other.salt, "only the secret tells");
+        assert_ne!(nobody, other.salt, "the salt depends on the secret");
     }
 }

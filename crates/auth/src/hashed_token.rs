@@ -114,8 +114,8 @@ pub(crate) mod tests {
 
     #[test]
     fn who_has_the_token_is_told_by_who_has_it_too() {
-        let said = initiate("juliet", "token", b"channel");
-        let message = Message::parse(&said, b"channel").unwrap();
+        let initial = initiate("juliet", "token", b"channel");
+        let message = Message::parse(&initial, b"channel").unwrap();
         assert_eq!(message.authcid, "juliet");
         assert!(message.proof.is_of(&secret("token")));
         assert!(!message.proof.is_of(&secret("Token")));
@@ -125,10 +125,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_proof_is_good_for_its_channel_only() {
-        let said = initiate("juliet", "token", b"channel");
-        let elsewhere = Message::parse(&said, b"another").unwrap();
+        let initial = initiate("juliet", "token", b"channel");
+        let elsewhere = Message::parse(&initial, b"another").unwrap();
         assert!(!elsewhere.proof.is_of(&secret("token")));
-        let unbound = Message::parse(&said, b"").unwrap();
+        let unbound = Message::parse(&initial, b"").unwrap();
         assert!(!unbound.proof.is_of(&secret("token")));
     }
 

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
     use crate::password::verify;
 
-    /// Of the password `pencil`, as RFC 5802 §5 has salt and iterations.
+    /// SCRAM keys for the password `pencil`, with the salt and iteration count of RFC 5802 §5.
     const PENCIL: &str = "SCRAM-SHA-1$4096:QSXCR+Q6sek8bf92$\
         6dlGYMOdZcOPutkcNY8U2g7vK9Y=:D+CSWLOshSulAsxiupA+qs2/fTE=";
 

@@ -126,7 +126,7 @@ mod tests {
         }
     }
 
-    fn given(client: &mut Client, seed: u8, now: u64) {
+    fn issue_token(client: &mut Client, seed: u8, now: u64) {
         let new = NewToken {
             mechanism: NONE,
             seed: [seed; 16],
@@ -140,7 +140,7 @@ mod tests {
             salt: SALT.to_vec(),
             ..Client::default()
         };
-        given(&mut client, 1, 0);
+        issue_token(&mut client, 1, 0);
         client
     }
 
@@ -151,30 +151,30 @@ mod tests {
         })
     }
 
-    fn once(client: &mut Client, slot: TokenSlot, now: u64) -> Result<(), TokenRejection> {
+    fn use_token(client: &mut Client, slot: TokenSlot, now: u64) -> Result<(), TokenRejection> {
         take(client, slot, TokenUse::default(), SALT, now)
     }
 
     #[test]
     fn the_old_token_is_good_until_the_new_one_is_used_s_rotation() {
         let mut client = client();
-        once(&mut client, TokenSlot::Fresh, 1).unwrap();
+        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
         assert_eq!(seeds(&client), [None, Some(1)]);
-        given(&mut client, 2, 20);
-        once(&mut client, TokenSlot::Current, 21).unwrap();
+        issue_token(&mut client, 2, 20);
+        use_token(&mut client, TokenSlot::Current, 21).unwrap();
         assert_eq!(
             seeds(&client),
             [Some(2), Some(1)],
-            "it did not get the new one"
+            "the client missed the new token"
         );
-        once(&mut client, TokenSlot::Fresh, 22).unwrap();
+        use_token(&mut client, TokenSlot::Fresh, 22).unwrap();
         assert_eq!(seeds(&client), [None, Some(2)]);
     }
 
     #[test]
     fn a_token_that_was_not_used_goes_when_another_is_given_s_rotation() {
         let mut client = client();
-        given(&mut client, 2, 1);
+        issue_token(&mut client, 2, 1);
         assert_eq!(seeds(&client), [Some(2), None]);
     }
 
@@ -184,7 +184,7 @@ mod tests {
         assert!(at(&client, TokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
         let mut late = client.clone();
         assert_eq!(
-            once(&mut late, TokenSlot::Fresh, 100),
+            use_token(&mut late, TokenSlot::Fresh, 100),
             Err(TokenRejection::Expired)
         );
         let used = TokenUse::default();
@@ -218,8 +218,8 @@ mod tests {
     #[test]
     fn a_client_that_logs_out_has_no_token_left_s_token_invalidation() {
         let mut client = client();
-        once(&mut client, TokenSlot::Fresh, 1).unwrap();
-        given(&mut client, 2, 2);
+        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
+        issue_token(&mut client, 2, 2);
         let out = TokenUse {
             count: None,
             invalidate: true,
@@ -232,7 +232,7 @@ mod tests {
     fn the_next_token_is_due_by_the_age_of_the_one_in_use() {
         let mut client = client();
         assert_eq!(due(&client, &config(), 50), None);
-        once(&mut client, TokenSlot::Fresh, 1).unwrap();
+        use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
         assert_eq!(due(&client, &config(), 9), None);
         assert_eq!(due(&client, &config(), 10).as_deref(), Some(NONE));
     }

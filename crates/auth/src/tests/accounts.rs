@@ -1,4 +1,4 @@
-//! Managing accounts.
+//! Tests of creating, importing and deleting accounts.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
         store.update_data(update, Fence::NONE).await.unwrap();
     }
     accounts.delete("romeo@localhost").await.unwrap();
-    for (account, is_told) in [(&juliet, true), (&nurse, true), (&tybalt, false)] {
+    for (account, is_notified) in [(&juliet, true), (&nurse, true), (&tybalt, false)] {
         let notes = store
             .read_data(account, removal::REMOVED, None)
             .await
@@ -102,7 +102,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
         let notes: Vec<&str> = notes.iter().map(|note| note.name.as_str()).collect();
         assert_eq!(
             notes,
-            vec!["romeo@localhost"; usize::from(is_told)],
+            vec!["romeo@localhost"; usize::from(is_notified)],
             "{account}"
         );
     }

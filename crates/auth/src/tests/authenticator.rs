@@ -158,8 +158,8 @@ async fn an_unknown_user_is_challenged_like_a_known_one_and_always_alike() {
             .split_once(",i=")
             .map(|(salt, _)| { (salt, unknown.split_once(",i=").unwrap().1) })
     );
-    assert_ne!(known, unknown, "the salt is another");
-    assert_eq!(unknown, ask("romeo").await, "and stays the same");
+    assert_ne!(known, unknown, "the salts differ");
+    assert_eq!(unknown, ask("romeo").await, "the decoy salt is stable");
     assert_eq!(unknown, ask("ROMEO").await, "in any spelling");
 }
 
@@ -219,7 +219,7 @@ async fn a_store_that_fails_is_a_temporary_failure_by_rfc_6120_s6_5_11() {
     assert!(server.counted("PLAIN", "store_error"));
     server.store.fail(None);
     let (_, reply) = server.plain(login, "\0juliet\0pencil").await;
-    assert!(matches!(reply, Reply::Success(_)), "and trying again helps");
+    assert!(matches!(reply, Reply::Success(_)), "a retry succeeds");
 }
 
 #[tokio::test(start_paused = true)]

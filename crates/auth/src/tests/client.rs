@@ -6,22 +6,22 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use rookery_storage::ScramHash;
 use sha2::Digest as _;
 
-/// One login.
+/// The client side of one SCRAM exchange.
 pub(super) struct Client {
     pub(super) hash: ScramHash,
-    /// The GS2 header, with its last comma.
+    /// The GS2 header, including its trailing comma.
     pub(super) gs2: String,
-    /// The channel binding data, or nothing.
+    /// The channel binding data; empty without channel binding.
     pub(super) binding: Vec<u8>,
     pub(super) username: String,
     pub(super) password: String,
     pub(super) nonce: String,
-    /// What the server listed, as `S` of XEP-0474, if the client checks it.
+    /// The mechanisms and channel bindings that the server advertised (`S` in XEP-0474), if the client checks them.
     pub(super) listed: Option<String>,
 }
 
-/// A client that has sent its final message.
-pub(super) struct Proven {
+/// The client's final message, and the server signature that the client expects in reply.
+pub(super) struct ClientFinalMessage {
     pub(super) message: String,
     pub(super) signature: Vec<u8>,
 }
@@ -56,7 +56,7 @@ impl Client {
     }
 
     /// Reads the server's first message. Returns `None` if it is invalid or reveals a downgrade attack.
-    pub(super) fn last(&self, server_first: &[u8]) -> Option<Proven> {
+    pub(super) fn last(&self, server_first: &[u8]) -> Option<ClientFinalMessage> {
         let server_first = std::str::from_utf8(server_first).ok()?;
         let mut parts = server_first.split(',');
         let nonce = parts.next()?.strip_prefix("r=")?;
@@ -84,15 +84,15 @@ impl Client {
             .map(|(key, bit)| key ^ bit)
             .collect();
         let server_key = mac(self.hash, &salted, b"Server Key");
-        Some(Proven {
+        Some(ClientFinalMessage {
             message: format!("{without_proof},p={}", STANDARD.encode(proof)),
             signature: mac(self.hash, &server_key, auth_message.as_bytes()),
         })
     }
 }
 
-impl Proven {
-    /// Whether the server knows the password too.
+impl ClientFinalMessage {
+    /// Verifies the server signature, which proves that the server has the account's keys.
     pub(super) fn accepts(&self, server_final: &[u8]) -> bool {
         let verifier = server_final
             .strip_prefix(b"v=")

@@ -194,7 +194,7 @@ fn an_exchange_that_is_over_or_waits_takes_no_message() {
     assert_eq!(
         condition(exchange.verified(true)),
         malformed,
-        "nothing was asked"
+        "no verification is pending"
     );
 
     let mut exchange = Exchange::new(Mechanism::ScramSha1, Entropy([9; 24]));
@@ -232,15 +232,15 @@ fn an_unknown_user_takes_the_same_way_and_work_as_a_known_one_by_rfc_6120_s6_5_1
         assert_eq!(condition(outcome), SaslCondition::NotAuthorized, "{name:?}");
         assert_eq!(unknown, known, "{name:?}");
     }
-    let way = |name: &str| {
+    let scram_cost = |name: &str| {
         let client = Client::new(ScramHash::Sha1, name, "wrong");
         let (mut exchange, outcome) =
             begin(Mechanism::ScramSha1, &context, client.first().as_bytes());
         let message = client.last(&challenge(outcome)).unwrap().message;
         work::of(|| condition(exchange.receive(&context, message.as_bytes())))
     };
-    assert_eq!(way("juliet"), way("romeo"));
-    assert_eq!(way("juliet"), way("a b"));
+    assert_eq!(scram_cost("juliet"), scram_cost("romeo"));
+    assert_eq!(scram_cost("juliet"), scram_cost("a b"));
 }
 
 #[test]
@@ -265,15 +265,15 @@ proptest! {
             let outcome = exchange.receive(&context, message.as_bytes());
             if let Outcome::Find(wanted) = outcome {
                 let hash = wanted.hash.unwrap_or(ScramHash::Sha256);
-                let keys = credentials_once().keys(hash).clone();
+                let keys = cheap_credentials().keys(hash).clone();
                 drop(exchange.found(&context, FoundKeys { keys, hash, known: true }));
             }
         }
     }
 }
 
-/// Keys that cost nothing to make.
-fn credentials_once() -> rookery_storage::Credentials {
+/// Credentials derived with a single iteration, for speed.
+fn cheap_credentials() -> rookery_storage::Credentials {
     let salts = crate::Salts {
         sha1: [1; 16],
         sha256: [2; 16],

@@ -16,7 +16,7 @@ use crate::mechanism::Mechanism;
 use crate::offer::{Offer, TlsFacts};
 use crate::password::{Salts, derive};
 
-/// Few iterations, so that tests are quick; the examples of the standards have their own.
+/// A low iteration count that keeps tests fast. The examples from the standards use their own.
 pub(super) const ITERATIONS: u32 = 64;
 
 /// The password of all test accounts.
@@ -66,8 +66,8 @@ pub(super) fn credentials() -> Credentials {
     derive(PASSWORD, ITERATIONS, &salts).unwrap()
 }
 
-/// Makes the first step, with the account `juliet` and no other in the store; passwords are compared on
-/// the spot.
+/// Starts an exchange with `initial`. The only account is `juliet`, and passwords are verified
+/// synchronously.
 pub(super) fn begin(
     mechanism: Mechanism,
     context: &Context,

@@ -95,7 +95,7 @@ impl Server {
         self.start("PLAIN", b"\0juliet\0pencil", wishes).await
     }
 
-    /// Logs in by password, for a token.
+    /// Logs in with the password and requests a token.
     async fn token(&self, mechanism: &str) -> GrantedToken {
         let wishes = Sasl2Options {
             token: Some(mechanism.to_owned()),
@@ -157,7 +157,7 @@ fn condition(reply: Reply) -> SaslCondition {
     }
 }
 
-fn once() -> TokenUse {
+fn default_use() -> TokenUse {
     TokenUse::default()
 }
 
@@ -210,13 +210,13 @@ async fn a_token_is_good_for_logins_and_shows_the_servers_as_well_xep_0484() {
     for (mechanism, binding) in [(BOUND, &[7u8; 32][..]), (UNBOUND, &[])] {
         let GrantedToken { token, .. } = server.token(mechanism).await;
         for _ in 0..2 {
-            let success = success(server.fast(mechanism, &token, once()).await);
+            let success = success(server.fast(mechanism, &token, default_use()).await);
             assert_eq!(success.account, juliet());
             let responder = [b"Responder", binding].concat();
             let answer = hash::hmac(ScramHash::Sha256, token.as_bytes(), &responder);
             assert_eq!(success.data, Some(answer));
             assert_eq!(success.channel_binding.is_some(), mechanism == BOUND);
-            assert_eq!(success.grants.token, None, "it is not time for another one");
+            assert_eq!(success.grants.token, None, "rotation is not due yet");
         }
     }
     let counted = server.registry.render();
@@ -231,15 +231,15 @@ async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0
     let GrantedToken { token, .. } = server.token(BOUND).await;
     let refused = SaslCondition::CredentialsExpired;
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         refused
     );
     assert_eq!(
-        condition(server.fast(BOUND, "other", once()).await),
+        condition(server.fast(BOUND, "other", default_use()).await),
         refused
     );
     let fast = Sasl2Options {
-        fast: Some(once()),
+        fast: Some(default_use()),
         ..agent()
     };
     for name in ["romeo", "a b"] {
@@ -267,10 +267,10 @@ async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0
 async fn whoever_guesses_tokens_is_not_heard_for_long() {
     let server = Server::with(|config| config.failures_per_address = 3).await;
     for _ in 0..3 {
-        let refused = server.fast(UNBOUND, "guessed", once()).await;
+        let refused = server.fast(UNBOUND, "guessed", default_use()).await;
         assert_eq!(condition(refused), SaslCondition::CredentialsExpired);
     }
-    let refused = server.fast(UNBOUND, "guessed", once()).await;
+    let refused = server.fast(UNBOUND, "guessed", default_use()).await;
     assert_eq!(condition(refused), SaslCondition::TemporaryAuthFailure);
 }
 
@@ -282,7 +282,7 @@ async fn whoever_has_a_token_says_so_and_who_it_is_xep_0484() {
     let (_, reply) = server.start(UNBOUND, &message, agent()).await;
     assert_eq!(condition(reply), SaslCondition::InvalidMechanism);
     let nameless = Sasl2Options {
-        fast: Some(once()),
+        fast: Some(default_use()),
         ..Sasl2Options::default()
     };
     let (_, reply) = server.start(UNBOUND, &message, nameless).await;
@@ -295,21 +295,21 @@ async fn tokens_end_with_the_password_and_with_the_account_xep_0484() {
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     server.change_password().await;
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::CredentialsExpired
     );
     let account = juliet();
     server.store.delete_account(&account).await.unwrap();
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::CredentialsExpired
     );
     let again = vec![(account, credentials())];
     server.store.create_accounts(again).await.unwrap();
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::CredentialsExpired,
-        "not even for who has the name and the password of before"
+        "even if the account is recreated with the same password"
     );
 }
 
@@ -317,19 +317,19 @@ async fn tokens_end_with_the_password_and_with_the_account_xep_0484() {
 async fn an_old_token_is_replaced_when_the_new_one_is_used_xep_0484() {
     let server = Server::with(|config| config.fast.rotation_seconds = 0).await;
     let GrantedToken { token: first, .. } = server.token(UNBOUND).await;
-    let rotated = success(server.fast(UNBOUND, &first, once()).await);
+    let rotated = success(server.fast(UNBOUND, &first, default_use()).await);
     let second = rotated.grants.token.unwrap().token;
     assert_ne!(first, second);
-    let again = success(server.fast(UNBOUND, &first, once()).await);
+    let again = success(server.fast(UNBOUND, &first, default_use()).await);
     let third = again.grants.token.unwrap().token;
     assert_eq!(
-        condition(server.fast(UNBOUND, &second, once()).await),
+        condition(server.fast(UNBOUND, &second, default_use()).await),
         SaslCondition::CredentialsExpired,
-        "it was not used before another one was given"
+        "an unused token is replaced by the next one"
     );
-    success(server.fast(UNBOUND, &third, once()).await);
+    success(server.fast(UNBOUND, &third, default_use()).await);
     assert_eq!(
-        condition(server.fast(UNBOUND, &first, once()).await),
+        condition(server.fast(UNBOUND, &first, default_use()).await),
         SaslCondition::CredentialsExpired
     );
 }
@@ -345,7 +345,7 @@ async fn a_client_can_log_out_and_gets_no_token_then_xep_0484() {
     let last = success(server.fast(UNBOUND, &token, out).await);
     assert_eq!(last.grants.token, None);
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::CredentialsExpired
     );
 }
@@ -399,11 +399,11 @@ async fn a_store_that_fails_gives_no_token_and_takes_none() {
     let down = StoreError::Unavailable("busy".to_owned());
     server.store.fail(Some(down));
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::TemporaryAuthFailure
     );
     server.store.fail(None);
-    success(server.fast(UNBOUND, &token, once()).await);
+    success(server.fast(UNBOUND, &token, default_use()).await);
 }
 
 #[tokio::test]
@@ -440,7 +440,7 @@ async fn clients_are_remembered_unless_the_operator_does_not_want_that_xep_0494(
     server.plain(agent()).await;
     assert_eq!(server.clients().await, []);
     server.token(UNBOUND).await;
-    assert_eq!(server.clients().await.len(), 1, "its token is to be seen");
+    assert_eq!(server.clients().await.len(), 1, "a token holder is listed");
 }
 
 #[tokio::test]
@@ -449,7 +449,7 @@ async fn access_is_taken_back_from_who_does_not_know_the_password_xep_0494() {
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let clients = server.authenticator.clients();
     let [known] = &server.clients().await[..] else {
-        panic!("there is one");
+        panic!("expected one client");
     };
     let revoke = async || clients.revoke(&juliet(), known.id).await.unwrap();
     assert_eq!(revoke().await, Revocation::KnowsPassword);
@@ -461,7 +461,7 @@ async fn access_is_taken_back_from_who_does_not_know_the_password_xep_0494() {
     let records = server.store.read_data(&juliet(), "client", None).await;
     assert_eq!(records.unwrap(), []);
     assert_eq!(
-        condition(server.fast(UNBOUND, &token, once()).await),
+        condition(server.fast(UNBOUND, &token, default_use()).await),
         SaslCondition::CredentialsExpired
     );
 }
@@ -520,7 +520,7 @@ async fn a_client_makes_the_keys_that_are_outdated_one_after_the_other_xep_0480(
 }
 
 /// Gives the account keys imported from another server.
-async fn came_from_elsewhere(server: &Server, kept: Credentials) {
+async fn import_keys(server: &Server, kept: Credentials) {
     let set = server.store.set_credentials(&juliet(), kept).await;
     assert_eq!(set, Ok(true));
 }
@@ -528,7 +528,7 @@ async fn came_from_elsewhere(server: &Server, kept: Credentials) {
 #[tokio::test]
 async fn an_account_with_keys_for_one_mechanism_gets_those_for_the_others_xep_0480() {
     let server = Server::new().await;
-    came_from_elsewhere(
+    import_keys(
         &server,
         Credentials {
             sha1: credentials().sha1,
@@ -541,7 +541,7 @@ async fn an_account_with_keys_for_one_mechanism_gets_those_for_the_others_xep_04
         let (_, reply) = server.start(mechanism, first, agent()).await;
         assert!(
             matches!(reply, Reply::Challenge(_)),
-            "it is not told which there are"
+            "the reply must not reveal which keys exist"
         );
     }
     let (login, reply) = server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await;
@@ -553,14 +553,14 @@ async fn an_account_with_keys_for_one_mechanism_gets_those_for_the_others_xep_04
     success(server.step(login, answer).await.1);
     let kept = server.store.credentials(&juliet()).await.unwrap().unwrap();
     assert!(verify(PASSWORD, ScramHash::Sha256, &kept.sha256));
-    assert!(kept.sha512.is_missing(), "nobody asked for that");
+    assert!(kept.sha512.is_missing(), "not requested");
     assert_eq!(kept.sha1, credentials().sha1);
 }
 
 #[tokio::test]
 async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_good_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
-    came_from_elsewhere(
+    import_keys(
         &server,
         Credentials {
             sha256: credentials().sha256,
@@ -586,7 +586,7 @@ async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_
     let kept = server.store.credentials(&juliet()).await.unwrap().unwrap();
     assert!(verify(PASSWORD, ScramHash::Sha256, &kept.sha256));
     assert!(verify(PASSWORD, ScramHash::Sha512, &kept.sha512));
-    success(server.fast(UNBOUND, &granted.token, once()).await);
+    success(server.fast(UNBOUND, &granted.token, default_use()).await);
 }
 
 #[tokio::test]
@@ -594,7 +594,7 @@ async fn keys_are_made_by_who_knows_the_password_only_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let wishes = Sasl2Options {
-        fast: Some(once()),
+        fast: Some(default_use()),
         ..upgrading(&["UPGR-SCRAM-SHA-256"])
     };
     let message = initiate("juliet", &token, &[]);
@@ -609,21 +609,21 @@ async fn a_task_that_goes_wrong_fails_the_login_xep_0388() {
     let empty = || Request::TaskData(None);
     let malformed = SaslCondition::MalformedRequest;
     let (_, reply) = server.step(begin().await, empty()).await;
-    assert_eq!(condition(reply), malformed, "it has not begun");
+    assert_eq!(condition(reply), malformed, "task not started");
     let other = Request::Next("UPGR-SCRAM-SHA-512".to_owned());
     let (login, reply) = server.step(begin().await, other).await;
-    assert_eq!(condition(reply), malformed, "it is another task");
+    assert_eq!(condition(reply), malformed, "wrong task");
     let (_, reply) = server.step(login, next()).await;
-    assert_eq!(condition(reply), malformed, "it is over");
+    assert_eq!(condition(reply), malformed, "login already failed");
     let (login, _) = server.step(begin().await, next()).await;
     let (_, reply) = server.step(login, empty()).await;
-    assert_eq!(condition(reply), malformed, "there is no answer");
+    assert_eq!(condition(reply), malformed, "task data is empty");
     let (login, asked) = server.step(begin().await, next()).await;
     let (login, reply) = server.step(login, Request::Abort).await;
     assert_eq!(condition(reply), SaslCondition::Aborted);
     let answer = Request::TaskData(Some(salted(ScramHash::Sha256, asked)));
     let (_, reply) = server.step(login, answer).await;
-    assert_eq!(condition(reply), malformed, "it was given up");
+    assert_eq!(condition(reply), malformed, "login was aborted");
     let kept = server.store.credentials(&juliet()).await.unwrap();
     assert_eq!(kept, Some(credentials()));
 }

@@ -40,9 +40,8 @@ fn challenge(hash: ScramHash, channel: &Channel<'_>, client: &Client) -> (Server
     )
 }
 
-/// An example: the hash, the client's first message, the server's nonce, salt, first message, the
-/// client's final message, and the server's.
-struct Example {
+/// An example SCRAM exchange from a standard.
+struct ScramExample {
     hash: ScramHash,
     client_first: &'static str,
     nonce: &'static str,
@@ -52,7 +51,7 @@ struct Example {
     server_final: &'static str,
 }
 
-fn plays(example: &Example) {
+fn assert_example(example: &ScramExample) {
     let server = ServerFirst::new(example.hash, &CLEAR, example.client_first.as_bytes()).unwrap();
     assert_eq!(server.username(), "user");
     let keys = example_keys(example.hash, example.salt, 4096);
@@ -64,7 +63,7 @@ fn plays(example: &Example) {
 
 #[test]
 fn the_example_of_rfc_5802_s5() {
-    plays(&Example {
+    assert_example(&ScramExample {
         hash: ScramHash::Sha1,
         client_first: "n,,n=user,r=fyko+d2lbbFgONRv9qkxdawL",
         nonce: "3rfcNHYJY1ZVvWVs7j",
@@ -78,7 +77,7 @@ fn the_example_of_rfc_5802_s5() {
 
 #[test]
 fn the_example_of_rfc_7677_s3() {
-    plays(&Example {
+    assert_example(&ScramExample {
         hash: ScramHash::Sha256,
         client_first: "n,,n=user,r=rOprNGfwEbeRWgbNEkqO",
         nonce: "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
@@ -203,7 +202,7 @@ fn y_where_plus_was_offered_is_a_downgrade_by_rfc_5802_s6() {
     assert_eq!(unseen.unwrap_err(), ScramError::Downgrade);
     // A client without channel binding is not a downgrade.
     ServerFirst::new(ScramHash::Sha1, &offered, b"n,,n=juliet,r=abc").unwrap();
-    // Where plus was not offered, the client is right.
+    // The flag `y` is valid if the server offered no `-PLUS` mechanism.
     ServerFirst::new(ScramHash::Sha1, &CLEAR, b"y,,n=juliet,r=abc").unwrap();
 }
 
@@ -288,12 +287,12 @@ fn another_nonce_or_a_replayed_proof_is_refused() {
     let proof = client.last(&message).unwrap().message;
     server.finish(proof.as_bytes()).unwrap();
 
-    // The same client nonce again: the server's part is another.
+    // Replay: the client nonce is the same, but the server nonce differs.
     let first = ServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
     let (server, _) = first.answer(credentials().sha1, true, "another", None);
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Nonce));
 
-    // Only the client's part.
+    // A nonce without the server's part.
     let (server, _) = challenge(hash, &CLEAR, &client);
     let shortened = proof.replace("3rfcNHYJY1ZVvWVs7j", "");
     assert_eq!(server.finish(shortened.as_bytes()), Err(ScramError::Nonce));
@@ -325,16 +324,16 @@ fn lists_shortened_on_the_way_are_noticed_by_the_client_by_xep_0474() {
         let server = ServerFirst::new(hash, &CLEAR, client.first().as_bytes()).unwrap();
         server.answer(credentials().sha256, true, "nonce", Some(downgrade_hash))
     };
-    let told = context.offer.downgrade_hash(hash);
+    let real_hash = context.offer.downgrade_hash(hash);
 
     let client = listed(whole);
-    let (server, message) = answer(&client, &told);
+    let (server, message) = answer(&client, &real_hash);
     server
         .finish(client.last(&message).unwrap().message.as_bytes())
         .unwrap();
 
     let shortened = listed(&whole.replace("tls-exporter\u{1E}", ""));
-    let (_, message) = answer(&shortened, &told);
+    let (_, message) = answer(&shortened, &real_hash);
     assert!(shortened.last(&message).is_none(), "the client notices");
 
     // The attacker also changes the hash to match what the client saw, but the proof covers the hash.
@@ -342,8 +341,8 @@ fn lists_shortened_on_the_way_are_noticed_by_the_client_by_xep_0474() {
         hash,
         shortened.listed.as_ref().unwrap().as_bytes(),
     ));
-    let (server, message) = answer(&shortened, &told);
-    let message = String::from_utf8(message).unwrap().replace(&told, &forged);
+    let (server, message) = answer(&shortened, &real_hash);
+    let message = String::from_utf8(message).unwrap().replace(&real_hash, &forged);
     let proof = shortened.last(message.as_bytes()).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
 }
